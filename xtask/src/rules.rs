@@ -167,6 +167,7 @@ pub fn check(tree: &Tree) -> Vec<String> {
         layers,
         driver_names_no_service,
         http_only_translates,
+        libraries_log_without_waiting,
         packages,
         hidden_items,
         pins,
@@ -196,6 +197,14 @@ fn driver_names_no_service(tree: &Tree) -> Vec<String> {
 /// Another protocol can offer the same services only if `http` has none of their logic.
 fn http_only_translates(tree: &Tree) -> Vec<String> {
     forbidden(tree, HTTP, BEHIND_SERVICES, ": http only translates, so move this to services/")
+}
+
+/// A line of `tracing` waits for the output, and its thread may be one that the whole cluster needs.
+fn libraries_log_without_waiting(tree: &Tree) -> Vec<String> {
+    let macros = ["tracing::error!", "tracing::warn!", "tracing::info!", "tracing::debug!", "tracing::trace!"];
+    let mut found = forbidden(tree, "crates/", &macros, ": use slimcluster::log!");
+    found.retain(|line| line.contains("/src/") && !line.contains("/logging.rs"));
+    found
 }
 
 /// Finds the words in the code of a folder. Comments and tests may have them.

@@ -1,7 +1,7 @@
 //! Starts a node with backups.
 
 use slimcluster::discovery::BoxFuture;
-use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, settings};
+use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, log, settings};
 
 use crate::settings::{PLACE, VARIABLES, refused};
 use crate::{Backups, restoring, scheduling, shipping};
@@ -52,11 +52,11 @@ impl Extension for Backups {
         Box::pin(async {
             let is_set = |name| settings::variable(name).is_some_and(|text| !settings::clean(&text).is_empty());
             for name in VARIABLES.into_iter().filter(|name| !self.is_from_variables && is_set(name)) {
-                tracing::warn!("{name} may have no effect, because this program describes its backups in code");
+                log!(WARN, "{name} may have no effect, because this program describes its backups in code");
             }
             #[cfg(feature = "s3")]
             if let crate::place::Address::S3(bucket) = &self.address {
-                bucket.ignored_variables().for_each(|name| tracing::warn!("{name} has no effect on backups"));
+                bucket.ignored_variables().for_each(|name| log!(WARN, "{name} has no effect on backups"));
             }
             self.check()?;
             self.open().map_err(|error| refused(PLACE, &self.address, error))?;

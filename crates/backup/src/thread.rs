@@ -1,6 +1,9 @@
 //! Encryption keeps a core busy, and a folder may hang. So this crate never works on the runtime of the program.
 
+use std::time::Duration;
+
 use futures_util::future::LocalBoxFuture;
+use slimcluster::log;
 use tokio::sync::oneshot;
 
 use crate::error::{BackupError, Result};
@@ -11,12 +14,16 @@ pub(crate) fn spawn(work: impl AsyncFnOnce() + Send + 'static) -> Result<()> {
 }
 
 fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> Result<()> {
-    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().thread_name("backup").build() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    // glibc gives each new thread the next of its arenas, and each arena keeps several MiB of freed chunks. With new
+    // threads for each backup, the process would grow in steps until it has used all arenas: eight for each core.
+    builder.enable_all().thread_name("backup").thread_keep_alive(Duration::from_secs(365 * 86_400));
+    let run = move || match builder.build() {
         Ok(runtime) => {
             runtime.block_on(work());
             runtime.shutdown_background();
         }
-        Err(error) => tracing::error!("backups cannot run: {error}"),
+        Err(error) => log!(ERROR, "backups cannot run: {error}"),
     };
     std::thread::Builder::new().name("backup".to_owned()).spawn(run).map(drop).map_err(BackupError::local)
 }

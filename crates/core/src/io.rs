@@ -15,7 +15,7 @@ use crate::peers::topics;
 pub use crate::proposal::{CommandBuffer, CommandKind, Commands, Outcome, Refused};
 pub use crate::raft::LeaderInfo;
 use crate::snapshots::Received;
-use crate::storage::{Baseline, Fetched, KnownPeer, StorageError, Write};
+use crate::storage::{Baseline, Fetched, KnownPeer, LatentDamage, StorageError, Write};
 use crate::swim;
 pub use crate::swim::{Member, MemberState, Meta};
 use crate::{CommandId, Generation, GroupId, Index, Instant, LogId, LogTime, NodeId, Run, Term, WriteSeq};
@@ -70,6 +70,8 @@ pub enum Input {
     StorageFailed(String),
     /// The reason why the storage is full, or `None` once it has space. A full storage accepts no commands.
     StorageFull(Option<String>),
+    /// The verification of old files has found this damage, or all damage is gone.
+    Verified(Option<LatentDamage>),
     Fetched(Fetched),
     Applied(Applied),
     /// The state machine host has written a snapshot, or the reason why it could not.

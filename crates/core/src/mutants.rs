@@ -433,6 +433,18 @@ mutants! {
     LagIgnored = "lag-ignored",
     /// Health: nothing reports a copy that asks for more voters than the cluster has.
     GrowthUnreported = "growth-unreported",
+    /// Health: a running node never reads its old files.
+    OldFilesNotVerified = "old-files-not-verified",
+    /// Health: a leader stops if it cannot read applied entries for a peer.
+    OldDamageFatal = "old-damage-fatal",
+    /// Health: a node reports damage in its old files, but takes no snapshot.
+    DamageNotHealed = "damage-not-healed",
+    /// Health: a node leads although its date is outvoted.
+    WrongDateLeads = "wrong-date-leads",
+    /// Health: a leader writes its own date into the log, although that is outvoted.
+    WrongDateWritten = "wrong-date-written",
+    /// Pages: a slow node takes the write lock, although other nodes write.
+    SlowWriterAdmitted = "pages-slow-writer-admitted",
     /// Slowness: the wait for votes includes the syncs, and never grows.
     ElectionOutrunsDisk = "slow-election-outruns-disk",
     /// Slowness: the other voters campaign while the successor of a leader still stores its vote.

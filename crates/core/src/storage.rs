@@ -134,6 +134,24 @@ pub enum Damaged {
     },
 }
 
+/// Damage that [`StorageWriter::verify`] has found in a storage that still works.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LatentDamage {
+    /// The file and the problem.
+    pub reason: String,
+    /// The repair needs a new snapshot that covers this entry. It is 0 if the storage has repaired the damage by
+    /// itself.
+    pub through: Index,
+}
+
+impl LatentDamage {
+    /// Describes damage.
+    pub fn new(reason: impl Into<String>, through: Index) -> Self {
+        LatentDamage { reason: reason.into(), through }
+    }
+}
+
 /// Everything that a node must know to continue after the entry `last` without the entries before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Baseline {
@@ -470,6 +488,18 @@ pub trait StorageWriter: Send {
         Ok(())
     }
 
+    /// Verifies a small part of the stored data. The caller does this about once a second, unless the storage is quick,
+    /// and writes wait meanwhile. The default verifies nothing.
+    ///
+    /// Each call returns the damage that is not repaired yet. The node then keeps a new snapshot, perhaps at the index
+    /// of the newest one, and frees the log up to it.
+    ///
+    /// # Errors
+    /// As [`StorageWriter::remember_peers`].
+    fn verify(&mut self) -> Result<Option<LatentDamage>, StorageError> {
+        Ok(None)
+    }
+
     /// Why there is no space for more runs; `None` if there is space. A full storage is not a failure.
     fn full(&self) -> Option<String>;
 
@@ -523,7 +553,8 @@ pub trait StorageReader: Send + Sync {
     /// entry. The result is empty if the group is unknown, `first` is not in the log, or `first` is after `last`.
     ///
     /// # Errors
-    /// The entries cannot be read back. The node stops its consensus.
+    /// The entries cannot be read back. If the node has applied them, it replaces them by a snapshot. Otherwise it
+    /// stops its consensus.
     fn fetch(&self, group: GroupId, first: Index, last: Index, bytes_max: usize) -> Result<Fetched, StorageError>;
 }
 

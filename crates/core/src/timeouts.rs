@@ -88,7 +88,8 @@ impl Timeouts {
     }
 
     /// How long leader tasks may run after an answered round. The answers to one heartbeat must extend a tenure until
-    /// those to the next one arrive. Our round trip is a median, and single ones of busy nodes are several times longer.
+    /// those to the next one arrive. Our round trip is a median, and single ones of busy nodes are several times
+    /// longer.
     pub(crate) fn tenure(&self) -> Duration {
         self.election_max.max(4 * self.delays.round_trip + 2 * self.heartbeat)
     }
@@ -105,6 +106,12 @@ impl Timeouts {
     /// before its first report about the others.
     pub(crate) fn catch_up(&self) -> Duration {
         self.with_commit(self.election_max)
+    }
+
+    /// The pause after an urgent leadership transfer. Writes wait during each one, so failing ones get a tenth of the
+    /// time.
+    pub(crate) fn between_transfers(&self) -> Duration {
+        10 * self.catch_up()
     }
 
     /// The farthest peer needs this time to store an entry. It counts as caught up although it lacks younger ones.

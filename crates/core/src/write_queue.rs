@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use crate::io::Input;
-use crate::storage::{Baseline, KnownPeer, StorageError, StorageWriter, Stored, Write};
+use crate::mutants::mutant;
+use crate::storage::{Baseline, KnownPeer, LatentDamage, StorageError, StorageWriter, Stored, Write};
 use crate::{Instant, Run};
 
 #[derive(Clone, Debug)]
@@ -39,6 +40,10 @@ pub struct WriteQueue {
     write_at: Instant,
     aside_at: Instant,
     rest_at: Instant,
+    /// `None` for a storage without a device.
+    verify_at: Option<Instant>,
+    /// The core was told of this damage.
+    damage: Option<LatentDamage>,
 }
 
 #[derive(Clone, Copy)]
@@ -48,12 +53,14 @@ enum Task {
     FreeLog,
     RememberPeers,
     GiveUpDamaged,
+    Verify,
     Prepare,
     Rest,
 }
 
 impl WriteQueue {
     pub fn new(writer: Box<dyn StorageWriter>) -> Self {
+        let verifies = !writer.is_quick() && !mutant!(OldFilesNotVerified);
         WriteQueue {
             writer,
             batch: Vec::new(),
@@ -68,6 +75,8 @@ impl WriteQueue {
             write_at: Instant::ZERO,
             aside_at: Instant::ZERO,
             rest_at: Instant::ZERO + IDLE,
+            verify_at: if verifies { Some(Instant::ZERO + VERIFY_EVERY) } else { None },
+            damage: None,
         }
     }
 
@@ -111,6 +120,7 @@ impl WriteQueue {
 
     /// Like [`WriteQueue::finish`], for a node that stops. Also writes the empty last batch.
     pub fn close(&mut self, now: Instant) -> Vec<Input> {
+        self.verify_at = None;
         [self.finish(now), self.finish(now + IDLE)].concat()
     }
 
@@ -129,11 +139,14 @@ impl WriteQueue {
         // Do other work after a batch, or when there is nothing to write. So neither waits long. If the storage is
         // full, this work may make room for the batch.
         let is_between = self.is_unprepared || !writes || self.is_full;
+        // A batch that waits for space may have changed the files half way.
+        let verifies = self.verify_at.is_some() && self.batch.is_empty();
         let tasks = [
             (self.snapshot.is_some() && is_between, self.aside_at, Task::KeepSnapshot),
             (self.free_until.is_some() && is_between, self.aside_at, Task::FreeLog),
             (self.peers.is_some() && is_between, self.aside_at, Task::RememberPeers),
             (self.gives_up && is_between, self.aside_at, Task::GiveUpDamaged),
+            (verifies && is_between, self.verify_at.unwrap_or_default(), Task::Verify),
             (self.is_unprepared, Instant::ZERO, Task::Prepare),
             (writes, self.write_at, Task::Write),
             (!writes && (self.is_full || self.writer.needs_idle()), self.rest_at, Task::Rest),
@@ -190,7 +203,13 @@ impl WriteQueue {
                         self.free_until = Some(baseline);
                         self.aside_at = now + FULL_RETRY;
                     }
-                    result => drop(result?),
+                    result => {
+                        result?;
+                        if self.damage.is_some() {
+                            // The damaged file is probably gone. A leader that hears this soon need not hand over.
+                            self.verify_at = Some(now);
+                        }
+                    }
                 }
                 Ok(None)
             }
@@ -214,6 +233,7 @@ impl WriteQueue {
                     result.map(|()| Some(Input::DamagedGivenUp))
                 }
             },
+            Task::Verify => self.verify(now),
             Task::Prepare => {
                 self.is_unprepared = false;
                 let result = self.writer.prepare();
@@ -227,6 +247,18 @@ impl WriteQueue {
                 let result = if self.writer.needs_idle() { self.writer.idle() } else { Ok(()) };
                 self.look(result, now)
             }
+        }
+    }
+
+    fn verify(&mut self, now: Instant) -> Result<Option<Input>, StorageError> {
+        self.verify_at = Some(now + VERIFY_EVERY);
+        match self.writer.verify() {
+            Ok(damage) if damage != self.damage => {
+                self.damage.clone_from(&damage);
+                Ok(Some(Input::Verified(damage)))
+            }
+            Ok(_) | Err(StorageError::Full(_)) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -252,6 +284,8 @@ const BATCH_BYTES_MAX: usize = 2 << 20;
 const IDLE: Duration = Duration::from_millis(100);
 // Between two deletions of old segments, commits continue.
 const FREE_PAUSE: Duration = Duration::from_millis(20);
+// With the steps of our own log, a GiB takes about an hour. That is far more often than disks fail.
+const VERIFY_EVERY: Duration = Duration::from_secs(1);
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -273,6 +307,9 @@ mod tests {
         is_open: bool,
         /// There is no space even for the empty batch at the end.
         cannot_end: bool,
+        /// Only such a storage is verified.
+        has_device: bool,
+        damage: Option<LatentDamage>,
     }
 
     impl Scripted {
@@ -301,6 +338,14 @@ mod tests {
         fn prepare(&mut self) -> Result<(), StorageError> {
             self.set(|script| script.calls.push("prepare".to_owned()));
             Ok(())
+        }
+
+        fn is_quick(&self) -> bool {
+            !self.0.lock().unwrap().has_device
+        }
+
+        fn verify(&mut self) -> Result<Option<LatentDamage>, StorageError> {
+            Ok(self.0.lock().unwrap().damage.clone())
         }
 
         fn needs_idle(&self) -> bool {
@@ -462,6 +507,19 @@ mod tests {
         queue.finish(at(1_000));
         queue.finish(at(2_000));
         assert_eq!(storage.calls(), ["write [1]", "prepare", "idle", "prepare", "prepare"]);
+    }
+
+    #[test]
+    fn the_files_are_verified_once_a_second_and_each_change_is_told_once() {
+        let storage = Scripted::default();
+        storage.set(|script| {
+            (script.has_device, script.damage) = (true, Some(LatentDamage::new("a bit", crate::Index(7))))
+        });
+        let mut queue = WriteQueue::new(Box::new(storage.clone()));
+        assert_eq!([999, 1_000, 2_000].map(|millis| queue.finish(at(millis)).len()), [0, 1, 0]);
+        assert_eq!(queue.poll_timeout(), Some(at(3_000)));
+        storage.set(|script| script.damage = None);
+        assert_eq!(told(queue.finish(at(3_000))), ["Verified(None)"]);
     }
 
     #[test]

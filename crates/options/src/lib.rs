@@ -9,7 +9,7 @@ mod values;
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -246,10 +246,14 @@ fn print_help_or_refusal(error: clap::Error, command: &clap::Command) -> ExitCod
 
 /// Prints why the node did not start, or why it stopped.
 fn failed(error: slimcluster::Error) -> ExitCode {
-    match &error {
-        slimcluster::Error::Start(error) => eprintln!("{}", with_options(error)),
-        error => eprintln!("{error}"),
-    }
+    let text = match &error {
+        slimcluster::Error::Start(error) => with_options(error),
+        error => error.to_string(),
+    };
+    // The supervisor must get the exit even if the pipe of the output is full.
+    let (printed, waiting) = std::sync::mpsc::channel();
+    let _ = std::thread::Builder::new().spawn(move || printed.send(writeln!(io::stderr(), "{text}")));
+    let _ = waiting.recv_timeout(std::time::Duration::from_secs(5));
     match error {
         // An I/O error means that the HTTP server did not start, for example because its address is in use.
         slimcluster::Error::Start(_) | slimcluster::Error::Io(_) | slimcluster::Error::Extension(_) => {

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use slimcluster::status::ShownProblem;
-use slimcluster::{BoxError, Hold, Problem, ProblemKind, metrics};
+use slimcluster::{BoxError, Hold, Problem, ProblemKind, log, metrics};
 use slimcluster_queue::Queues;
 use slimcluster_queue::intake::Intake;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -132,7 +132,13 @@ impl Relay {
         if last_reason != Some(reason) {
             let node = self.queues.cluster().node_name();
             let database = self.table.0.name();
-            tracing::warn!(node, database, queue, "jobs stay in the table slimcluster_outbox: {reason}");
+            log!(
+                WARN,
+                node,
+                database,
+                queue = queue.map(str::to_owned),
+                "jobs stay in the table slimcluster_outbox: {reason}"
+            );
         }
     }
 }

@@ -21,6 +21,9 @@ pub trait Host: Send + Sync {
     /// The host must call [`Pages::step_checkpoint`] until that returns false.
     fn wake_checkpoint(&self);
 
+    /// The store replaces a damaged file from its memory. The operator should check the disk.
+    fn on_repair(&self, _damage: &str) {}
+
     /// Readers get the version after this commit from now on. The call may repeat.
     fn on_version(&self, _head: CommitId) {}
 }

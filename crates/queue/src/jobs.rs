@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use slimcluster::{ApplyContext, LogTime, Replicated, StateMachine, WallTime};
+use slimcluster::{ApplyContext, LogTime, Replicated, StateMachine};
 
 use crate::service::QueueService;
 use crate::state::{Backlog, Command, Counts, JobId, Reply, StoredJob};
@@ -75,7 +75,7 @@ impl<J> Jobs<J> {
 
     /// The numbers of the queue at its last change.
     pub fn counts(&self) -> Counts {
-        self.backlog.counts(WallTime(0))
+        self.backlog.counts_at_last_change()
     }
 
     /// Like [`Queue::job`].

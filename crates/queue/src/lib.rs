@@ -43,6 +43,7 @@ mod rescuer;
 mod service;
 mod state;
 mod store;
+mod warnings;
 mod worker;
 
 pub use error::QueueError;

@@ -1,13 +1,10 @@
 //! The operations of operators on one queue.
 
-use std::time::SystemTime;
-
 use slimcluster::SubmitError;
 
 use crate::Queue;
 use crate::error::{QueueError, check_name};
 use crate::limits::KEY_BYTES_MAX;
-use crate::new_job::wall_time;
 use crate::state::{Backlogs, Command, Counts, JobFilter, JobId, JobState, Page, Reply, StoredJob};
 
 impl<J> Queue<J> {
@@ -16,7 +13,7 @@ impl<J> Queue<J> {
     /// # Errors
     /// [`QueueError::Read`]. It is safe to try again.
     pub async fn counts(&self) -> Result<Counts, QueueError> {
-        self.read(|queue| queue.counts(wall_time(SystemTime::now()))).await
+        self.read(|queue| queue.counts(self.cluster().wall_time())).await
     }
 
     /// The job with this id. Returns `None` once it has finished, or was cancelled or deleted.

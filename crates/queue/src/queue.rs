@@ -109,6 +109,7 @@ impl<J> Queue<J> {
     /// queues of [`Queues`](crate::Queues) together have at most 1 GiB.
     #[must_use]
     pub fn with_bytes_max(self, bytes: u64) -> Self {
+        self.service.sizes.note(&self.name, bytes);
         Queue { bytes_max: Some(bytes), ..self }
     }
 

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
 
 use slimcluster::metrics::{ShownTable, Table};
 use slimcluster::{ReadError, Refused, Replicated, SubmitError};
 use tokio::task::AbortHandle;
 
-use crate::new_job::wall_time;
 use crate::state::{Backlogs, Command, Counts, Machine, Reply};
 use crate::store::QueueStore;
+use crate::warnings::{self, Sizes};
 use crate::{QueueError, rescuer};
 
 pub(crate) struct QueueService {
@@ -19,7 +18,8 @@ pub(crate) struct QueueService {
     pub name: Arc<str>,
     /// Our own state machine, and whether it is known to be in use.
     own_machine: Option<(Replicated<Machine>, AtomicBool)>,
-    rescuer: AbortHandle,
+    pub sizes: Arc<Sizes>,
+    tasks: [AbortHandle; 2],
     _table: ShownTable,
 }
 
@@ -29,6 +29,9 @@ impl QueueService {
         // Nodes of earlier releases compete for a lock with this name.
         let rescuer =
             tokio::spawn(rescuer::run(Arc::clone(&store), format!("slimcluster/keeper/{name}"))).abort_handle();
+        let sizes = Arc::default();
+        let warnings =
+            tokio::spawn(warnings::run(Arc::clone(&store), Arc::clone(&sizes), own_machine.is_some())).abort_handle();
         let shown = Arc::clone(&store);
         let table = store.cluster().show_table(table(), move || rows(&*shown));
         let own_machine = own_machine.map(|machine| (machine, AtomicBool::new(false)));
@@ -37,7 +40,8 @@ impl QueueService {
             #[cfg(feature = "http")]
             name: name.into(),
             own_machine,
-            rescuer,
+            sizes,
+            tasks: [rescuer, warnings],
             #[cfg(feature = "http")]
             _table: crate::http::page::add_actions(table, _service.clone()),
             #[cfg(not(feature = "http"))]
@@ -89,7 +93,7 @@ impl QueueService {
 
 impl Drop for QueueService {
     fn drop(&mut self) {
-        self.rescuer.abort();
+        self.tasks.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -120,7 +124,7 @@ fn table() -> Table {
 
 /// A node that has not caught up yet shows no queue.
 fn rows(store: &dyn QueueStore) -> Vec<(String, Vec<u64>)> {
-    let now = wall_time(SystemTime::now());
+    let now = store.cluster().wall_time();
     let mut rows = Vec::new();
     let _ = store.read_local(&mut |queues: &dyn Backlogs| {
         for (name, queue) in queues.all() {

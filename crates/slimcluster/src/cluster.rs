@@ -12,7 +12,6 @@ use slimcluster_core::swim::TagError;
 use slimcluster_core::{NodeId, WallTime};
 use tokio::sync::oneshot;
 
-use crate::StateMachine;
 use crate::boxed::SyncBoxFuture;
 use crate::driver::{Attached, Request, Shared, StopPhase, Traced, View, Wakers};
 use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
@@ -24,6 +23,7 @@ use crate::services::Services;
 use crate::settings::builder::check_http;
 use crate::status::{Leader, Member, MemberState, Status};
 use crate::time::{Time, until};
+use crate::{StateMachine, log};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.
 ///
@@ -280,7 +280,7 @@ impl Cluster {
     /// address is ignored, with a warning.
     pub fn advertise_http(&self, address: Option<String>) {
         if let Some(Err(error)) = address.as_deref().map(check_http) {
-            return tracing::warn!(node = self.node_name(), "{error}");
+            return log!(WARN, node = self.node_name(), "{error}");
         }
         self.shared().advertise(|meta| meta.http = address);
     }
@@ -449,7 +449,7 @@ impl Cluster {
             shared.drained.send_replace(true);
             shared.announce_change();
             let text = "an operator has taken the work from this node; a restart ends this";
-            tracing::info!(node = self.node_name(), "{text}");
+            log!(INFO, node = self.node_name(), "{text}");
             shared.note(text.to_owned(), None);
             Ok(())
         })

@@ -44,7 +44,10 @@ pub(crate) fn cause_of(problem: &Problem) -> Option<Cause> {
     match problem.kind {
         Behind => Some(Cause::Behind),
         SlowNode => Some(Cause::Slow),
-        Stalled | StateOnDisk | SlowWriter | NeedsRestart => Some(Cause::CannotServe),
+        Stalled | StateOnDisk | SlowWriter => Some(Cause::CannotServe),
+        NeedsRestart => Some(Cause::Hung),
+        LogBlocked => Some(Cause::LogBlocked),
+        NearLimit | MemoryLow => Some(Cause::NearLimit),
         _ => None,
     }
 }

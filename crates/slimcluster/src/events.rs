@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use slimcluster_core::ClusterUuid;
 use tokio::sync::broadcast;
 
+use crate::driver::Clock;
 use crate::status::{Leader, Member};
 
 /// Something that happened in the cluster.
@@ -119,12 +120,12 @@ pub(crate) const EVENTS_KEPT: usize = 1024;
 #[derive(Debug)]
 pub struct Events {
     receiver: broadcast::Receiver<Event>,
-    started: SystemTime,
+    clock: Clock,
 }
 
 impl Events {
-    pub(crate) fn new(receiver: broadcast::Receiver<Event>, started: SystemTime) -> Self {
-        Events { receiver, started }
+    pub(crate) fn new(receiver: broadcast::Receiver<Event>, clock: Clock) -> Self {
+        Events { receiver, clock }
     }
 
     /// Waits for the next event. Returns `None` once the node has stopped. Dropping the future loses no event. A
@@ -134,7 +135,7 @@ impl Events {
             Ok(event) => Some(event),
             Err(broadcast::error::RecvError::Lagged(count)) => {
                 let at = SystemTime::now();
-                let since_start = at.duration_since(self.started).unwrap_or_default();
+                let since_start = self.clock.elapsed();
                 Some(Event { at, since_start, kind: EventKind::Missed(count) })
             }
             Err(broadcast::error::RecvError::Closed) => None,

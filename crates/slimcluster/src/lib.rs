@@ -90,6 +90,7 @@ pub mod disk;
 pub mod events;
 #[cfg(feature = "http")]
 pub mod http;
+pub mod logging;
 pub mod metrics;
 pub mod prelude;
 pub mod settings;

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::boxed::SyncBoxFuture;
 use crate::driver::{OwnServer, StopPhase};
-use crate::{BoxError, Cluster, Error, Result};
+use crate::{BoxError, Cluster, Error, Result, log};
 
 impl Cluster {
     /// Runs a server of your own, and stops the node after it. Let the server end with [`Cluster::stopping`].
@@ -64,7 +64,7 @@ impl Cluster {
                 () = stopped => {}
                 () = self.stop_after_failure() => {}
                 () = self.stop_is_late() => {
-                    tracing::warn!(node = self.node_name(), "the node has not stopped in time");
+                    log!(WARN, node = self.node_name(), "the node has not stopped in time");
                     self.shared().request_stop();
                 }
             }
@@ -75,7 +75,7 @@ impl Cluster {
     async fn stop_after_failure(&self) {
         let failed = self.shared().failed.subscribe().wait_for(Option::is_some).await.map(|reason| reason.clone());
         if let Ok(Some(reason)) = failed {
-            tracing::error!(node = self.node_name(), "stopping: {reason}");
+            log!(ERROR, node = self.node_name(), "stopping: {reason}");
         }
         self.shared().request_stop();
         pending().await

@@ -63,7 +63,7 @@ kinds! {
     /// This node is stopping, or its consensus has stopped.
     Stopped = "stopped", true, "If that is not intended, remove the cause and start the node again";
     /// The thread that runs this node stands still.
-    Stalled = "stalled", true, "Check that the log output of the process is read, and that no plug-in blocks";
+    Stalled = "stalled", true, "Check that no plug-in and no inline state machine blocks, for example on a log line";
     /// A state machine is missing on this node, or has failed.
     StateMachine = "state_machine", true, "Deploy a build that can apply the command. If this is another program, correct its seeds";
     /// This node needs seconds to apply a command.
@@ -89,7 +89,7 @@ kinds! {
         "Start it, or check the network, also for large packets. If it is lost, start another node";
     /// A voter answers, but does not store new entries in time.
     VoterBehind = "voter_behind", false, "If this lasts, check its disk, and whether large packets reach it";
-    /// The storage of a voter is full, its disk was slow, or one of its state machines cannot apply commands.
+    /// The storage of a voter is full or damaged, its disk was slow, or one of its state machines applies nothing.
     VoterUnfit = "voter_unfit", false, "The status of that node names the reason";
     /// The cluster has fewer voters than it should have, or exactly two.
     FewVoters = "few_voters", false, "Start another node, or change the number with `slimcluster voters`";
@@ -100,7 +100,7 @@ kinds! {
         "Make the commands deterministic. Then stop the node that is wrong, delete its data, and start it again";
     /// A node of another cluster with the same cluster id and key speaks to this node.
     OtherCluster = "other_cluster", false, io::Problem::OTHER_CLUSTER_REMEDY;
-    /// A caller of a state machine on disk will wait forever.
+    /// A caller of a state machine on disk will wait forever, or the event loop has stood still for 30 s.
     NeedsRestart = "needs_restart", false, "Start the process again";
     /// A migration of a database has failed. It has changed nothing.
     Migration = "migration_failed", false, "Correct the migration or the data, and deploy again";
@@ -134,6 +134,16 @@ kinds! {
         "Check SLIMCLUSTER_BACKUP, and start the node with `slimcluster_backup::start(builder).await?`";
     /// A kind that an extension declares. [`Problem::name`] and [`Problem::remedy`] describe it.
     Custom = "custom", false, "See the documentation of the program";
+    /// An old file of this node is damaged, and the node has not replaced it yet.
+    Damaged = "damaged", false, "Do not restart this node until it has replaced the file by itself. Then check its disk";
+    /// A majority of the voters has another date than this node.
+    WrongDate = "wrong_date", false, "Let NTP set the clock of this host; the node needs no restart";
+    /// The dates of the voters differ, and none has a majority.
+    DatesDiffer = "dates_differ", false, "Let NTP set the clocks of all hosts. Until then, the leader's date counts";
+    /// The log output of this process takes no lines. The node works on.
+    LogBlocked = "log_blocked", false, "Check the log collector, or whatever else reads the output of this process";
+    /// Four fifths of a limit are in use, such as the number of queues.
+    NearLimit = "near_limit", false, "Delete what is no longer needed, or raise the limit if it is a setting";
 }
 
 impl Problem {
@@ -178,6 +188,9 @@ impl Problem {
             io::ProblemKind::SlowNode => ProblemKind::SlowNode,
             io::ProblemKind::VoterSlow => ProblemKind::VoterSlow,
             io::ProblemKind::SlowDisk => ProblemKind::SlowDisk,
+            io::ProblemKind::Damaged => ProblemKind::Damaged,
+            io::ProblemKind::WrongDate => ProblemKind::WrongDate,
+            io::ProblemKind::DatesDiffer => ProblemKind::DatesDiffer,
         };
         Problem::new(kind, &problem.text)
     }

@@ -1,4 +1,4 @@
-//! Decides whether a node can take requests.
+//! Decides whether a node can take requests, and whether it needs a restart.
 
 use slimcluster_core::health::Cause;
 
@@ -16,6 +16,13 @@ impl Cluster {
         let may_lack_database =
             matches!(status.stage, Stage::WaitingForMachine { .. }) && !self.shared().disks.all().is_empty();
         Some(if may_lack_database { format!("{reason}. {LATE_DATABASES}") } else { reason })
+    }
+
+    /// The reason why only a restart helps this process, or `None`. `GET /livez` answers with this. A lost majority is
+    /// no such reason, but an event loop that has stood still for 30 s is.
+    pub fn why_not_alive(&self) -> Option<String> {
+        let status = self.status();
+        if status.condition.0.has(Cause::Hung) { Some(explain(&status, Cause::Hung)) } else { None }
     }
 }
 
@@ -41,9 +48,12 @@ fn judge(status: &Status, has_consensus: bool) -> Option<String> {
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
         return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
     }
-    let cause = cause?;
+    Some(explain(status, cause?))
+}
+
+fn explain(status: &Status, cause: Cause) -> String {
     let problem = status.problems.iter().find(|problem| cause_of(problem) == Some(cause));
-    Some(problem.map_or_else(|| format!("{cause:?}"), Problem::to_string))
+    problem.map_or_else(|| format!("{cause:?}"), Problem::to_string)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::versions::MachineVersions;
 
 pub use crate::condition::Condition;
 pub use crate::problem::{Problem, ProblemKind};
-pub use crate::services::ShownProblem;
+pub use crate::services::{LimitWarning, ShownProblem};
 pub use slimcluster_core::health::SqlWrites;
 pub use slimcluster_core::io::{MemberState, Receiving, Role, Stage};
 pub use slimcluster_core::storage::{StoredLog, StoredSnapshot};

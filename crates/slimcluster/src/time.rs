@@ -21,9 +21,9 @@ impl Time {
         Duration::from_micros(self.skipped_micros.load(Ordering::SeqCst))
     }
 
-    /// The wall clock. A clock that is set to a time before 1970 counts as 1970.
+    /// The wall clock, with the time that a test has skipped.
     pub fn wall(&self) -> WallTime {
-        WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + self.skipped()
+        system_date() + self.skipped()
     }
 
     pub async fn sleep(&self, time: Duration) {
@@ -48,6 +48,11 @@ impl Time {
     pub fn wake_sleepers(&self) {
         self.has_skipped.notify_waiters();
     }
+}
+
+/// A clock that is set to a time before 1970 counts as 1970.
+pub(crate) fn system_date() -> WallTime {
+    WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Waits for `work` until `deadline` in real time. A paused clock of tokio jumps to the next timer at once, although

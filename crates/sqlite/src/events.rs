@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use slimcluster::disk::event_name;
-use slimcluster::{ApplyContext, Codec as _, Index, MessagePack, StateEvent, WallTime};
+use slimcluster::{ApplyContext, Codec as _, Index, MessagePack, StateEvent, WallTime, log};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::build::Build;
@@ -126,7 +126,7 @@ impl Events {
                     Content::Repeated(_) => "its command gives another one here: name it in DatabaseBuilder::event",
                     Content::TooLarge => "it takes more than 1 MiB: emit less, and name it in DatabaseBuilder::event",
                 };
-                tracing::warn!("the subscribers of {name} miss an event of entry {}, because {reason}", cx.index());
+                log!(WARN, "the subscribers of {name} miss an event of entry {}, because {reason}", cx.index());
                 cx.emit_lost(name);
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use slimcluster::Cluster;
+use slimcluster::{Cluster, log};
 use slimcluster::{ProblemKind, Refused, SubmitError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -111,12 +111,12 @@ impl Migrator {
                 Ok(Some(reason)) => {
                     machine.report_problem(ProblemKind::Migration, None);
                     if !matches!(self.stage.send_replace(Stage::Deferred(reason.clone())), Stage::Deferred(_)) {
-                        tracing::info!(node, database, "a migration waits until {reason}");
+                        log!(INFO, node, database, "a migration waits until {reason}");
                     }
                     sleep(LONG_PAUSE).await;
                 }
                 Err(error @ Error::Migration { .. }) => {
-                    tracing::error!(node, database, "{error}");
+                    log!(ERROR, node, database, "{error}");
                     machine.report_problem(ProblemKind::Migration, Some(format!("in {database:?}, {error}")));
                     let before = self.circumstances().await;
                     self.stage.send_replace(Stage::Ended(Err(error)));
@@ -185,7 +185,7 @@ impl Migrator {
             Ok(_) => {
                 let node = engine.machine.cluster().node_name();
                 let database = engine.machine.name();
-                tracing::info!(node, database, "migration {number} is applied");
+                log!(INFO, node, database, "migration {number} is applied");
                 Ok(None)
             }
         }

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use slimcluster::http::DelegateToLeader;
-use slimcluster::{Cluster, Member};
+use slimcluster::{Cluster, Member, log};
 use tower::{Layer, Service};
 
 use crate::address::Reads;
@@ -74,7 +74,7 @@ impl Confirm {
 fn forwarding(replica: &Replica) -> DelegateToLeader {
     let cluster = replica.cluster().clone();
     if let Err(error) = cluster.tag(TAG.0, TAG.1) {
-        tracing::warn!(node = cluster.node_name(), "other copies will not forward their writes to this one: {error}");
+        log!(WARN, node = cluster.node_name(), "other copies will not forward their writes to this one: {error}");
     }
     replica.requests.are_forwarded.send_replace(true);
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);

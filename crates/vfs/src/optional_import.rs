@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use slimcluster::discovery::BoxFuture;
-use slimcluster::{Cluster, Problem};
+use slimcluster::{Cluster, Problem, log};
 use tokio::time::sleep;
 
 use crate::replica::Replica;
@@ -57,7 +57,7 @@ impl DatabaseFile {
                 () = all_lack_file(replica) => {
                     let node = replica.cluster().node_name();
                     let file = std::path::absolute(file).map_err(transfer::at(file))?;
-                    tracing::warn!(node, "no copy has {}, so the database {:?} begins empty", file.display(), self.name());
+                    log!(WARN, node, "no copy has {}, so the database {:?} begins empty", file.display(), self.name());
                 }
             }
             Ok(false)

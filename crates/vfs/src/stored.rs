@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use slimcluster::{Cluster, ReplicateError};
+use slimcluster::{Cluster, ReplicateError, log};
 use slimcluster_pages::VARIANT;
 use tokio::sync::Mutex;
 
@@ -90,7 +90,7 @@ async fn follow(cluster: Cluster) {
             if let Err(error) = start(&cluster, &name, Options::default()).await
                 && failed.insert(name)
             {
-                tracing::warn!(node = cluster.node_name(), "{error}");
+                log!(WARN, node = cluster.node_name(), "{error}");
             }
         }
         drop(alone);
@@ -104,7 +104,7 @@ async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Re
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
     if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
         let remedy = "let tenants share a database, or use several clusters";
-        tracing::warn!(node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");
+        log!(WARN, node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");
     }
     Ok(replica)
 }

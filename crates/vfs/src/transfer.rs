@@ -10,7 +10,7 @@ use std::time::Duration;
 use libsqlite3_sys::{
     SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI, SQLITE_READONLY,
 };
-use slimcluster::Lock;
+use slimcluster::{Lock, log};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::address::Reads;
@@ -40,11 +40,7 @@ pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
     }
     match copy_in(replica, path) {
         Ok(()) => {
-            tracing::info!(
-                node = replica.cluster().node_name(),
-                "{} is imported: you may move it away",
-                path.display()
-            );
+            log!(INFO, node = replica.cluster().node_name(), "{} is imported: you may move it away", path.display());
             Ok(true)
         }
         Err(error) => match needs_import(replica) {
@@ -61,7 +57,7 @@ fn import_lock(replica: &Replica) -> Lock {
 /// Often only one copy has the file. It needs the others for a majority, so they must not end with an error.
 fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
     let node = replica.cluster().node_name();
-    tracing::info!(node, "{} does not exist here, so this copy waits for the import of another one", path.display());
+    log!(INFO, node, "{} does not exist here, so this copy waits for the import of another one", path.display());
     let lock = import_lock(replica);
     let mut seen = replica.now();
     while replica.now().since(seen) < OTHERS_BEGIN_WITHIN && !replica.pages.is_imported() {
@@ -135,7 +131,7 @@ fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
         Ok(_) => Ok(source),
         // The schema needs a function or a module that only the program's own connections have.
         Err(error @ SqliteError { code: SQLITE_ERROR, .. }) => {
-            tracing::warn!("{} cannot be checked, so run `PRAGMA integrity_check` yourself: {error}", path.display());
+            log!(WARN, "{} cannot be checked, so run `PRAGMA integrity_check` yourself: {error}", path.display());
             Ok(source)
         }
         Err(error) => Err(error),

@@ -1,6 +1,7 @@
 //! A layer over [`Disk`] that completes short reads and writes. Its errors name the file and the operation.
 
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -265,6 +266,10 @@ impl StoreFile {
             return Ok(());
         }
         self.file.drop_cache().map_err(|error| self.failed("drop the cached pages of", error))
+    }
+
+    pub fn drop_cached(&self, bytes: Range<u64>) -> Result<(), WalError> {
+        self.file.drop_cached(bytes).map_err(|error| self.failed("drop the cached pages of", error))
     }
 
     /// Whether a clone of this handle exists.

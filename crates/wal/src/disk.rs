@@ -3,6 +3,7 @@
 //! The log uses files only through these traits, so that the simulator can put a faulty disk below the log.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -72,4 +73,9 @@ pub trait DiskFile: Send + Sync {
 
     /// Drops the cached pages of the file, so that later reads come from the disk itself.
     fn drop_cache(&self) -> io::Result<()>;
+
+    /// Like [`DiskFile::drop_cache`], but the pages outside of `bytes` may stay.
+    fn drop_cached(&self, _bytes: Range<u64>) -> io::Result<()> {
+        self.drop_cache()
+    }
 }

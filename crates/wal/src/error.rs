@@ -101,6 +101,11 @@ fn remedy(source: &io::Error) -> &'static str {
 }
 
 impl WalError {
+    /// The text for a running node, which repairs damage without a restart.
+    pub(crate) fn without_remedy(&self) -> String {
+        if let WalError::Damaged(damage) = self { damage.to_string() } else { self.to_string() }
+    }
+
     pub fn is_retryable(&self) -> bool {
         matches!(self, WalError::Full { .. })
     }

@@ -90,6 +90,25 @@ impl HardStateFile {
         Ok(())
     }
 
+    /// Fails unless the next open would find the current state.
+    pub fn verify(&self, directory: &Directory) -> Result<(), WalError> {
+        if HardStateFile::open(directory, self.slot.store)?.slot != self.slot {
+            return Err(self.file.damaged(0, "the newest term and vote no longer verify"));
+        }
+        Ok(())
+    }
+
+    /// Writes the current state into a new file. The new file stays open across its rename: otherwise a lack of
+    /// descriptors could leave the next vote in the deleted one.
+    pub fn replace(&mut self, directory: &Directory) -> Result<(), WalError> {
+        let file = directory.create_anew(&format!("{NAME}.new"))?;
+        file.write_zeros(0, 2 * SLOT_BYTES)?;
+        file.write_all(&frame::encode(MAGIC, &encode(&self.slot))?, place(&file, self.slot.number) * SLOT_BYTES)?;
+        file.sync()?;
+        self.file = directory.rename_open(file, NAME)?;
+        directory.sync()
+    }
+
     pub fn file(&self) -> &StoreFile {
         &self.file
     }

@@ -47,6 +47,7 @@ mod peers;
 
 mod index;
 mod reader;
+mod scrub;
 mod snapshots;
 mod spare;
 mod storage;
@@ -75,5 +76,5 @@ pub use reader::WalReader;
 pub use record::RecordKind;
 pub use snapshots::{SnapshotSummary, Snapshots};
 pub use states::{Agreement, Flaw, StateOnDisk};
-pub use std_disk::StdDisk;
+pub use std_disk::{StdDisk, drop_cached};
 pub use wal::{Space, Wal};

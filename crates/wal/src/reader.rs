@@ -1,7 +1,7 @@
 //! Reads runs (consecutive entries of one term) back from the log.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use bytes::Bytes;
 use slimcluster_core::storage::Fetched;
@@ -22,6 +22,8 @@ const REACH: usize = 64 << 10;
 pub(crate) struct Shared {
     pub live: RwLock<Live>,
     pub poisoned: OnceLock<String>,
+    /// The segment in which a reader has last met damage, and the reason. The writer takes it for its repair.
+    pub unreadable: Mutex<Option<(u64, String)>>,
 }
 
 #[derive(Default)]
@@ -55,7 +57,11 @@ impl WalReader {
         }
         let mut gathering = Gathering { next: first, last, bytes_left: bytes_max, runs: Vec::new() };
         for (stretch, file) in self.covering(first, last, bytes_max as u64) {
-            if !self.read_stretch(&stretch, &file, &mut gathering)? {
+            let wants_more = self.read_stretch(&stretch, &file, &mut gathering).inspect_err(|error| {
+                *self.shared.unreadable.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some((stretch.segment, error.without_remedy()));
+            })?;
+            if !wants_more {
                 break;
             }
         }

@@ -252,7 +252,8 @@ fn keep(
         let length = segment.length;
         let after = replay.ends.get(&number).copied().unwrap_or_default();
         if at < end.at {
-            closed.push_back(Closed { number, length, after });
+            let used = replay.used.get(&number).copied().unwrap_or_default();
+            closed.push_back(Closed { number, length, used, after });
         } else if at == end.at {
             current = Some(Current { number, file: file.clone(), length, used: end.offset, after });
         } else if current.as_ref().is_some_and(|current| current.number + 1 == segment.number) {
@@ -299,7 +300,7 @@ fn keep(
     let kept = snapshots::Sizes::found(&directory, &names, recovered.snapshots.last())?;
     let newest_snapshot = Newest::default();
     newest_snapshot.set(newest);
-    let shared = Shared { live: live.into(), poisoned: Default::default() };
+    let shared = Shared { live: live.into(), ..Shared::default() };
     let mut wal = Wal::assemble(Parts {
         directory,
         damaged,
@@ -317,6 +318,7 @@ fn keep(
         kept,
         newest_snapshot,
         needs_idle_record: !replay.ends_empty,
+        scrub: Default::default(),
     });
     wal.close_torn_batch()?;
     if begins_anew && let Some(newest) = recovered.snapshots.last() {

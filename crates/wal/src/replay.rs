@@ -22,6 +22,8 @@ pub(crate) struct Replay {
     is_whole: bool,
     /// For each segment, the end of the log when it was begun.
     pub ends: BTreeMap<u64, Index>,
+    /// For each segment, the offset after its last record.
+    pub used: BTreeMap<u64, u64>,
     pub index: RunIndex,
     pub tail: Tail,
     /// The highest number of a write to `hardstate` that any record names.
@@ -38,6 +40,7 @@ impl Replay {
             is_joined: is_whole,
             is_whole,
             ends: BTreeMap::new(),
+            used: BTreeMap::new(),
             index: RunIndex::default(),
             tail,
             hard_state_number: 0,
@@ -63,6 +66,7 @@ impl Replay {
     /// Adds a record. A record that contradicts earlier records counts as damage, even if its checksum is valid.
     pub fn record(&mut self, found: &Found<'_>) -> Result<(), WalError> {
         let damaged = |what: String| Err(found.file.damaged(found.header.offset, what));
+        self.used.insert(found.segment, found.header.end());
         self.ends_empty = found.kind == RecordKind::Empty;
         self.hard_state_number = self.hard_state_number.max(found.header.hard_state_number);
         match found.kind {

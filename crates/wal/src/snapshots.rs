@@ -131,6 +131,21 @@ pub(crate) fn examine(
     indices.into_iter().map(examine).collect()
 }
 
+/// Reads one piece from the disk, and the baseline with the first one. Returns whether another piece follows.
+pub(crate) fn verify_piece(directory: &Directory, store: StoreId, index: Index, piece: u64) -> Result<bool, WalError> {
+    let snapshot = StoredSnapshot { file: directory.open(&name(index))?, store, index };
+    let file = &snapshot.file;
+    let offset = BASELINE_BYTES + piece * FRAME_BYTES;
+    // Only whole pages leave the cache, so the range begins before the piece.
+    file.drop_cached(offset - BASELINE_BYTES..offset + FRAME_BYTES)?;
+    if piece == 0 && frame::read(file, BASELINE, 0)?.and_then(|head| snapshot.described_by(&head)).is_none() {
+        return Err(file.damaged(0, "the baseline of the snapshot does not verify"));
+    }
+    let bytes =
+        snapshot.piece(piece)?.ok_or_else(|| file.damaged(offset, "a piece of the snapshot does not verify"))?;
+    Ok(bytes.len() == PIECE_BYTES)
+}
+
 /// Where the log begins.
 pub(crate) struct Beginning {
     pub baseline: Baseline,
@@ -171,6 +186,10 @@ impl Sizes {
         Ok(Sizes(measured.collect::<Result<_, WalError>>()?))
     }
 
+    pub fn indices(&self) -> impl Iterator<Item = Index> {
+        self.0.keys().copied()
+    }
+
     pub fn largest(&self) -> u64 {
         self.0.values().copied().max().unwrap_or_default()
     }
@@ -179,13 +198,14 @@ impl Sizes {
         self.0.last_key_value().map(|(&index, &bytes)| storage::StoredSnapshot { index, bytes })
     }
 
-    /// Renames a complete snapshot, so that it counts. Then deletes all but the newest ones.
-    pub fn add(&mut self, directory: &Directory, new: Index, bytes: u64) -> Result<(), WalError> {
+    /// Renames a complete snapshot, so that it counts. Then deletes all but the newest ones, and those up to `damaged`.
+    pub fn add(&mut self, directory: &Directory, new: Index, bytes: u64, damaged: Index) -> Result<(), WalError> {
         // After a lack of file descriptors, the caller tries again. So nothing after the rename may need one.
         let names = directory.list()?;
         directory.rename(&unfinished_name(new), &name(new))?;
         directory.sync()?;
         self.0.insert(new, bytes);
+        self.0.retain(|index, _| *index > damaged || *index >= new);
         while self.0.len() > KEPT {
             self.0.pop_first();
         }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -202,6 +203,21 @@ impl DiskFile for StdFile {
         rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?;
         Ok(())
     }
+
+    fn drop_cached(&self, bytes: Range<u64>) -> io::Result<()> {
+        drop_cached(&self.0, bytes)
+    }
+}
+
+/// Asks the system to read these bytes from the disk next time. Not all systems can do that.
+pub fn drop_cached(file: &File, bytes: Range<u64>) -> io::Result<()> {
+    #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
+    if let Some(length) = std::num::NonZero::new(bytes.end.saturating_sub(bytes.start)) {
+        rustix::fs::fadvise(file, bytes.start, Some(length), rustix::fs::Advice::DontNeed)?;
+    }
+    #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
+    let _ = (file, bytes);
+    Ok(())
 }
 
 #[cfg(test)]

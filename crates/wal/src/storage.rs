@@ -1,7 +1,7 @@
 //! The storage traits of the core, implemented by the log.
 
 use slimcluster_core::storage::{
-    Baseline, Fetched, KnownPeer, StorageError, StorageReader, StorageWriter, Stored, Write,
+    Baseline, Fetched, KnownPeer, LatentDamage, StorageError, StorageReader, StorageWriter, Stored, Write,
 };
 use slimcluster_core::{GroupId, Index};
 
@@ -23,6 +23,10 @@ impl StorageWriter for Wal {
 
     fn idle(&mut self) -> Result<(), StorageError> {
         Ok(Wal::idle(self)?)
+    }
+
+    fn verify(&mut self) -> Result<Option<LatentDamage>, StorageError> {
+        Ok(Wal::verify(self)?)
     }
 
     fn full(&self) -> Option<String> {
@@ -55,7 +59,8 @@ impl StorageWriter for Wal {
 
 impl StorageReader for WalReader {
     fn fetch(&self, group: GroupId, first: Index, last: Index, bytes_max: usize) -> Result<Fetched, StorageError> {
-        Ok(WalReader::fetch(self, group, first, last, bytes_max)?)
+        WalReader::fetch(self, group, first, last, bytes_max)
+            .map_err(|error| StorageError::Failed(error.without_remedy()))
     }
 }
 

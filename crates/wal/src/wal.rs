@@ -17,6 +17,7 @@ use crate::index::Location;
 use crate::mutants::mutant;
 use crate::reader::Shared;
 use crate::record::{self, Link, RecordKind, RecordWriter};
+use crate::scrub::Scrub;
 use crate::segment::{self, Checkpoint};
 use crate::snapshots::{Newest, Sizes};
 use crate::{
@@ -68,12 +69,14 @@ pub(crate) struct Parts {
     pub kept: Sizes,
     pub newest_snapshot: Newest,
     pub needs_idle_record: bool,
+    pub scrub: Scrub,
 }
 
 impl Parts {
     fn is_oldest_covered(&self, baseline: &Baseline) -> bool {
         let second = self.closed.get(1).map_or(self.current.after, |second| second.after);
-        !self.closed.is_empty() && second <= baseline.last.index
+        // A new leader may have cut the log back since then.
+        !self.closed.is_empty() && second.min(self.log.last().index) <= baseline.last.index
     }
 
     /// Removes one segment and syncs. After a power loss, a gap in the log must always mean damage.
@@ -85,6 +88,11 @@ impl Parts {
         let file = live.files.remove(&number);
         drop(live);
         let is_usual = length == segment::length(self.current.number + 1, self.options.segment_bytes);
+        if self.scrub.distrusts(number) {
+            // The damage may be that the file is missing.
+            self.directory.give_up(&segment::name(number))?;
+            return self.directory.sync();
+        }
         // A reader that still has the file would mistake new records for damage.
         if file.is_some_and(|file| !file.is_shared()) && wants_spare && is_usual {
             self.spares.keep(&self.directory, &segment::name(number))?;
@@ -117,6 +125,7 @@ pub(crate) struct Current {
 pub(crate) struct Closed {
     pub number: u64,
     pub length: u64,
+    pub used: u64,
     pub after: Index,
 }
 
@@ -285,8 +294,11 @@ impl Wal {
         }
         let file = completed?;
         let index = baseline.last.index;
-        let result = file.len().and_then(|bytes| parts.kept.add(&parts.directory, index, bytes)).map_err(or_full);
+        let damaged = parts.scrub.snapshot.as_ref().map_or(Index(0), |(damaged, _)| *damaged);
+        let result =
+            file.len().and_then(|bytes| parts.kept.add(&parts.directory, index, bytes, damaged)).map_err(or_full);
         if result.is_ok() {
+            parts.scrub.snapshot.take_if(|(damaged, _)| *damaged <= index);
             parts.newest_snapshot.set(Some((index, file)));
         }
         if result.as_ref().is_err_and(is_missing) {
@@ -300,6 +312,9 @@ impl Wal {
     /// segment. Fails like [`Wal::write`].
     pub fn free_log(&mut self, baseline: &Baseline) -> Result<bool, WalError> {
         self.check_poison()?;
+        // The node may have answered a reader's failure before the scrub has heard of it.
+        let closed = self.close_damaged_segment();
+        self.poison_on_error(closed)?;
         if self.parts.log.base() < baseline.last {
             self.parts.log.forget(baseline.clone());
         }
@@ -368,13 +383,18 @@ impl Wal {
         while !parts.closed.is_empty() {
             parts.free_oldest(false)?;
         }
-        let number = parts.current.number + 1;
+        self.close_segment()?;
+        self.parts.free_oldest(false)
+    }
+
+    /// Continues the log in the next segment, although the current one has room.
+    pub(crate) fn close_segment(&mut self) -> Result<(), WalError> {
+        let number = self.parts.current.number + 1;
         self.extend_next(segment::length(number, self.parts.options.segment_bytes))?;
         if let Some(reason) = &self.full {
             return Err(WalError::Full { directory: self.parts.directory.path(), reason: reason.clone() });
         }
-        self.append_to(Room::Next, &[Body::Empty])?;
-        self.parts.free_oldest(false)
+        self.append_to(Room::Next, &[Body::Empty])
     }
 
     /// Replaces the identity. When the node becomes part of a cluster, its log starts after the first configuration.
@@ -489,8 +509,8 @@ impl Wal {
         let Some(Next { number, file, length }) = parts.next.take() else {
             return Err(WalError::Invariant("the next segment was not prepared".to_owned()));
         };
-        let Current { number: before_it, length: its_length, after, .. } = parts.current;
-        parts.closed.push_back(Closed { number: before_it, length: its_length, after });
+        let Current { number: before_it, length: its_length, used, after, .. } = parts.current;
+        parts.closed.push_back(Closed { number: before_it, length: its_length, used, after });
         parts.current = Current { number, file, length, used: 0, after: before.last.index };
         segment::Header { store, use_number: number, number, length }.encode(&mut buffer);
         let mut writer = RecordWriter::new(buffer, 0, store, number, link, hard_state_number);
@@ -573,14 +593,14 @@ impl Wal {
         Ok(())
     }
 
-    fn check_poison(&self) -> Result<(), WalError> {
+    pub(crate) fn check_poison(&self) -> Result<(), WalError> {
         match self.parts.shared.poisoned.get() {
             Some(reason) => Err(WalError::Poisoned { reason: reason.clone() }),
             None => Ok(()),
         }
     }
 
-    fn poison_on_error<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
+    pub(crate) fn poison_on_error<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
         if let Err(error) = &result
             && !error.is_retryable()
         {

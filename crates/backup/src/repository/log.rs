@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
-use slimcluster::Index;
 use slimcluster::storage::Run;
+use slimcluster::{Index, log};
 
 use super::cipher::{OVERHEAD_BYTES, random};
 use super::date::Date;
@@ -197,7 +197,7 @@ impl Repository {
         if !paths.is_empty() {
             let count = paths.len();
             self.delete(paths).await?;
-            tracing::info!("{count} objects of the log in {} were deleted, all from before {old}", self.address);
+            log!(INFO, "{count} objects of the log in {} were deleted, all from before {old}", self.address);
         }
         Ok(())
     }

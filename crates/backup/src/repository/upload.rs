@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::stream::LocalBoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use slimcluster::log;
 use tokio::time::{Instant, sleep};
 
 use super::catalog::{Catalog, Entry};
@@ -107,7 +108,7 @@ impl Repository {
                 if let Some(checked) = self.check(chunk, &bytes, time).await? {
                     return Ok(checked);
                 }
-                tracing::warn!("{}/{} of older backups is damaged, so it is sent again", self.address, chunk.path);
+                log!(WARN, "{}/{} of older backups is damaged, so it is sent again", self.address, chunk.path);
             }
             let path = name.chunk_path(number);
             let version = self.put_chunk(&path, &bytes, number).await?;
@@ -149,7 +150,7 @@ impl Repository {
         let removed = async {
             for Entry { name, .. } in outdated {
                 self.place.delete(&name.manifest_path()).await?;
-                tracing::info!("the {} {name} in {} is outdated, and was deleted", name.series, self.address);
+                log!(INFO, "the {} {name} in {} is outdated, and was deleted", name.series, self.address);
             }
             self.delete(catalog.garbage(outdated, new)).await?;
             let Retention::Bases { reach_seconds } = retention else { return Ok(()) };
@@ -187,7 +188,7 @@ impl Repository {
             Ok((_, false)) => Ok(BTreeMap::new()),
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
             Err(_) => {
-                tracing::warn!("{} lacks {parent}, so the whole state is sent", self.address);
+                log!(WARN, "{} lacks {parent}, so the whole state is sent", self.address);
                 Ok(BTreeMap::new())
             }
         }

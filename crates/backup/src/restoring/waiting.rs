@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use slimcluster::storage::StagedRestore;
-use slimcluster::{Cluster, ProblemKind};
+use slimcluster::{Cluster, ProblemKind, log};
 use tokio::time::sleep;
 
 use super::choice::{self, Present, TAG, UNKNOWN};
@@ -84,7 +84,7 @@ impl Waiting {
         sleep(pause).await;
         self.check(&manifest, &claim).await?;
         let (name, date) = (reached.name, Date::from(reached.time));
-        tracing::warn!(node, "the cluster comes back from the backup {name}, to {date}; later writes are lost");
+        log!(WARN, node, "the cluster comes back from the backup {name}, to {date}; later writes are lost");
         Ok(Some(staged))
     }
 
@@ -127,7 +127,7 @@ impl Waiting {
     pub fn report(&self, reason: &str) {
         if self.reported.replace(reason.to_owned()) != reason {
             let text = format!("this node has no data, and waits: {reason}");
-            tracing::info!(node = self.cluster.node_name(), "{text}");
+            log!(INFO, node = self.cluster.node_name(), "{text}");
             self.cluster.report_problem(ProblemKind::Restoring, Some(text));
         }
     }
@@ -136,7 +136,7 @@ impl Waiting {
 pub(super) async fn has_no_backup(repository: &Repository) -> Result<bool> {
     let is_empty = repository.any_names().await?.is_empty();
     if is_empty {
-        tracing::warn!("{} has no backup, so this node may found an empty cluster", repository.address);
+        log!(WARN, "{} has no backup, so this node may found an empty cluster", repository.address);
     }
     Ok(is_empty)
 }

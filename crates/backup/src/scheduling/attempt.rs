@@ -4,7 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use slimcluster::{Cluster, Kv, MachineVersions};
+use slimcluster::storage::PIECE_BYTES;
+use slimcluster::{Cluster, Kv, MachineVersions, log};
 use tokio::time::{Instant, sleep};
 
 use super::context::{Access, Context};
@@ -16,6 +17,8 @@ use crate::thread::blocking;
 
 /// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
 const PIECES_PER_CHUNK: usize = 8;
+/// Each piece also has a small frame.
+const CHUNK_BYTES: usize = PIECES_PER_CHUNK * (PIECE_BYTES + 1_024);
 /// At full speed, a backup takes cores and disk from the log. So it pauses after each chunk while commands flow.
 const PAUSE: Duration = Duration::from_millis(25);
 /// Commands flow for this long after a commit. So the renewals of locks alone hardly slow a backup down.
@@ -103,15 +106,16 @@ impl Source for Attempt<'_> {
         self.keys.write(&self.fenced, &record).await.map_err(BackupError::local)?;
         let Made { name, bytes, sent_bytes, .. } = made;
         let (node, kind) = (self.context.cluster.node_name(), self.before.series);
-        tracing::info!(node, "the {kind} {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
+        log!(INFO, node, "the {kind} {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
         Ok(())
     }
 }
 
 fn in_chunks(pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>> + Send + 'static) -> Section {
     let chunks = stream::try_unfold(pieces, |mut pieces| {
+        // The allocator keeps freed memory for the thread that took it, so all chunks come from this one.
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         blocking(move || {
-            let mut chunk = Vec::new();
             for piece in pieces.by_ref().take(PIECES_PER_CHUNK) {
                 chunk.extend_from_slice(piece.map_err(BackupError::local)?.as_ref());
             }

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::{Cluster, ProblemKind};
+use slimcluster::{Cluster, ProblemKind, log};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -96,7 +96,7 @@ impl Tasks {
                 pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
                 failed = Some((Progress { record: keys.local(&kv).record, ..progress }, Instant::now()));
                 let text = format!("the {series} has failed: {error}");
-                tracing::warn!(node = self.context.cluster.node_name(), "{text}");
+                log!(WARN, node = self.context.cluster.node_name(), "{text}");
                 report(Some(text));
             } else if failed.take().is_some() {
                 pause = Duration::ZERO;

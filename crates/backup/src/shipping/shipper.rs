@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use slimcluster::{Hold, Index};
+use slimcluster::{Hold, Index, log};
 use tokio::time::{Instant, sleep};
 
 use super::coverage::Coverage;
@@ -139,7 +139,7 @@ impl<'a> Shipper<'a> {
         let at_base = self.base().map(|base| base.index).filter(|index| *index > tail.last);
         let (first, last) = (tail.last + 1, at_base.unwrap_or(cluster.status().applied_index.0).max(tail.last + 1));
         let cause = "were freed before they were shipped, so no restore reaches their moments";
-        tracing::warn!(node = cluster.node_name(), "the entries {first} to {last} {cause}");
+        log!(WARN, node = cluster.node_name(), "the entries {first} to {last} {cause}");
         self.delay.figures().gaps += 1;
         self.coverage.borrow_mut().break_at(last);
         tail.skip_to(last);

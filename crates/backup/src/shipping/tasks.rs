@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use slimcluster::log;
 use tokio::time::sleep;
 
 use super::delay::{Delay, TOPIC};
@@ -46,7 +47,7 @@ async fn take_turns(context: &Context, repository: &Repository, delay: &Delay, r
             Err(Stop::Failed(error)) => {
                 drop(guard);
                 if delay.figures().reason.replace(error.to_string()).is_none() {
-                    tracing::warn!(node = cluster.node_name(), "the log cannot be shipped: {error}");
+                    log!(WARN, node = cluster.node_name(), "the log cannot be shipped: {error}");
                 }
                 sleep(AFTER_ERROR).await;
             }

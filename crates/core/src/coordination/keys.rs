@@ -13,7 +13,7 @@ use crate::{Index, LogTime};
 const CHANGES_MAX: usize = 65_536;
 const CHANGES_BYTES_MAX: usize = 16 << 20;
 /// The most memory of all keys and values together.
-const BYTES_MAX: usize = 256 << 20;
+pub(super) const BYTES_MAX: usize = 256 << 20;
 /// The memory that a key takes beside its name and its value.
 const BYTES_OF_A_KEY: usize = 300;
 

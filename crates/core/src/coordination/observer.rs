@@ -28,6 +28,7 @@ pub struct Observer {
     client_granted: Index,
     shards_stamp: Arc<()>,
     shard_changes: u64,
+    usage: [usize; 3],
 }
 
 impl Observer {
@@ -48,6 +49,7 @@ impl Observer {
             client_granted: Index(0),
             shards_stamp: Default::default(),
             shard_changes: 0,
+            usage: [0; 3],
         }
     }
 
@@ -78,6 +80,11 @@ impl Observer {
         self.shard_changes
     }
 
+    /// How much of each of the [`Coordination::LIMITS`] is in use.
+    pub fn usage(&self) -> [usize; 3] {
+        self.usage
+    }
+
     pub fn has_presence(&self) -> bool {
         self.last.presence.is_some()
     }
@@ -91,6 +98,7 @@ impl Observer {
                 self.shards_stamp = Arc::clone(&state.shards_stamp);
                 self.shard_changes += 1;
             }
+            self.usage = state.usage();
             let position = state.keys().position();
             (
                 own_locks,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::LogTime;
 
 /// The most budgets that are stored. A full budget is not stored.
-const RATES_MAX: usize = 65_536;
+pub(super) const RATES_MAX: usize = 65_536;
 /// Each request removes up to this many budgets that are full again.
 const FORGOTTEN_AT_ONCE: usize = 2;
 
@@ -88,6 +88,10 @@ impl Rates {
             self.keep(name, now + ahead + interval.saturating_mul(count) + pause)?;
         }
         Some(Permits { count, wait: ahead })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.full_at.size()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

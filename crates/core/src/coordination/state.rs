@@ -149,6 +149,18 @@ impl StateMachine for Coordination {
 }
 
 impl Coordination {
+    /// The limits of this state: the units of each, and how many there may be.
+    pub const LIMITS: [(&str, usize); 3] = [
+        ("bytes of keys and values", super::keys::BYTES_MAX),
+        ("holders and waiters of locks", WAITERS_MAX),
+        ("budgets of rate limits", super::rates::RATES_MAX),
+    ];
+
+    /// How much of each of the [`Coordination::LIMITS`] is in use.
+    pub(super) fn usage(&self) -> [usize; 3] {
+        [self.keys.bytes(), self.waiters, self.rates.count()]
+    }
+
     pub fn keys(&self) -> &Keys {
         &self.keys
     }

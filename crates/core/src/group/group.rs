@@ -12,12 +12,12 @@ use super::leadership::{Abdication, LeadershipTransfers, Tenures, TransferStep};
 use super::odd_nodes::OddNodes;
 use super::readiness;
 use super::reads::Reads;
-use super::snapshots::{KeptSnapshots, SnapshotReceiver, SnapshotSender};
+use super::snapshots::{Healing, KeptSnapshots, SnapshotReceiver, SnapshotSender};
 use super::state::State;
 use crate::context::Context;
 use crate::coordination::{Client, Holder, LockRequest};
 use crate::format::FORMAT_CONVERTED;
-use crate::health::{Health, Problem, ProblemKind};
+use crate::health::{Cause, Condition, Health, Problem, ProblemKind};
 use crate::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
 use crate::machine::{Applied, CODEC_FENCED, Waiting};
 use crate::mutants::mutant;
@@ -26,7 +26,7 @@ use crate::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, Pee
 use crate::proposal::{Commands, Outcome, Refused};
 use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
 use crate::snapshots::Received;
-use crate::storage::{Baseline, Fetched, StorageError, Write};
+use crate::storage::{Baseline, Fetched, LatentDamage, StorageError, Write};
 use crate::time::earliest;
 use crate::warnings::Subject;
 use crate::{
@@ -44,6 +44,7 @@ pub(crate) struct Group {
     locks: Client,
     reads: Reads,
     snapshots: KeptSnapshots,
+    healing: Healing,
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
     changes: Changes,
@@ -78,6 +79,7 @@ impl Group {
             locks: Client::new(cx.owner(), election_timeout),
             reads: Reads::new(proposals.leader_wait, cx.first_number()),
             snapshots: KeptSnapshots::new(snapshots),
+            healing: Healing::default(),
             sender: SnapshotSender::new(id),
             receiver: SnapshotReceiver::default(),
             changes: Changes::default(),
@@ -297,6 +299,11 @@ impl Group {
         self.state.feed(now, raft::Input::Fetched(fetched));
     }
 
+    pub(crate) fn on_verified(&mut self, damage: Option<LatentDamage>) {
+        self.healing.found = damage;
+        self.health.look_now();
+    }
+
     /// `why` is `None` if the storage has space again.
     pub(crate) fn on_storage_full(&mut self, now: Instant, why: Option<String>) {
         self.state.full = why;
@@ -348,7 +355,7 @@ impl Group {
 
     pub(crate) fn on_snapshot_taken(&mut self, cx: &mut Context, taken: Result<Baseline, String>) {
         match taken {
-            Ok(baseline) => self.snapshots.on_taken(baseline),
+            Ok(baseline) => self.snapshots.on_taken(&self.state, baseline),
             Err(reason) => {
                 self.receiver.on_failed();
                 self.snapshots.on_failed(cx.now(), &self.state);
@@ -381,7 +388,13 @@ impl Group {
 
 /// Time.
 impl Group {
-    pub(crate) fn set_wall_time(&mut self, wall: WallTime) {
+    pub(crate) fn set_wall_time(&mut self, cx: &mut Context, wall: WallTime) {
+        if let Some(raft) = &mut self.state.raft {
+            raft.set_wall_time(self.health.agree_on_date(cx, raft, wall));
+        }
+    }
+
+    pub(crate) fn pretend_date(&mut self, wall: WallTime) {
         self.state.raft.iter_mut().for_each(|raft| raft.set_wall_time(wall));
     }
 
@@ -587,8 +600,10 @@ impl Group {
 
     pub(crate) fn look_after_leadership(&mut self, cx: &mut Context) {
         let is_ending = cx.is_stopping() || self.transfers.is_under_way();
-        self.tenures.update(cx, &mut self.state, is_ending);
         self.observe(cx);
+        // Leader tasks read the clock of their own node. A late clean-up is better than one that is years ahead.
+        let may_begin = !self.health.condition().has(Cause::WrongDate) || mutant!(WrongDateLeads);
+        self.tenures.update(cx, &mut self.state, may_begin, is_ending);
         self.abdication.consider(cx, &mut self.state, self.health.condition(), &mut self.transfers);
     }
 
@@ -631,6 +646,7 @@ impl Group {
     }
 
     pub(crate) fn judge_health(&mut self, cx: &mut Context) {
+        self.healing.look(cx, &mut self.state, &self.snapshots);
         self.odd_nodes.correct_log(cx.now(), &mut self.state);
         if let Some(raft) = &mut self.state.raft {
             self.health.measure_paces(cx, raft, self.abdication.has_yielded(cx.now()));
@@ -714,6 +730,10 @@ impl Group {
         self.state.leader
     }
 
+    pub(crate) fn condition(&self) -> Condition {
+        self.health.condition()
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.state.failure.is_some()
     }
@@ -756,7 +776,7 @@ impl Group {
             configured_at: raft.map(Raft::configured_at).unwrap_or_default(),
             outlook: self.changes.outlook(),
             receiving: self.receiver.progress(),
-            damage,
+            damage: self.healing.report.clone().or(damage),
             condition: self.health.condition(),
             problems: self.health.problems(),
             tolerates: self.health.tolerates(),

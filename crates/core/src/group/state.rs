@@ -29,6 +29,8 @@ pub(crate) struct State {
     pub(super) failure: Option<String>,
     /// Why the storage is full.
     pub(super) full: Option<String>,
+    /// The damage in old files that is not healed yet.
+    pub(super) damage: Option<String>,
     pub(super) applied: Index,
     /// The format of the log at `applied`.
     pub(super) format: LogFormat,
@@ -58,6 +60,7 @@ impl State {
             caught_up: None,
             failure: None,
             full: None,
+            damage: None,
             applied: Index(0),
             format: LogFormat::default(),
             builds: Box::default(),
@@ -122,6 +125,7 @@ impl State {
             abdicated: self.abdicated,
             full: self.full.as_deref(),
             has_halted: lacks_state || self.cannot_apply(cx.now()) && !mutant!(HaltedLeaderStays),
+            damage: self.damage.as_deref(),
             applied: if self.waiting.is_some() { None } else { Some(self.applied) },
             has_caught_up: self.caught_up.is_some(),
             is_announced,

@@ -38,8 +38,14 @@ causes! {
     Halted:         No,           true,     All,         true,       false;
     /// The followers commit without the disk of this leader (rule 29).
     DiskStuck:      No,           true,     All,         true,       false;
+    /// An old file is damaged. Until a snapshot replaces it, the node can neither restart nor fill a new peer.
+    Damaged:        No,           true,     All,         true,       false;
     /// This node has just handed over because of its trouble. As a follower, it may not see whether that lasts.
     Resting:        Reluctantly,  true,     All,         true,       false;
+    /// A majority of the voters has another date. Raft reads no date, so the vote of this node is as good as any.
+    WrongDate:      UnlessBetter, true,     All,         false,      true;
+    /// No date has a majority, so no node is known to be better.
+    DatesDiffer:    Yes,          true,     All,         true,       true;
     /// A quorum of the other voters is much quicker.
     Slow:           UnlessBetter, true,     Uncontested, false,      true;
     /// This node lacks committed entries. Raft keeps it from leading, and the leader sees that it is no reserve.
@@ -48,8 +54,17 @@ causes! {
     SlowDisk:       Yes,          true,     All,         true,       true;
     /// A command takes seconds. It probably does so on all nodes, which must not all leave the load balancer.
     SlowApply:      Yes,          true,     All,         true,       true;
-    /// The host adds this cause: its event loop stands still, or one of its services cannot answer.
+
+    // The host adds the following causes.
+
+    /// The event loop has stood still for long, or a caller will wait forever. Only a restart helps.
+    Hung:           Yes,          false,    All,         true,       true;
+    /// The event loop stands still for the moment, or a service cannot answer.
     CannotServe:    Yes,          false,    All,         true,       true;
+    /// Log lines wait or get lost. All nodes may share the collector, and none waits for it.
+    LogBlocked:     Yes,          true,     All,         true,       true;
+    /// A limit will soon refuse new data. All nodes have the same data, and jobs make room.
+    NearLimit:      Yes,          true,     All,         true,       true;
 }
 
 struct Row {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::condition::{Cause, Condition};
+use super::dates::Dates;
 use crate::Instant;
 use crate::timeouts::Timeouts;
 
@@ -14,6 +15,8 @@ pub(super) struct Measurements {
     pub(super) is_withdrawn: bool,
     pub(super) is_full: bool,
     pub(super) has_halted: bool,
+    pub(super) is_damaged: bool,
+    pub(super) dates: Dates,
     /// When this node last began a leadership transfer because it could not lead.
     pub(super) abdicated: Option<Instant>,
     /// Since when the disk of this leader has lacked one committed entry.
@@ -42,7 +45,10 @@ impl Measurements {
         condition.add_if(self.is_full, Cause::StorageFull);
         condition.add_if(self.has_halted, Cause::Halted);
         condition.add_if(is_stuck, Cause::DiskStuck);
+        condition.add_if(self.is_damaged, Cause::Damaged);
         condition.add_if(is_resting, Cause::Resting);
+        condition.add_if(matches!(self.dates, Dates::Outvoted { .. }), Cause::WrongDate);
+        condition.add_if(matches!(self.dates, Dates::Differ(_)), Cause::DatesDiffer);
         condition.add_if(self.is_slow, Cause::Slow);
         condition.add_if(is_behind, Cause::Behind);
         // These two are symptoms of the two above, and the operator should get only one remedy.

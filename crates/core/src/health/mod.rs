@@ -8,7 +8,7 @@
 //!
 //! ```text
 //!  disk, links, processor ─┐                                  ┌─► Raft: who campaigns, who hands over
-//!  storage, machines ──────┼─► Measurements ─► Condition ─────┼─► /readyz, SQL writes, jobs
+//!  storage, machines, date ┼─► Measurements ─► Condition ─────┼─► /readyz, SQL writes, jobs
 //!  the leader's report ────┘        │          (its causes)   └─► problems, for people
 //!                                   └─► delays ─► `timeouts`
 //! ```
@@ -37,9 +37,10 @@
 //! Health decides only waits and preferences (rule 58). Every voter still votes, and campaigns if no other one does.
 //!
 //! Reading order: `condition` (the table), `measurements` (the function), `monitor` (feeds it), `pace` and `slowness`
-//! (speed), `voters` (the leader's report), `problem` and `texts`. `gauge` and `lag` are the instruments.
+//! (speed), `dates`, `voters` (the leader's report), `problem` and `texts`. `gauge` and `lag` are the instruments.
 
 mod condition;
+mod dates;
 mod gauge;
 mod lag;
 mod measurements;
@@ -52,6 +53,7 @@ mod voters;
 
 pub(crate) use condition::Leads;
 pub use condition::{Cause, Condition, SqlWrites};
+pub(crate) use dates::Epoch;
 pub(crate) use gauge::Gauge;
 pub(crate) use monitor::{Health, Observation};
 pub use problem::{Problem, ProblemKind};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::condition::{Cause, Condition};
+use super::dates::{Dates, Epoch};
 use super::lag::Lag;
 use super::measurements::Measurements;
 use super::pace::{DiskTimer, Paces};
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::mutants::mutant;
 use crate::peers::message::{Hindrance, Pace, Report};
 use crate::raft::{LeaderInfo, Raft, Role};
-use crate::{GroupId, Index, Instant, NodeId, WriteSeq};
+use crate::{GroupId, Index, Instant, NodeId, WallTime, WriteSeq};
 
 /// The health of one node in one group.
 #[derive(Debug, Default)]
@@ -54,6 +55,8 @@ pub(crate) struct Observation<'a> {
     /// Why the storage is full.
     pub(crate) full: Option<&'a str>,
     pub(crate) has_halted: bool,
+    /// The damage in old files that is not healed yet.
+    pub(crate) damage: Option<&'a str>,
     /// `None` while apply waits for a state machine. The stage of the node then gives the reason.
     pub(crate) applied: Option<Index>,
     pub(crate) has_caught_up: bool,
@@ -118,7 +121,19 @@ impl Health {
 
 /// The three rhythms.
 impl Health {
-    /// Call this in each turn.
+    /// Call this at the beginning of each turn, with the wall clock. Returns the date for new entries.
+    pub(crate) fn agree_on_date(&mut self, cx: &mut Context, raft: &Raft, wall: WallTime) -> WallTime {
+        let now = cx.now();
+        if cx.echoes_mut().take_date_changed() {
+            self.compare_dates(cx, raft);
+        }
+        match self.measured.dates {
+            Dates::Outvoted { majority, .. } if !mutant!(WrongDateWritten) => majority.date_at(now),
+            _ => wall,
+        }
+    }
+
+    /// Call this at the end of each turn.
     pub(crate) fn observe(&mut self, now: Instant, seen: &Observation<'_>) {
         let Some(raft) = seen.raft else {
             self.condition = Condition::default();
@@ -131,6 +146,7 @@ impl Health {
         measured.abdicated = seen.abdicated;
         measured.is_full = seen.full.is_some() && !mutant!(FullLeaderStays);
         measured.has_halted = seen.has_halted;
+        measured.is_damaged = seen.damage.is_some();
         // Only committed entries count, so a cluster in which all disks are slow keeps its leader.
         if !measured.is_leader || raft.durable_index() >= raft.commit_index() || mutant!(StuckLeaderStays) {
             measured.unwritten_since = None;
@@ -167,6 +183,8 @@ impl Health {
         let own = Pace { disk: self.measured.disk, ..self.paces.own }.as_follower();
         self.measured.is_slow = self.slowness.judge(now, timeout, own, self.paces.of_others(raft));
         echoes.own = Pace { is_slow: self.measured.is_slow, has_yielded, ..self.paces.own };
+        // Clocks also drift apart without a jump, and the voters change.
+        self.compare_dates(cx, raft);
     }
 
     /// Exchanges the reports, measures the lags, and lists the problems. `others` are those of other parts.
@@ -196,6 +214,16 @@ impl Health {
         if *self.problems != *problems {
             self.problems = problems.into();
         }
+    }
+
+    fn compare_dates(&mut self, cx: &mut Context, raft: &Raft) {
+        let now = cx.now();
+        let echoes = cx.echoes_mut();
+        let own = echoes.own_clock();
+        let clock_of = |id| if id == raft.id() { Some(own) } else { echoes.clock_of(now, id) };
+        let mut voters: Vec<Epoch> = raft.configuration().voters().filter_map(clock_of).collect();
+        self.measured.dates = self.measured.dates.judge(own, &mut voters);
+        echoes.own.has_wrong_date = matches!(self.measured.dates, Dates::Outvoted { .. });
     }
 
     fn measure_lags(&mut self, cx: &Context, raft: &Raft, seen: &Observation<'_>) {

@@ -35,6 +35,9 @@ pub enum ProblemKind {
     SlowNode,
     VoterSlow,
     SlowDisk,
+    Damaged,
+    WrongDate,
+    DatesDiffer,
 }
 
 impl Problem {

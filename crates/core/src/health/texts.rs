@@ -1,6 +1,9 @@
 //! Puts the condition of this node and the state of the voters into words. Nothing here decides anything.
 
+use std::time::Duration;
+
 use super::condition::Cause;
+use super::dates::Dates;
 use super::measurements::Measurements;
 use super::monitor::Observation;
 use super::pace::Paces;
@@ -31,14 +34,39 @@ pub(super) fn of_cause(cause: Cause, measured: &Measurements, pace: &Pace, seen:
             &format!("the disk of this node needs {} ms for a write", measured.disk.as_millis()),
         ),
         Cause::SlowApply => (ProblemKind::SlowApply, "this node needs seconds to apply a command"),
+        Cause::Damaged => (ProblemKind::Damaged, seen.damage?),
+        Cause::WrongDate | Cause::DatesDiffer => return of_dates(measured.dates),
         // The operator has asked for these.
         Cause::Drained | Cause::Withdrawn => return None,
         // The leader's report names this node as unfit.
         Cause::DiskStuck | Cause::Resting => return None,
         // The host knows the details.
-        Cause::Halted | Cause::CannotServe => return None,
+        Cause::Halted | Cause::Hung | Cause::CannotServe | Cause::LogBlocked | Cause::NearLimit => return None,
     };
     Some(Problem::new(kind, text))
+}
+
+fn of_dates(dates: Dates) -> Option<Problem> {
+    match dates {
+        Dates::Agree => None,
+        Dates::Outvoted { own, majority } => {
+            let side = if own > majority { "ahead of" } else { "behind" };
+            let text = format!("the clock of this node is {} {side} most voters", roughly(own.distance(majority)));
+            Some(Problem::new(ProblemKind::WrongDate, text))
+        }
+        Dates::Differ(by) => {
+            let text = format!("the clocks of the voters are up to {} apart, and no majority agrees", roughly(by));
+            Some(Problem::new(ProblemKind::DatesDiffer, text))
+        }
+    }
+}
+
+/// Rounds to the nearest unit. Clocks are often wrong by whole hours, and jitter must not change the text.
+fn roughly(time: Duration) -> String {
+    let units = [(365.0 * 86_400.0, "years"), (86_400.0, "days"), (3_600.0, "hours"), (60.0, "minutes")];
+    let seconds = time.as_secs_f64();
+    let (length, unit) = units.into_iter().find(|(length, _)| seconds >= 1.9 * length).unwrap_or((1.0, "seconds"));
+    format!("{:.0} {unit}", seconds / length)
 }
 
 pub(super) fn of_slow_voters(configuration: &Configuration, paces: &Paces) -> impl Iterator<Item = Problem> {

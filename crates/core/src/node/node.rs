@@ -13,6 +13,7 @@ use super::stopping::{Step, Stopping};
 use crate::bootstrap::{self, Bootstrap};
 use crate::context::{Activity, Context};
 use crate::group::{Departure, Group, GroupEvent};
+use crate::health::Condition;
 use crate::io::{Change, Event, Input, Lane, LinkId, Member, Meta, Output, RequestId, Stage, Status};
 use crate::members::{Discovery, equal_names};
 use crate::mutants::mutant;
@@ -108,7 +109,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Begins a turn at `now`. `wall` is only written into log entries.
+    /// Begins a turn at `now`. `wall` is only compared with the peers, and written into log entries.
     ///
     /// Also tells SWIM how late this turn begins, so that members with unread answers do not count as silent. SWIM must
     /// learn this before it gets any message.
@@ -116,10 +117,16 @@ impl Node {
         let due = self.poll_timeout();
         self.rest = None;
         self.cx.advance_to(now);
-        self.group.set_wall_time(wall);
+        self.cx.echoes_mut().set_date(now, wall);
+        self.group.set_wall_time(&mut self.cx, wall);
         if let Some(due) = due {
             self.cx.feed_swim(swim::Input::Lateness(self.cx.now().since(due)));
         }
+    }
+
+    /// Replaces the date of this turn's entries. A test moves the dates of all nodes at once, which is no disagreement.
+    pub fn pretend_date(&mut self, date: WallTime) {
+        self.group.pretend_date(date);
     }
 
     /// Replaces `submit_deadline` and `leader_wait` of the options, within a turn.
@@ -154,6 +161,7 @@ impl Node {
             Input::StorageFailed(reason) => self.fail(format!("storage failed: {reason}")),
             Input::DamagedGivenUp => self.repair.on_given_up(cx.outbox_mut()),
             Input::StorageFull(why) => group.on_storage_full(now, why),
+            Input::Verified(damage) => group.on_verified(damage),
             Input::Fetched(fetched) => group.on_fetched(now, fetched),
             Input::Applied(applied) => group.on_applied(cx, applied),
             Input::SnapshotTaken(taken) => group.on_snapshot_taken(cx, taken),
@@ -232,6 +240,10 @@ impl Node {
             _ => None,
         };
         self.group.status(&self.cx, stage, self.repair.report())
+    }
+
+    pub fn condition(&self) -> Condition {
+        self.group.condition()
     }
 
     pub fn is_handing_over(&self) -> bool {

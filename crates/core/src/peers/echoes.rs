@@ -8,18 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::message::Pace;
-use crate::health::Gauge;
+use crate::health::{Epoch, Gauge};
 use crate::io::LinkHealth;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::sorted::{VecMap, VecSet};
-use crate::{Instant, NodeId, timeouts};
+use crate::{Instant, NodeId, WallTime, timeouts};
 
 /// Links that no commit needs get an echo only in one of this many rounds.
 const ROUNDS_PER_RARE_ECHO: u64 = 8;
 /// A new link that falls silent within this time counts as a relapse, which lengthens its timeout.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 3;
+/// The date of a peer counts for this time after its last answer. Otherwise a wrong node would no longer be outvoted
+/// just when it matters: after the leader has died. Clocks drift by less than a second meanwhile.
+const DATE_COUNTS_FOR: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug)]
 pub(crate) struct Echoes {
@@ -33,6 +36,9 @@ pub(crate) struct Echoes {
     pub(crate) own: Pace,
     /// How late this node begins its rounds.
     pub(crate) lateness: Gauge,
+    own_clock: Epoch,
+    /// A clock has jumped, or a peer has stated its first date.
+    has_date_changed: bool,
     rounds: u64,
     next_round: Instant,
     deadline: Option<Instant>,
@@ -47,6 +53,8 @@ struct Watch {
     heard: Instant,
     round_trips: Gauge,
     pace: Option<Pace>,
+    /// The wall clock of the peer, and when it was read.
+    clock: Option<(Epoch, Instant)>,
     replaced: Instant,
     relapses: u32,
 }
@@ -79,6 +87,8 @@ impl Echoes {
             needed: VecSet::new(),
             own: Pace::default(),
             lateness: Gauge::default(),
+            own_clock: Epoch::default(),
+            has_date_changed: false,
             rounds: 0,
             next_round: Instant::ZERO,
             deadline: None,
@@ -90,6 +100,29 @@ impl Echoes {
     pub(crate) fn measured(&self, peer: NodeId) -> Option<(Duration, Pace)> {
         let watch = self.watches.get(&peer).filter(|watch| !watch.health.is_silent)?;
         Some((watch.round_trips.median(), watch.pace?))
+    }
+
+    pub(crate) fn set_date(&mut self, now: Instant, date: WallTime) {
+        let clock = Epoch::of(date, now);
+        self.has_date_changed |= clock.has_jumped_from(self.own_clock);
+        self.own_clock = clock;
+    }
+
+    pub(crate) fn own_clock(&self) -> Epoch {
+        self.own_clock
+    }
+
+    pub(crate) fn clock_of(&self, now: Instant, peer: NodeId) -> Option<Epoch> {
+        let (clock, read) = self.watches.get(&peer)?.clock?;
+        if now.since(read) < DATE_COUNTS_FOR { Some(clock) } else { None }
+    }
+
+    pub(crate) fn take_date_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_date_changed)
+    }
+
+    pub(super) fn answer(&self, now: Instant) -> Pace {
+        Pace { date: Some(self.own_clock.date_at(now)), ..self.own }
     }
 
     /// The peers whose links have had trouble.
@@ -135,6 +168,16 @@ impl Echoes {
         if let Some(watch) = self.watches.get_mut(&peer) {
             watch.round_trips.add(now, now.since(sent));
             watch.pace = Some(pace);
+            match pace.date.map(|date| Epoch::of_answer(date, sent, now)) {
+                Some(Some(clock)) => {
+                    let before = watch.clock.replace((clock, now));
+                    self.has_date_changed |= before.is_none_or(|(before, _)| clock.has_jumped_from(before));
+                }
+                // The answer was late, so the last reading is better.
+                Some(None) => {}
+                // The peer may have gone back to an older release.
+                None => watch.clock = None,
+            }
         }
         self.on_heard(now, peer);
     }

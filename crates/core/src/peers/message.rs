@@ -8,12 +8,16 @@ use bytes::Bytes;
 use crate::bootstrap;
 use crate::storage::Baseline;
 use crate::swim::Meta;
-use crate::{ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term, raft};
+use crate::{
+    ClusterUuid, Generation, GroupId, Index, Instant, LogId, NodeId, Nonce, Run, RunKind, Term, WallTime, raft,
+};
 
 /// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
 /// Version 2 adds echoes. Version 3 adds the term of a [`Question`], which older nodes ignore.
-pub const PROTOCOL: u32 = 3;
+/// Version 4 adds the date to a [`Pace`], which they ignore, too.
+pub const PROTOCOL: u32 = 4;
 pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
+pub(crate) const PROTOCOL_OF_DATES: u32 = 4;
 /// The most bytes of a message or an answer of the application.
 pub const BYTES_MAX: usize = 1 << 20;
 /// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
@@ -109,7 +113,7 @@ pub struct Question {
     pub term: Term,
 }
 
-/// How quick a node is, by its own measurements.
+/// How quick a node is, by its own measurements, and its date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
     /// The usual time until a write is durable, or the age of an unfinished write if that is more.
@@ -125,6 +129,10 @@ pub struct Pace {
     pub is_slow: bool,
     /// The node has recently given up the leadership because of that.
     pub has_yielded: bool,
+    /// The wall clock at the time of the answer. `None` up to release 0.1.4.
+    pub date: Option<WallTime>,
+    /// A majority of the voters has another date.
+    pub has_wrong_date: bool,
 }
 
 /// The leader tells the other nodes what only it knows about the health of the cluster.

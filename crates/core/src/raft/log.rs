@@ -47,7 +47,7 @@ impl Log {
                 summary.last()
             )));
         }
-        let cache_bytes = tail.iter().map(Run::encoded_len).sum();
+        let cache_bytes = tail.iter().map(memory_of).sum();
         Ok(Log { summary, cache: tail.into(), cache_bytes, cache_bytes_max, truncations: 0 })
     }
 
@@ -174,20 +174,22 @@ impl Log {
             self.truncations += 1;
             while let Some(cached) = self.cache.back().filter(|cached| cached.last() >= first).cloned() {
                 self.cache.pop_back();
-                self.cache_bytes -= cached.encoded_len();
+                self.cache_bytes -= memory_of(&cached);
                 if let Some(kept) = cached.slice(cached.first(), first.prev()) {
-                    self.cache_bytes += kept.encoded_len();
+                    self.cache_bytes += memory_of(&kept);
                     self.cache.push_back(kept);
                 }
             }
         }
-        self.cache_bytes += run.encoded_len();
+        self.cache_bytes += memory_of(&run);
         self.cache.push_back(run);
         Ok(())
     }
 
     /// Forgets all entries up to `baseline`.
     pub(super) fn forget(&mut self, baseline: Baseline) {
+        let forgotten = self.cache.partition_point(|run| run.last() <= baseline.last.index);
+        self.cache_bytes -= self.cache.drain(..forgotten).map(|run| memory_of(&run)).sum::<usize>();
         self.summary.forget(baseline);
         self.truncations += 1;
     }
@@ -206,7 +208,7 @@ impl Log {
             && let Some(oldest) = self.cache.front()
             && oldest.last() <= durable
         {
-            self.cache_bytes -= oldest.encoded_len();
+            self.cache_bytes -= memory_of(oldest);
             self.cache.pop_front();
         }
     }
@@ -222,6 +224,14 @@ impl Log {
         }
         Err(Fatal::new(format!("the cached runs {before:?}, {newest:?} do not end with the log, at {}", self.last())))
     }
+}
+
+/// The memory of a cached run. With one small command in each run, the encoded bytes are only a third of it.
+fn memory_of(run: &Run) -> usize {
+    // The run has 160 bytes in a queue that may be half empty, and three allocations with their counters. A fixed
+    // number keeps the simulator's runs equal on all platforms.
+    const OVERHEAD_BYTES: usize = 320;
+    run.encoded_len() + OVERHEAD_BYTES
 }
 
 /// The first entries that fit into `bytes_max`; at least one.
@@ -342,7 +352,7 @@ mod tests {
         assert_eq!(log.truncations(), 1);
         assert_eq!(cached(log.read(Index(1), Index(5), 1 << 20)), [(1, 3), (4, 4), (5, 5)]);
         log.check().unwrap();
-        let bytes: usize = log.cache.iter().map(Run::encoded_len).sum();
+        let bytes: usize = log.cache.iter().map(memory_of).sum();
         assert_eq!(log.cache_bytes, bytes);
     }
 

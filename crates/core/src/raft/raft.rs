@@ -384,6 +384,11 @@ impl Raft {
         Some(self.configuration()).filter(|configuration| is_committed && !configuration.is_joint())
     }
 
+    /// If the storage has failed to read applied entries for a peer, the index up to which the log must be forgotten.
+    pub fn unreadable(&self) -> Option<Index> {
+        self.state.unreadable()
+    }
+
     /// Forgets the entries up to `baseline`, which a snapshot of this node covers. Returns false if they are forgotten
     /// already.
     pub fn forget(&mut self, baseline: &Baseline) -> bool {

@@ -25,6 +25,7 @@ use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTi
 const GATE_MAX: usize = 1024;
 /// The most fetches under way: one for apply, one per peer that is far behind, and some that are no longer needed.
 const FETCHES_MAX: usize = 64;
+const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The wait for the result of an election doubles at most this often: to 3.2 s by default.
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -39,6 +40,9 @@ pub(super) struct State {
     pub(super) log: Log,
     pub(super) has_resigned: bool,
     fitness: Fitness,
+    /// The storage has failed to read entries for a peer. A snapshot at this index replaces them. The time is that of
+    /// the last failure.
+    unreadable: Option<(Index, Instant)>,
     /// The last leader that ended its tenure before it resigned.
     pub(super) tenure_ended: Option<Term>,
 
@@ -140,6 +144,7 @@ impl State {
             tenure_ended: None,
             has_resigned: false,
             fitness: Fitness::Fit,
+            unreadable: None,
             rng: Random::new(rng_seed),
             election_deadline: now,
             election_timeout: Duration::ZERO,
@@ -536,10 +541,18 @@ impl State {
 
     /// Answers may come in any order, and name only their first index. So no two pending fetches have the same one.
     pub(super) fn fetch(&mut self, first: Index, last: Index, bytes_max: usize) {
-        if self.fetches.len() < FETCHES_MAX && self.fetches.iter().all(|fetch| fetch.first != first) {
+        // The failure may pass, but an immediate retry would keep the disk busy and fill the log with errors.
+        let has_just_failed =
+            self.unreadable.is_some_and(|(_, at)| first <= self.handed && self.now - at < FETCH_AGAIN_AFTER);
+        if !has_just_failed && self.fetches.len() < FETCHES_MAX && self.fetches.iter().all(|fetch| fetch.first != first)
+        {
             self.fetches.push(PendingFetch { first, truncations: self.log.truncations() });
             self.outbox.push_back(Output::Fetch { first, last, bytes_max });
         }
+    }
+
+    pub(super) fn unreadable(&self) -> Option<Index> {
+        self.unreadable.map(|(through, _)| through).filter(|through| *through > self.log.base().index)
     }
 
     /// Takes runs that storage has read. If they are the next runs to apply, outputs them as [`Output::Apply`]. Returns
@@ -558,7 +571,11 @@ impl State {
                 follows && self.log.holds(run)
             });
         if !is_ours {
-            if is_current {
+            // The state machines have these entries already, so a snapshot can take their place (rule 60).
+            if is_current && runs.is_empty() && first <= self.handed && !mutant!(OldDamageFatal) {
+                sometimes(Situation::OldEntriesUnreadable);
+                self.unreadable = Some((self.unreadable().unwrap_or(self.handed), self.now));
+            } else if is_current {
                 return Err(Fatal::new(format!(
                     "storage could not read back the entries from {first}, it gave {runs:?}"
                 )));

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Instant;
 use crate::peers::message::{Pace, PeerMessage};
+use crate::{Instant, WallTime};
 
 /// All times are microseconds. With 32 bits, no sum of a peer's figures can overflow.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -27,6 +27,12 @@ pub(super) struct EchoResponseRecord {
     is_slow: bool,
     #[prost(bool, tag = "8")]
     has_yielded: bool,
+    #[prost(uint64, optional, tag = "9")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    date: Option<u64>,
+    #[prost(bool, tag = "10")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_wrong_date: bool,
 }
 
 impl EchoResponseRecord {
@@ -41,6 +47,8 @@ impl EchoResponseRecord {
             to_leader: micros(pace.to_leader),
             is_slow: pace.is_slow,
             has_yielded: pace.has_yielded,
+            date: pace.date.map(|date| date.0),
+            has_wrong_date: pace.has_wrong_date,
         }
     }
 
@@ -54,6 +62,8 @@ impl EchoResponseRecord {
             to_leader: time(self.to_leader),
             is_slow: self.is_slow,
             has_yielded: self.has_yielded,
+            date: self.date.map(WallTime),
+            has_wrong_date: self.has_wrong_date,
         };
         PeerMessage::EchoResponse(Instant::from_micros(self.sent), pace)
     }

@@ -179,7 +179,15 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                     to_leader: Duration::from_millis(5),
                     is_slow: true,
                     has_yielded: true,
+                    ..Pace::default()
                 },
+            ),
+        ),
+        (
+            "echo_response with a date",
+            PeerMessage::EchoResponse(
+                Instant::ZERO,
+                Pace { date: Some(WallTime(1_800_000_000_000_000)), has_wrong_date: true, ..Pace::default() },
             ),
         ),
         ("keep voters", PeerMessage::Change { group: GROUP, change: Change::KeepVoters(0) }),

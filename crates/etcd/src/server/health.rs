@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{StatusCode, Uri};
 use serde_json::json;
-use slimcluster::{ProblemKind, Role};
+use slimcluster::Role;
 use tonic::Status;
 
 use super::call::Response;
@@ -90,9 +90,7 @@ impl Check {
     async fn run(self, node: &Node) -> Result<()> {
         let status = node.cluster().status();
         let problem = match self {
-            Check::Alive => {
-                status.problems.iter().find(|it| it.kind == ProblemKind::NeedsRestart).map(|it| it.to_string())
-            }
+            Check::Alive => node.cluster().why_not_alive(),
             // etcd reports its alarm CORRUPT here, which the store does not have.
             Check::Intact => None,
             Check::LocalRead => return node.check_local_read(),

@@ -15,7 +15,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustix::process::{Resource, getrlimit};
-use slimcluster::Cluster;
+use slimcluster::{Cluster, log};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -76,7 +76,7 @@ impl Server {
             let listener = TcpListener::from_std(self.listener)?;
             let user = self.user.map(|(name, password)| User::new(cluster.cluster_id(), name, &password));
             let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
-            tracing::info!(node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
+            log!(INFO, node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
 
             let mut upkeep = JoinSet::new();
             let mut connections = JoinSet::new();
@@ -101,7 +101,7 @@ impl Server {
                     }
                     Ok(_) if std::mem::replace(&mut is_full, true) => {}
                     Ok(_) => {
-                        tracing::warn!("the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
+                        log!(WARN, "the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
                     }
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 }

@@ -10,6 +10,7 @@ use futures_util::{FutureExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, Method, Request, StatusCode, Uri};
 use hyper::body::Incoming;
 use serde_json::json;
+use slimcluster::log;
 use slimcluster::metrics::Metrics;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
@@ -76,7 +77,7 @@ impl Routes {
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
             *warned_at = Some(Instant::now());
-            tracing::warn!("TLS with the etcd client {client} has failed: {}", crate::tls::explain(error));
+            log!(WARN, "TLS with the etcd client {client} has failed: {}", crate::tls::explain(error));
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use slimcluster::StartError;
+use slimcluster::{StartError, log};
 use tokio_rustls::TlsAcceptor;
 
 use crate::tls::server_config;
@@ -40,7 +40,7 @@ impl Tls {
                 Ok(acceptor) => (self.stamps, self.acceptor, self.has_warned) = (stamps, acceptor, false),
                 Err(_) if self.has_warned => {}
                 Err(error) => {
-                    tracing::warn!("the port for etcd keeps its old certificates: {error}");
+                    log!(WARN, "the port for etcd keeps its old certificates: {error}");
                     self.has_warned = true;
                 }
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use slimcluster::status::LimitWarning;
 use slimcluster::{Cluster, MessagePack, ReplicateError, Status};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -48,7 +49,17 @@ impl Node {
             drop(self.opened.send_replace(Ok(())));
             self.call_watchers().await;
         };
-        tokio::join!(self.follow_status(), self.compact_without_memory(), serve);
+        tokio::join!(self.follow_status(), self.compact_without_memory(), self.warn_before_alarm(), serve);
+    }
+
+    async fn warn_before_alarm(&self) {
+        let mut warning = LimitWarning::default();
+        loop {
+            sleep(LOOK_EVERY).await;
+            if let Ok(store) = self.local() {
+                warning.update(self.cluster(), "bytes of the etcd store", store.bytes(), store.space.bytes_max);
+            }
+        }
     }
 
     /// The store compacts only by its own size, which may be above the memory limit. Kubernetes cannot help then,

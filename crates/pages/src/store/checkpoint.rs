@@ -90,6 +90,11 @@ impl Checkpoints {
         result
     }
 
+    /// Call this only between checkpoints.
+    pub(super) fn scrub_manifest(&self) -> Result<(), DiskError> {
+        lock(&self.progress).manifest.as_mut().map_or(Ok(()), Manifest::scrub)
+    }
+
     /// No step touches the files after this call.
     pub(super) fn close(&self) {
         *lock(&self.progress) = Progress::default();

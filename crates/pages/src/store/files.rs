@@ -1,5 +1,6 @@
 //! The disk as the store sees it, and the names of the files.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use slimcluster_core::machine::disk::DiskError;
@@ -47,6 +48,9 @@ pub trait File: Send + Sync {
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
+
+    /// A hint that the next read of these bytes should come from the disk.
+    fn drop_cached(&self, _bytes: Range<u64>) {}
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError>;
 

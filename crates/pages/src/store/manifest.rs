@@ -68,6 +68,11 @@ impl Manifest {
         Ok(Manifest { bytes_max: 2 * records.end + GROWTH_BYTES_MIN, records })
     }
 
+    /// Verifies a part of the file. After damage, the next checkpoint writes it anew.
+    pub fn scrub(&mut self) -> Result<(), DiskError> {
+        self.records.scrub().inspect_err(|_| self.bytes_max = 0)
+    }
+
     pub fn has_room(&self) -> bool {
         self.records.end < self.bytes_max
     }

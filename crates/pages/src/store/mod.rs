@@ -18,7 +18,7 @@
 //! 4. A start appends to no old journal or manifest. Their ends may be torn, or only in the cache.
 //!
 //! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `spill`, `store`, `draft`, `journal`,
-//! `checkpoint`, `manifest`, `records`, `image`, `std_files`. Only tools use `stopped` and `plain_copy`.
+//! `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`. Only tools use `stopped` and `plain_copy`.
 
 mod block_file;
 mod checkpoint;
@@ -29,6 +29,7 @@ mod journal;
 mod manifest;
 mod plain_copy;
 mod records;
+mod scrub;
 mod spill;
 mod std_files;
 mod stopped;

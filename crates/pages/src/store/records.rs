@@ -2,14 +2,16 @@
 //!
 //! A record is its size (u64), an XXH3 that is seeded with its offset (u64), and a value as MessagePack without names.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use slimcluster_core::machine::disk::DiskError;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::File;
+use super::scrub::RecordScrub;
 
 /// The first record of a manifest or an image. It also stands for the files that these name.
 pub(super) const FORMAT: u32 = 1;
@@ -18,11 +20,12 @@ const HEAD_BYTES: usize = 16;
 pub(super) struct RecordWriter {
     pub file: Arc<dyn File>,
     pub end: u64,
+    pub scrub: RecordScrub,
 }
 
 impl RecordWriter {
     pub fn new(file: Arc<dyn File>) -> Self {
-        RecordWriter { file, end: 0 }
+        RecordWriter { file, end: 0, scrub: RecordScrub::default() }
     }
 
     /// After an error, the next record takes the same place.
@@ -40,6 +43,15 @@ pub(super) fn encode(offset: u64, value: &impl Serialize) -> Result<Vec<u8>, Dis
     let (head, body) = record.split_at_mut(HEAD_BYTES);
     head.copy_from_slice([body.len() as u64, xxh3_64_with_seed(body, offset)].map(u64::to_le_bytes).as_flattened());
     Ok(record)
+}
+
+/// Verifies the records that begin in this range. Returns the offset after them.
+pub(super) fn verify(file: &dyn File, range: Range<u64>) -> Result<u64, DiskError> {
+    let mut records = RecordReader::new(file, range.start)?;
+    while records.offset < range.end {
+        records.expect::<IgnoredAny>()?;
+    }
+    Ok(records.offset)
 }
 
 pub(super) struct RecordReader<'a> {

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use slimcluster_core::machine::disk::DiskError;
-use slimcluster_wal::disk_error;
+use slimcluster_wal::{disk_error, drop_cached};
 
 use super::{File, Folder, MAIN_FILE};
 
@@ -108,6 +109,11 @@ impl File for StdFile {
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         at(&self.path, self.file.write_all_at(bytes, offset))
+    }
+
+    fn drop_cached(&self, bytes: Range<u64>) {
+        // After a failure, only the cache is verified.
+        let _ = drop_cached(&self.file, bytes);
     }
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError> {

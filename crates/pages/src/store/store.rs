@@ -10,6 +10,7 @@ use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};
 use super::image::{Exported, Summary};
 use super::manifest::{self, Manifest, Plan};
 use super::records::RecordWriter;
+use super::scrub::BlockScrub;
 use super::version::{Layer, Version};
 use crate::block::ZEROS;
 use crate::mutants::mutant;
@@ -46,7 +47,7 @@ struct Open {
     last_file: u64,
     running: Option<Running>,
     quiet_upkeeps: u32,
-    next_to_verify: u32,
+    scrub: BlockScrub,
     /// Staged blocks were given up. A checkpoint deletes their file.
     has_garbage: bool,
 }
@@ -205,9 +206,9 @@ impl Open {
         let journal = next_journal(&mut version, &mut last_file)?;
         let running = Some(Running { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
         let version = Arc::new(version);
-        let (quiet_upkeeps, next_to_verify, has_garbage) = Default::default();
+        let (quiet_upkeeps, scrub, has_garbage) = Default::default();
         pages.checkpoints.begin(Arc::clone(&version), last_file);
-        Ok(Open { version, journal, last_file, running, quiet_upkeeps, next_to_verify, has_garbage })
+        Ok(Open { version, journal, last_file, running, quiet_upkeeps, scrub, has_garbage })
     }
 
     /// Takes the result of the running checkpoint, and begins the next one if it is due.
@@ -254,14 +255,15 @@ impl Open {
         Ok(())
     }
 
-    /// Finds damage in blocks that nobody reads, while other nodes still have them.
     fn verify_some(&mut self, pages: &Pages) -> Result<(), DiskError> {
-        let first = self.next_to_verify;
-        let count = self.version.count();
-        let mut block = ZEROS;
-        let end = count.min(first.saturating_add(pages.limits.step_blocks as u32));
-        self.next_to_verify = if end < count { end } else { 0 };
-        (first..end).try_for_each(|number| self.version.read(number, &mut block))
+        if self.running.is_none()
+            && let Err(damage) = pages.checkpoints.scrub_manifest().and_then(|()| self.journal.scrub())
+        {
+            self.begin_checkpoint(pages)?;
+            pages.host.wake_checkpoint();
+            pages.host.on_repair(&damage.to_string());
+        }
+        self.scrub.step(&self.version, pages.limits.step_blocks)
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use slimcluster_core::Instant;
 use slimcluster_core::health::SqlWrites;
+use slimcluster_core::situations::{Situation, sometimes};
 
 use super::Answers;
 use super::in_flight::{End, InFlight};
@@ -222,13 +223,14 @@ impl Writers {
         }
         mutant!(SlowHolderStays skips self.lock.revoke_if_slow(now, self.token.is_awaited()));
         let is_unanswered = self.in_flight.oldest().is_some_and(|sent| now.since(sent) >= UNANSWERED_AFTER);
-        let is_restrained = self.restraint.applies(now);
+        let is_restrained = self.restraint.applies(now) && !mutant!(SlowWriterAdmitted);
         self.restraint.has_refused &= is_restrained;
         self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
             _ if self.trouble.is_some() => self.trouble.clone(),
             // This transaction goes on as a reader.
             Claim::Guess if is_restrained && !waiter.times.is_essential => Some(PageError::Busy),
             _ if is_restrained && !waiter.times.is_essential => {
+                sometimes(Situation::SlowWriterRefused);
                 self.restraint.has_refused = true;
                 Some(PageError::slow_copy())
             }

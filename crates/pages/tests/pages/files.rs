@@ -171,3 +171,26 @@ fn a_failed_read_is_damage_and_a_failed_sync_is_a_failure() {
     assert!(matches!(file.sync(), Err(DiskError::Failed(_))));
     assert!(matches!(StdFolder::open(path).unwrap().sync(), Err(DiskError::Failed(_))));
 }
+
+#[test]
+fn an_open_store_replaces_a_damaged_manifest_or_journal() {
+    for prefix in ["manifest", "journal-"] {
+        let (folder, mut nodes) = (TempDir::new().unwrap(), [Node::new(1)]);
+        nodes[0].open(folder.path()).unwrap();
+        let connection = nodes[0].connect();
+        run(&mut nodes, write(connection, 0, b"a row")).unwrap();
+        for file in fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+            let mut bytes = fs::read(file.path()).unwrap();
+            if file.file_name().to_string_lossy().starts_with(prefix) {
+                bytes[20] ^= 1;
+                fs::write(file.path(), bytes).unwrap();
+            }
+        }
+        nodes[0].store.upkeep().unwrap();
+        while nodes[0].pages.step_checkpoint() {}
+
+        let mut after_crash = Node::new(2);
+        after_crash.open(folder.path()).unwrap();
+        assert_eq!(after_crash.content().unwrap(), b"a row", "{prefix}");
+    }
+}

@@ -37,7 +37,7 @@ pub(super) struct ClearQuery {
 }
 
 pub(super) async fn list(State(api): State<Arc<Api>>, _: NoParameters) -> Result<Response> {
-    let now = wall_time(SystemTime::now());
+    let now = api.queues.cluster().wall_time();
     let read = |queues: &dyn Backlogs| -> BTreeMap<String, Counts> {
         queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(now))).collect()
     };

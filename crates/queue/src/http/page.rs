@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use slimcluster::metrics::{Action, ActionAnswer, ShownTable};
-use slimcluster::{ExtensionError, Result, WallTime};
+use slimcluster::{ExtensionError, Result, log};
 
 use super::history::{History, SAMPLE_EVERY};
 use super::operations::{job_view, job_view_with};
@@ -44,7 +44,7 @@ async fn take_samples(service: Weak<QueueService>, history: Arc<History>) {
         let Some(service) = service.upgrade() else { return };
         // A node that has not caught up yet has no sample.
         let _ = service.store.read_local(&mut |queues| {
-            let counts = queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(WallTime(0))));
+            let counts = queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts_at_last_change()));
             history.add(counts.map(|(name, it)| (name, [it.finished, it.failed, it.ready])).collect());
             true
         });
@@ -63,7 +63,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
         let node = queue.service.store.cluster().node_name();
         let job = id.map(tracing::field::display);
         let state = state.map(tracing::field::debug);
-        tracing::info!(node, queue = queue.name(), job, state, "an operator asks for {:?}", action.name);
+        log!(INFO, node, queue = queue.name(), job, state, "an operator asks for {:?}", action.name);
     }
     let id = || id.ok_or_else(|| invalid("give the `id` of a job"));
     let state = || state.ok_or_else(|| invalid("give the `state` of the jobs"));

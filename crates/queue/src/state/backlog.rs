@@ -179,7 +179,7 @@ impl Backlog {
     }
 
     /// The size with which this queue counts. A line without a job waits for the end of its rate's period.
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         let resting = self.lines.len().saturating_sub(self.jobs.len()) as u64;
         self.bytes + self.error_bytes + self.duplicates.bytes() + resting * ITEM_BYTES
     }

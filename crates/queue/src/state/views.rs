@@ -141,7 +141,11 @@ impl Claimed {
 }
 
 impl Backlog {
-    /// The queue knows only the time of its last change. `now` may be later.
+    pub fn counts_at_last_change(&self) -> Counts {
+        self.counts(self.wall)
+    }
+
+    /// `now` is earlier than the last change if the clocks were corrected since then.
     pub fn counts(&self, now: WallTime) -> Counts {
         Counts {
             delayed: (self.delayed.len() + self.dated.len()) as u64,
@@ -150,7 +154,7 @@ impl Backlog {
             dead: self.dead.len() as u64,
             finished: self.finished,
             failed: self.failed,
-            oldest: self.ready.oldest().map_or(Duration::ZERO, |since| now.max(self.wall).since(since)),
+            oldest: self.ready.oldest().map_or(Duration::ZERO, |since| now.since(since)),
             bytes: self.bytes(),
             slots: self.workers.present().map(|(_, worker)| u64::from(worker.offer.slots)).sum(),
             is_paused: self.is_paused,

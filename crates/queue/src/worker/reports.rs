@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use slimcluster::{Hold, Refused, SubmitError};
+use slimcluster::{Hold, Refused, SubmitError, log};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
@@ -39,7 +39,7 @@ pub(super) async fn submit_until_done(setup: &Setup, command: Command, fence: Op
                 SubmitError::Unknown { .. } | SubmitError::NotCommitted(Refused::NoLeader { .. } | Refused::Overloaded),
             )) => sleep(PAUSE).await,
             Err(error) => {
-                tracing::warn!(node = store.cluster().node_name(), queue, "a worker waits: {error}");
+                log!(WARN, node = store.cluster().node_name(), queue, "a worker waits: {error}");
                 sleep(LONG_PAUSE).await;
             }
         }

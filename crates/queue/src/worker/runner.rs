@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::{Cluster, Guard, Hold, HoldPart};
+use slimcluster::{Cluster, Guard, Hold, HoldPart, log};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -233,7 +233,7 @@ impl JobRunner<'_> {
         let mut takes_jobs = status.current().condition.takes_jobs();
         if self.offer(slots, !takes_jobs).await == Some(Reply::Conflict) {
             let reason = format!("the queue has {WORKERS_MAX} workers already, or was just removed");
-            tracing::warn!(node = cluster.node_name(), queue = &*self.setup.queue, "a worker waits: {reason}");
+            log!(WARN, node = cluster.node_name(), queue = &*self.setup.queue, "a worker waits: {reason}");
             return sleep(NO_ROOM).await;
         }
         while status.wait_for(|status| status.condition.takes_jobs() != takes_jobs).await.is_some() {
@@ -266,7 +266,7 @@ impl JobRunner<'_> {
         if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = ending {
             let node = self.setup.cluster().node_name();
             let queue = &*self.setup.queue;
-            tracing::warn!(node, queue, "job {id} has not finished: {error:?}");
+            log!(WARN, node, queue, "job {id} has not finished: {error:?}");
         }
     }
 }

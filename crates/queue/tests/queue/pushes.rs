@@ -96,6 +96,25 @@ async fn each_wrong_value_is_named_and_the_other_jobs_of_its_list_are_added() {
 }
 
 #[tokio::test]
+async fn the_limits_warn_before_they_refuse() {
+    let test = start_queues(1).await;
+    let shows = async |expected: &[&str]| {
+        let mut status = test[0].cluster().watch_status();
+        let shown = status.wait_for(|status| status.problems.iter().map(|problem| &problem.text).eq(expected));
+        crate::soon(shown).await.unwrap();
+        assert_eq!(test[0].cluster().why_not_ready(), None);
+    };
+    let queue = |number: u32| test[0].queue::<u32>(&number.to_string()).unwrap();
+    let pauses: tokio::task::JoinSet<_> = (0..820).map(queue).map(|it| async move { it.pause().await }).collect();
+    pauses.join_all().await.into_iter().for_each(Result::unwrap);
+    shows(&["80 % of the limit of 1024 queues are in use"]).await;
+    assert!(queue(0).remove().await.unwrap());
+    shows(&[]).await;
+    queue(1).with_bytes_max(1_000).push_all(0..4).await;
+    shows(&["80 % of the limit of 1000 bytes of the queue \"1\" are in use"]).await;
+}
+
+#[tokio::test]
 async fn a_removed_queue_makes_room_for_another_and_never_repeats_an_id() {
     let test = start_queues(1).await;
     let queue = |number: u32| test[0].queue::<u32>(&number.to_string()).unwrap();

@@ -145,6 +145,15 @@ impl World {
         Ok(())
     }
 
+    /// A false alarm would cost a snapshot and a leadership transfer, and send the operator after a sound disk.
+    pub(crate) fn check_found_damage(&self, place: usize, reason: &str) -> Verdict {
+        let disk = &self.places[place].disk;
+        if *self.budget.health(place) == DiskHealth::Wounded || self.is_hurt(place) || disk.is_dead() {
+            return Ok(());
+        }
+        Err(Violation::of("sound files verify", format!("n{}: {reason}", place + 1)))
+    }
+
     /// A damaged store is given up only after it has lost its vote.
     pub(crate) fn check_given_up(&self, place: usize) -> Verdict {
         let Place { process, damaged, .. } = &self.places[place];

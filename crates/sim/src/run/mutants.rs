@@ -97,6 +97,11 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::SilenceTakenForLoss
         | Mutant::NeededVoteKept
         | Mutant::GrowthUnreported
+        | Mutant::OldFilesNotVerified
+        | Mutant::OldDamageFatal
+        | Mutant::DamageNotHealed
+        | Mutant::WrongDateLeads
+        | Mutant::WrongDateWritten
         | Mutant::LagIgnored => Home::Worlds(Profile::Mishaps),
         _ => Home::Worlds(Profile::General),
     }

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::pace::Pace;
 use crate::driver::DiskThread;
 use crate::spawn::boxed;
-use crate::{Cluster, Index, MessageError, NodeId, Receiving};
+use crate::{Cluster, Index, MessageError, NodeId, Receiving, log};
 
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
@@ -140,7 +140,7 @@ impl Receiver {
                 Fetched::Whole => {
                     let name = &self.name;
                     let took = began.elapsed();
-                    tracing::info!(node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
+                    log!(INFO, node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
                 }
                 Fetched::Nothing if request.is_some() => sleep(ASK_EVERY * source.patience).await,
                 Fetched::Nothing => {}

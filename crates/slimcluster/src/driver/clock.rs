@@ -7,7 +7,7 @@ use slimcluster_core::Instant;
 
 /// The node's clock. It starts with the node and never goes back. Unlike the clock of the standard library, it also
 /// counts the time in which the machine sleeps, because the other nodes go on meanwhile.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Duration,
 }
@@ -18,8 +18,11 @@ impl Clock {
     }
 
     pub fn now(self) -> Instant {
-        let elapsed = uptime().saturating_sub(self.started);
-        Instant::from_micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
+        Instant::from_micros(u64::try_from(self.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    pub fn elapsed(self) -> Duration {
+        uptime().saturating_sub(self.started)
     }
 
     pub(super) fn at(self, instant: Instant) -> tokio::time::Instant {

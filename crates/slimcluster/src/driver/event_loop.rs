@@ -21,6 +21,7 @@ use super::publish::Publisher;
 use super::shared::Shared;
 use super::sleeper::Sleeper;
 use super::stop::StopPhase;
+use crate::log;
 use crate::storage::Phase;
 
 pub(super) struct EventLoop<O> {
@@ -61,10 +62,7 @@ impl<O: ApplyObserver> EventLoop<O> {
             }
             let now = self.clock.now();
             if stop_by.is_some_and(|at| at <= now) {
-                tracing::warn!(
-                    node = self.shared.settings.node_name,
-                    "the node did not stop in order within {STOP_MAX:?}"
-                );
+                log!(WARN, node = self.shared.settings.node_name, "the node did not stop in order within {STOP_MAX:?}");
                 break Turn::Stopped;
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();
@@ -93,11 +91,15 @@ impl<O: ApplyObserver> EventLoop<O> {
         // Read the clock after the requests, because a lease must be valid after its read has arrived.
         self.shared.inbox.take(work);
         let now = self.clock.now();
-        self.node.begin_turn(now, self.shared.settings.time.wall());
+        self.node.begin_turn(now, crate::time::system_date());
         #[cfg(feature = "testing")]
         {
             let timeout = self.shared.settings.request_timeout.now();
             self.node.set_request_timeout(timeout, timeout.mul_f64(super::start::LEADER_WAIT_SHARE));
+            let time = &self.shared.settings.time;
+            if !time.skipped().is_zero() {
+                self.node.pretend_date(time.wall());
+            }
         }
         for arrival in self.arrivals.take() {
             self.network.arrived(arrival, &mut self.node);

@@ -17,6 +17,7 @@ use super::inbox::Request;
 use super::shared::Shared;
 use crate::error::Refused;
 use crate::latest::Latest;
+use crate::log;
 use crate::memory::{Copies, Heap, Level, Limits, Usage};
 use crate::spawn::spawn_local;
 use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapshot};
@@ -88,11 +89,11 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
     };
     let mut pause = watch.look();
     if let Some(usage) = shared.memory.usage() {
-        tracing::info!(node, "it has a {}", limit_text(&usage));
+        log!(INFO, node, "it has a {}", limit_text(&usage));
     } else if shared.settings.memory_limit.is_some() {
-        tracing::warn!(node, "the memory limit has no effect, because this system has no /proc/self/status");
+        log!(WARN, node, "the memory limit has no effect, because this system has no /proc/self/status");
     } else {
-        tracing::info!(node, "it finds no memory limit, so it refuses no data: SLIMCLUSTER_MEMORY_LIMIT sets one");
+        log!(INFO, node, "it finds no memory limit, so it refuses no data: SLIMCLUSTER_MEMORY_LIMIT sets one");
     }
     let (running, ended) = mpsc::channel::<Infallible>();
     std::thread::Builder::new().name(format!("memory-{node}")).spawn(move || {
@@ -189,7 +190,7 @@ impl MemoryWatch {
             self.full_until = now + FULL_MIN;
         }
         if let Err(error) = self.shared.advertise(|meta| meta.tags.set(MEMORY_TAG, if is_full { FULL } else { "" })) {
-            tracing::warn!(node, "the other nodes do not learn that the memory of this one is full: {error}");
+            log!(WARN, node, "the other nodes do not learn that the memory of this one is full: {error}");
         }
     }
 

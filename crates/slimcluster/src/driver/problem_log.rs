@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use slimcluster_core::Instant;
 
+use crate::log;
 use crate::status::{Problem, ProblemKind};
 
 #[derive(Default)]
@@ -21,11 +22,11 @@ impl ProblemLog {
     pub fn look(&mut self, now: Instant, node: &str, problems: &[Problem]) {
         for problem in self.due(now, problems) {
             let effect = if problem.kind.stops_writes() { "commands fail" } else { "the cluster is at risk" };
-            tracing::warn!(node, problem = problem.name(), "{effect}, because {problem}");
+            log!(WARN, node, problem = problem.name(), "{effect}, because {problem}");
         }
         for (name, course) in self.0.iter_mut().filter(|(name, _)| problems.iter().all(|it| it.name() != **name)) {
             if course.since.take().is_some_and(|since| course.warned >= Some(since)) {
-                tracing::info!(node, problem = name, "the problem is over");
+                log!(INFO, node, problem = name, "the problem is over");
             }
         }
     }

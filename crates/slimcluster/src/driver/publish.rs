@@ -13,6 +13,7 @@ use super::net::{Gate, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
+use crate::log;
 use crate::status::{Condition, Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of};
 
 pub(super) struct Publisher {
@@ -28,6 +29,8 @@ pub(super) struct Publisher {
     /// The leader that was last known.
     led: Option<NodeId>,
     problems: ProblemLog,
+    /// As of the last refresh. All nodes of a process share the log, so a look in each turn would contend for its lock.
+    blocked_log: Option<Problem>,
 }
 
 // `last_seen` is only for people, so it may be this old.
@@ -43,6 +46,7 @@ impl Publisher {
             events: Vec::new(),
             led: None,
             problems: ProblemLog::default(),
+            blocked_log: None,
         }
     }
 
@@ -59,7 +63,7 @@ impl Publisher {
         }
         self.narrate(&kind, &text);
         self.shared.note(text, Some(kind.clone()));
-        self.events.push(Event { at: self.shared.started + since_start, since_start, kind });
+        self.events.push(Event { at: self.shared.started() + since_start, since_start, kind });
     }
 
     pub fn view(
@@ -79,8 +83,9 @@ impl Publisher {
         let refresh = self.last.is_none() || !self.events.is_empty() || now.since(self.members_at) >= MEMBERS_REFRESH;
         if refresh {
             self.shared.memory.look_at_voters(node);
+            self.blocked_log = crate::logging::problem();
         }
-        let mut added = Vec::new();
+        let mut added = Vec::from_iter(self.blocked_log.clone());
         self.shared.memory.add_problem(&mut added);
         services.add_problems(now, &mut added);
         self.shared.disks.add_news(&mut status, &mut added);
@@ -120,7 +125,7 @@ impl Publisher {
         }
         if !view.configuration.voters().eq(before.configuration.voters()) {
             let text = format!("the voters are now {}", view.status.voters.join(", "));
-            tracing::info!(node = self.shared.settings.node_name, "{text}");
+            log!(INFO, node = self.shared.settings.node_name, "{text}");
             self.shared.note(text, None);
         }
         self.problems.look(now, &self.shared.settings.node_name, &view.status.problems);
@@ -144,7 +149,7 @@ impl Publisher {
         };
         if let Some(storage) = held {
             reason += &format!("; its disk does not answer, so this process still holds {storage}");
-            tracing::error!(node = self.shared.settings.node_name, "{reason}");
+            log!(ERROR, node = self.shared.settings.node_name, "{reason}");
         }
         view.status.stage = Stage::Stopped { reason };
         view.status.problems = Problem::of_stage(&view.status.stage).into_iter().collect();
@@ -156,11 +161,11 @@ impl Publisher {
         self.shared.view.store(Arc::new(view));
         self.shared.announce_change();
         self.shared.end_events();
-        tracing::info!(node = self.shared.settings.node_name, "the node has stopped");
+        log!(INFO, node = self.shared.settings.node_name, "the node has stopped");
     }
 
     fn kind(&self, node: &Node, event: io::Event) -> EventKind {
-        let member = |member| Member::new(member, node.id(), self.shared.started);
+        let member = |member| Member::new(member, node.id(), self.shared.started());
         match event {
             io::Event::Joined(who) => EventKind::Joined(member(who)),
             io::Event::Left(who) => EventKind::Left(member(who)),
@@ -197,10 +202,10 @@ impl Publisher {
             | EventKind::Isolated
             | EventKind::Warning(_)
             | EventKind::IdentityClash(_) => {
-                tracing::warn!(node, "{text}")
+                log!(WARN, node, "{text}")
             }
-            EventKind::ConsensusStopped(_) | EventKind::Damaged(_) => tracing::error!(node, "{text}"),
-            _ => tracing::info!(node, "{text}"),
+            EventKind::ConsensusStopped(_) | EventKind::Damaged(_) => log!(ERROR, node, "{text}"),
+            _ => log!(INFO, node, "{text}"),
         }
     }
 
@@ -234,7 +239,7 @@ impl Publisher {
             Stage::Working => "working".to_owned(),
             Stage::Stopped { reason } => format!("stopped: {reason}"),
         };
-        tracing::info!(node = self.shared.settings.node_name, "{text}");
+        log!(INFO, node = self.shared.settings.node_name, "{text}");
         self.shared.note(text, None);
     }
 }
@@ -251,7 +256,7 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
     };
     let voters = names(&mut configuration.voters());
     let learners = names(&mut configuration.learners());
-    let elected = status.leader_age.and_then(|(at, age)| (shared.started + at.since(Instant::ZERO)).checked_sub(age));
+    let elected = status.leader_age.and_then(|(at, age)| (shared.started() + at.since(Instant::ZERO)).checked_sub(age));
     View {
         own,
         status: Status {
@@ -293,8 +298,9 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
 }
 
 fn make_members(node: &Node, shared: &Shared) -> Vec<Member> {
+    let started = shared.started();
     let mut members: Vec<Member> =
-        node.members().into_iter().map(|member| Member::new(member, node.id(), shared.started)).collect();
+        node.members().into_iter().map(|member| Member::new(member, node.id(), started)).collect();
     members.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     members
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use slimcluster_core::health::Cause;
 use slimcluster_core::io::Meta;
@@ -26,12 +26,13 @@ use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
 use crate::format::KnownFormat;
 use crate::latest::Latest;
 use crate::settings::Settings;
-use crate::status::{Member, MemberState, Problem, ProblemKind, Stage, Status, build_of, tags_of};
+use crate::status::{Member, MemberState, Stage, Status, build_of, tags_of};
 use crate::versions::KnownVersions;
 
 pub(crate) struct Shared {
     pub settings: Settings,
-    pub started: SystemTime,
+    /// The date at which the clock of the node began.
+    started: Mutex<SystemTime>,
     pub inbox: Inbox,
     pub pulse: Pulse,
     pub view: Latest<Arc<View>>,
@@ -81,7 +82,7 @@ pub(crate) struct Attached {
 
 /// Something that has happened, in plain words.
 pub(crate) struct Note {
-    pub at: SystemTime,
+    pub since_start: Duration,
     pub text: String,
     pub kind: Option<EventKind>,
 }
@@ -135,7 +136,7 @@ impl Shared {
         Shared {
             meta: Mutex::new(settings.meta.clone()),
             settings,
-            started,
+            started: Mutex::new(started),
             inbox: Inbox::default(),
             pulse: Pulse::new(),
             view: Latest::new(Arc::new(view)),
@@ -162,6 +163,18 @@ impl Shared {
         }
     }
 
+    /// The start of this node by the present wall clock. All dates in the status derive from it, so none stays in the
+    /// future after the clock was corrected.
+    pub fn started(&self) -> SystemTime {
+        let mut known = self.started.lock().unwrap_or_else(PoisonError::into_inner);
+        let present = SystemTime::now().checked_sub(self.pulse.clock.elapsed()).unwrap_or(*known);
+        // The two clocks are not read at the same moment, and that jitter must not look like a change of the members.
+        if present.duration_since(*known).unwrap_or_else(|earlier| earlier.duration()) > Duration::from_secs(1) {
+            *known = present;
+        }
+        *known
+    }
+
     pub fn status(&self) -> Status {
         let view = self.view.load();
         let mut status = view.status.clone();
@@ -174,9 +187,10 @@ impl Shared {
         let stored = *self.stored.lock().unwrap_or_else(PoisonError::into_inner);
         status.log = stored.log;
         status.snapshot = stored.snapshot;
-        if self.pulse.is_stalled() && !matches!(status.stage, Stage::Stopped { .. }) {
+        let of_pulse = self.pulse.problems(self.pulse.clock.now());
+        if !of_pulse.is_empty() && !matches!(status.stage, Stage::Stopped { .. }) {
             // All other problems are as old as the last turn.
-            status.problems = vec![Problem::new(ProblemKind::Stalled, "this node has stood still for seconds")];
+            status.problems = of_pulse.into_iter().chain(crate::logging::problem()).collect();
             status.tolerates = None;
             status.condition.add_reported(&status.problems);
         }
@@ -249,7 +263,7 @@ impl Shared {
             // The node has stopped, so the stream has already ended.
             None => broadcast::Sender::new(1).subscribe(),
         };
-        Events::new(receiver, self.started)
+        Events::new(receiver, self.pulse.clock)
     }
 
     pub fn emit(&self, event: Event) {
@@ -265,7 +279,7 @@ impl Shared {
         if history.len() == NOTES_KEPT {
             history.pop_front();
         }
-        history.push_back(Note { at: SystemTime::now(), text, kind });
+        history.push_back(Note { since_start: self.pulse.clock.elapsed(), text, kind });
     }
 
     pub fn end_events(&self) {

@@ -26,7 +26,6 @@ use super::net::{Gate, Network, advertised};
 use super::publish::Publisher;
 use super::shared::Shared;
 use super::stop::{StopPhase, stop_after_servers};
-use crate::descriptors;
 use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
 use crate::serialization::Serialization;
@@ -37,6 +36,7 @@ use crate::signals::Signals;
 use crate::spawn::spawn_local;
 use crate::storage::{OpenOptions, Opened};
 use crate::transport::{BindOptions, Endpoint};
+use crate::{descriptors, log};
 
 /// Starts a node on its own thread, which sends back the only handle. If the caller no longer waits, the handle is
 /// dropped, and that stops the node.
@@ -48,8 +48,11 @@ pub(crate) async fn start<T: Send + 'static>(
 ) -> Result<T, StartError> {
     let (report, started) = oneshot::channel();
     let thread = std::thread::Builder::new().name(format!("node-{}", settings.node_name));
-    // The send fails if the caller no longer waits.
-    let report = move |opened: Result<_, _>| drop(report.send(opened.map(handle)));
+    let report = move |opened: Result<_, _>| {
+        crate::logging::flush();
+        // The send fails if the caller no longer waits.
+        drop(report.send(opened.map(handle)));
+    };
     thread.spawn(move || run(settings, plug_ins, hooks, report)).map_err(StartError::Thread)?;
     match started.await {
         Ok(result) => result,
@@ -90,7 +93,7 @@ fn run(
                 if spawn_local(event_loop.run(publisher, services)).await.is_err() {
                     // A custom transport runs on this thread, and may panic.
                     let reason = "the node's event loop panicked";
-                    tracing::error!(node = shared.settings.node_name, "{reason}");
+                    log!(ERROR, node = shared.settings.node_name, "{reason}");
                     Publisher::new(shared).stopped(reason, None);
                 }
             }
@@ -118,6 +121,7 @@ impl<H: Hooks> Drop for Ended<H> {
             shared.disks.stop();
             self.hooks.close();
             shared.end_events();
+            crate::logging::flush();
             shared.stop.advance_to(StopPhase::Ended);
             shared.wake_watchers();
         }
@@ -137,7 +141,7 @@ async fn open<H: Hooks>(
                 store: StoreId(random_u128()?),
             };
             // Verifying a large store takes seconds, and a silent start looks like a hang.
-            tracing::info!(node = settings.node_name, "reading the storage: {}", storage.describe());
+            log!(INFO, node = settings.node_name, "reading the storage: {}", storage.describe());
             let Opened { recovered, writer, reader, snapshots } = storage.open(&ids).or_else(|error| {
                 let Some(cluster_id) = settings.tidy_cluster_id.take() else { return Err(error) };
                 settings.cluster_id.clone_from(&cluster_id);
@@ -160,7 +164,7 @@ async fn open<H: Hooks>(
         let typed = &settings.cluster_id;
         let text =
             format!("SLIMCLUSTER_CLUSTER {typed:?} has spaces or quotes, so this node is not in the cluster {tidy:?}");
-        tracing::warn!(node = settings.node_name, "{text}: remove them, unless all nodes have them");
+        log!(WARN, node = settings.node_name, "{text}: remove them, unless all nodes have them");
     }
     // A list with `none` and a key accepts plaintext explicitly, like `allow_insecure()`.
     let endpoint = plug_ins.transport.bind(BindOptions::new(settings.has_key(), settings.allow_insecure)).await?;
@@ -308,7 +312,8 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
     let bound = endpoint.address;
     match settings.ring.sealing() {
         Some(key) if settings.ring.accepts_plaintext() => {
-            tracing::warn!(
+            log!(
+                WARN,
                 node,
                 "key {} is in use, but `none` in the list of keys lets nodes without a key in",
                 key.name()
@@ -317,13 +322,14 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
         Some(key) => {
             let others: String =
                 settings.ring.keys().skip(1).map(|key| format!(", and key {} is accepted", key.name())).collect();
-            tracing::info!(node, "key {} is in use{others}", key.name());
+            log!(INFO, node, "key {} is in use{others}", key.name());
         }
         None if settings.has_key() => {
-            tracing::warn!(node, "messages are not encrypted, because `none` is the first in the list of keys");
+            log!(WARN, node, "messages are not encrypted, because `none` is the first in the list of keys");
         }
         None if !bound.ip().is_loopback() => {
-            tracing::warn!(
+            log!(
+                WARN,
                 node,
                 "other hosts reach {bound} without encryption or proof of identity, as allow_insecure() accepts"
             );
@@ -331,15 +337,15 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
         None => {}
     }
     let cluster = &settings.cluster_id;
-    tracing::info!(node, "node of cluster {cluster:?}: bound to {bound}, advertised as {address}");
+    log!(INFO, node, "node of cluster {cluster:?}: bound to {bound}, advertised as {address}");
     if let (Some(_), Some(storage)) = (&settings.consensus, &plug_ins.storage) {
-        tracing::info!(node, "its state is kept in {}", storage.describe());
+        log!(INFO, node, "its state is kept in {}", storage.describe());
     }
     for source in sources(settings, plug_ins) {
-        tracing::info!(node, "looking for members by {}", source.describe());
+        log!(INFO, node, "looking for members by {}", source.describe());
     }
     if let Some(multicast) = &endpoint.multicast {
-        tracing::info!(node, "looking for members by multicast group {}", multicast.describe());
+        log!(INFO, node, "looking for members by multicast group {}", multicast.describe());
     }
 }
 
@@ -349,7 +355,7 @@ fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
     spawn_local(async move {
         loop {
             let signal = signals.next().await;
-            tracing::info!(node = shared.settings.node_name, "{signal}: stopping");
+            log!(INFO, node = shared.settings.node_name, "{signal}: stopping");
             shared.request_stop();
         }
     });

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::inbox::Request;
 use super::shared::Shared;
+use crate::log;
 
 /// A node passes these phases in order. It skips some if it has no server, leaves the cluster, or is aborted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +93,8 @@ pub(super) async fn stop_after_servers(shared: Arc<Shared>) {
     shared.stop.advance_to(StopPhase::ServersEnd);
     let deadline = (Instant::now() + REQUESTS_MAX).min(begin + REQUESTS_END_BY);
     if timeout_at(deadline, shared.stop.servers.subscribe().wait_for(|count| *count == 0)).await.is_err() {
-        tracing::warn!(
+        log!(
+            WARN,
             node = shared.settings.node_name,
             "the server has not ended in time, so the node stops first: end the server and its streams with \
              cluster.stopping()"

@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
+use std::time::{Duration, UNIX_EPOCH};
 
 use http::Version;
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, DATE, Entry, HeaderMap, HeaderName, HeaderValue};
 use http::uri::Authority;
 use slimcluster_core::{ClusterUuid, NodeId, Term};
 use xxhash_rust::xxh3::xxh3_64;
@@ -137,6 +138,15 @@ pub(super) fn join_cookies(headers: &mut HeaderMap) {
 pub(super) fn note_web_socket(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+/// hyper would add a cached date, which it never moves back. It would stay in the future after a clock was corrected.
+pub(super) fn add_date(headers: &mut HeaderMap) {
+    // httpdate panics outside of the years 1970 to 9999.
+    let now = UNIX_EPOCH + UNIX_EPOCH.elapsed().unwrap_or_default().min(Duration::from_secs(253_402_300_799));
+    if let (Entry::Vacant(entry), Ok(date)) = (headers.entry(DATE), httpdate::fmt_http_date(now).try_into()) {
+        entry.insert(date);
+    }
 }
 
 pub(super) fn wants_web_socket(headers: &HeaderMap) -> bool {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::answers;
 use crate::services::rates::{Limit, NAME_BYTES_MAX};
-use crate::{Cluster, RateError};
+use crate::{Cluster, RateError, log};
 
 /// A layer logs that it cannot count at most this often.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
@@ -115,7 +115,7 @@ impl LimitRequests {
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             *warned = Some(Instant::now());
-            tracing::warn!(node = self.cluster.node_name(), "limit_requests cannot count the requests: {error}");
+            log!(WARN, node = self.cluster.node_name(), "limit_requests cannot count the requests: {error}");
         }
     }
 }

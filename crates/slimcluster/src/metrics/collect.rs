@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::data::{Histogram, Metric, Metrics, Sample, Value};
 use crate::driver::Timings;
 use crate::status::state_name;
-use crate::{Cluster, MemberState, Role, Status};
+use crate::{Cluster, MemberState, Role, Status, log};
 
 impl Cluster {
     /// The metrics of this node, as data. `docs/operate/operations.md` explains each of them.
@@ -99,6 +99,11 @@ fn refusals(all: &mut Metrics, cluster: &Cluster) {
     let dropped = cluster.dropped();
     let dropped = dropped.iter().map(|(reason, count)| (reason.as_str(), *count));
     all.family("refused_messages_total", COUNTER, "The messages that this node has refused.", "reason", dropped);
+    all.counter(
+        "log_lines_lost_total",
+        "The log lines that a blocked output has cost.",
+        crate::logging::lost_lines() as f64,
+    );
     #[cfg(feature = "http")]
     all.counter(
         "refused_admin_requests_total",
@@ -116,7 +121,7 @@ fn tables(all: &mut Metrics, cluster: &Cluster) {
             // Prometheus would refuse all metrics of the node.
             let is_taken = all.iter().any(|metric| metric.name.strip_prefix("slimcluster_") == Some(&name));
             if is_taken || name.contains(|it: char| !it.is_ascii_alphanumeric() && it != '_') {
-                tracing::warn!("the metric {name:?} is left out: give it a new name of letters, digits and `_`");
+                log!(WARN, "the metric {name:?} is left out: give it a new name of letters, digits and `_`");
                 continue;
             }
             all.family(&name, kind, column.help, table.name, values);

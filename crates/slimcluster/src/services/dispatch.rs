@@ -46,6 +46,7 @@ impl Hooks for Services {
             arrivals,
             locks: Default::default(),
             keys: Default::default(),
+            near_limits: Vec::new(),
             messages: Default::default(),
         }
     }
@@ -64,6 +65,8 @@ pub(crate) struct ServicesOnLoop {
     arrivals: Arrivals,
     locks: LocksOnLoop,
     keys: KeysOnLoop,
+    /// As of the last view, which is at most half a second old.
+    near_limits: Vec<Problem>,
     messages: MessagesOnLoop,
 }
 
@@ -93,11 +96,13 @@ impl LoopHooks for ServicesOnLoop {
 
     fn add_problems(&mut self, now: Instant, problems: &mut Vec<Problem>) {
         self.keys.add_problems(now, &self.services.keys, problems);
+        problems.extend_from_slice(&self.near_limits);
         self.services.reported.add_to(problems);
     }
 
     fn before_view(&mut self, node: &Node) {
         self.services.keys.set_revision_base(node.revision_base());
+        self.near_limits = self.services.limits.problems(node);
     }
 
     fn end(&mut self) {
@@ -125,6 +130,7 @@ impl ApplyObserver for ServicesOnApply {
         if let Some(own_locks) = self.observer.poll_own_locks() {
             shared.inbox.report(Input::OwnLocks(own_locks));
         }
+        self.services.limits.note(self.observer.usage());
         self.services.locks.note_client_grant(self.observer.client_granted());
         self.services.locks.note_shard_changes(self.observer.shard_changes());
     }

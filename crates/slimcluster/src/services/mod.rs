@@ -22,6 +22,7 @@ mod dispatch;
 mod grant;
 mod hold;
 pub(crate) mod keys;
+mod limits;
 pub(crate) mod locks;
 mod messages;
 mod owner;
@@ -35,6 +36,7 @@ mod time_skip;
 
 pub use hold::{Hold, HoldPart, Lost};
 pub use keys::{Change, Entry, Kv, Watch, Write, WriteError};
+pub use limits::LimitWarning;
 pub use locks::{Guard, Holder, Lock, LockError};
 pub use messages::{Message, MessageError, Subscription};
 pub use rates::{RateError, RateLimit};

@@ -71,6 +71,12 @@ impl Cluster {
     }
 }
 
+impl ShownProblem {
+    pub(super) fn problem(&self) -> &Problem {
+        &self.problem
+    }
+}
+
 impl Drop for ShownProblem {
     fn drop(&mut self) {
         self.cluster.services().reported.change(|problems| problems.shown.retain(|it| !Arc::ptr_eq(it, &self.problem)));

@@ -1,6 +1,7 @@
 //! The state of all services of one node, which their handles share with their halves in the driver.
 
 use super::keys::KeyState;
+use super::limits::BuiltInLimits;
 use super::locks::LockState;
 use super::messages::Topics;
 use super::owner::ProcessOwner;
@@ -22,6 +23,7 @@ pub(crate) struct Services {
     pub(super) shards: Tables,
     pub(super) budgets: Budgets,
     pub(super) topics: Topics,
+    pub(super) limits: BuiltInLimits,
     pub(crate) reported: Reported,
     pub(crate) tables: Sources,
 }

@@ -1,6 +1,7 @@
 //! Finds the environment variables that nothing acts on.
 
 use super::values;
+use crate::log;
 
 pub(super) const PREFIX: &str = "SLIMCLUSTER_";
 /// The only variable of another crate whose neglect is a problem, because data is then at risk.
@@ -40,7 +41,7 @@ impl Claims {
             let reader = READERS.iter().find(|(start, _)| rest.starts_with(start));
             let reader = reader.map_or("calls Cluster::from_env, or adds the right extension", |(_, reader)| reader);
             let remedy = format!("check its spelling, and that this program {reader}");
-            tracing::warn!(node, "the variable {name:?} probably has no effect: {remedy}");
+            log!(WARN, node, "the variable {name:?} probably has no effect: {remedy}");
         }
     }
 }

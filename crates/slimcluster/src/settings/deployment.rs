@@ -9,6 +9,7 @@ use super::development;
 use super::node::{PlugIns, Settings};
 use super::values::has_content;
 use crate::error::StartError;
+use crate::log;
 
 /// The values that an operator has given in variables.
 #[derive(Clone)]
@@ -50,7 +51,7 @@ impl Deployment {
             return Err(StartError::option("SLIMCLUSTER_DATA", data.display(), problem));
         }
         // The Deployment of release 0.1.2 inherits such a directory from its image, and must still start.
-        tracing::warn!(node = settings.node_name, "the data directory {data:?} is not used: {problem}");
+        log!(WARN, node = settings.node_name, "the data directory {data:?} is not used: {problem}");
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use std::{env, fs};
 use tracing::Level;
 
 use super::claims::PREFIX;
+use crate::log;
 
 pub(super) const HINT: &str =
     "\nFor a trial, use `slimcluster dev -- PROGRAM`, or `cargo run` without --release and any SLIMCLUSTER variable";
@@ -53,7 +54,7 @@ pub(super) fn announce(data: &Path) {
     }
     let text = format!("no SLIMCLUSTER variable is set, so this copy runs alone, with its data in {}", data.display());
     if tracing::enabled!(Level::WARN) {
-        tracing::warn!("{text}");
+        log!(WARN, "{text}");
     } else {
         eprintln!("{text}");
     }

@@ -13,6 +13,7 @@ use super::deployment::Deployment;
 use super::node::PORT_DEFAULT;
 use super::{development, values};
 use crate::error::StartError;
+use crate::log;
 use crate::serialization::Serialization;
 use crate::storage::{Memory, Wal};
 use crate::transport::IpTransport;
@@ -118,7 +119,7 @@ fn describe(
 pub(super) fn warn_of_slips(cluster_id: &str, node_name: &str) {
     for (variable, value) in [("SLIMCLUSTER_CLUSTER", cluster_id), ("SLIMCLUSTER_NAME", node_name)] {
         if let Some(problem) = values::leftover(value) {
-            tracing::warn!(node = node_name, "{variable} {value:?} counts as it stands, although {problem}");
+            log!(WARN, node = node_name, "{variable} {value:?} counts as it stands, although {problem}");
         }
     }
 }

@@ -19,8 +19,8 @@ pub use restore::StagedRestore;
 pub use slimcluster_core::raft::{Configuration, ConfiguredNode, Standing};
 pub use slimcluster_core::snapshots::{PIECE_BYTES, Snapshot, SnapshotStore};
 pub use slimcluster_core::storage::{
-    Abandoned, Baseline, Damaged, Fetched, Identity, KnownPeer, LogSummary, Phase, Recovered, StorageError,
-    StorageReader, StorageWriter, Stored, StoredLog, StoredSnapshot, Write,
+    Abandoned, Baseline, Damaged, Fetched, Identity, KnownPeer, LatentDamage, LogSummary, Phase, Recovered,
+    StorageError, StorageReader, StorageWriter, Stored, StoredLog, StoredSnapshot, Write,
 };
 pub use slimcluster_core::types::StoreId;
 pub use slimcluster_core::{Generation, GroupId, HardState, LogId, Nonce, Run, RunHeader, RunKind, WriteSeq};

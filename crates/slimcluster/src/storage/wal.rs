@@ -8,6 +8,7 @@ use slimcluster_wal::file_system::{Caveat, caveat};
 use slimcluster_wal::{Disk, FreshIds, Options, StdDisk};
 
 use super::{OpenOptions, Opened, Storage, StorageError};
+use crate::log;
 
 /// Keeps everything that a restart needs in one directory. Every acknowledgement waits for a sync of the disk.
 ///
@@ -42,8 +43,8 @@ impl Storage for Wal {
             ))
         })?;
         match caveat(&self.directory) {
-            Some(caveat @ Caveat::LocalLock(_)) => tracing::warn!("the data directory {path}: {caveat}"),
-            Some(caveat) => tracing::info!("the data directory {path}: {caveat}"),
+            Some(caveat @ Caveat::LocalLock(_)) => log!(WARN, "the data directory {path}: {caveat}"),
+            Some(caveat) => log!(INFO, "the data directory {path}: {caveat}"),
             None => {}
         }
         open_log_on(Arc::new(disk), Options::default(), options)

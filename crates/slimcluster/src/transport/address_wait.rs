@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::log;
+
 /// Enough for DHCP, and for a name server that remembers a missing name. A mistyped address fails after this time.
 pub(crate) const ADDRESS_WAIT_MAX: Duration = Duration::from_secs(30);
 const TRY_EVERY: Duration = Duration::from_millis(250);
@@ -25,7 +27,7 @@ impl AddressWait {
 
     /// Pauses before the next attempt. Returns false if the time is over.
     pub async fn waits_for(&mut self, missing: Missing<'_>) -> bool {
-        let has_time = self.has_time(missing, |text| tracing::warn!("{text}"));
+        let has_time = self.has_time(missing, |text| log!(WARN, "{text}"));
         if has_time {
             sleep(TRY_EVERY).await;
         }

@@ -13,9 +13,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use super::address_wait::{AddressWait, Missing, is_absent};
 use super::multicast::{self, Group};
 use super::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
-use crate::descriptors;
 use crate::discovery::BoxFuture;
 use crate::error::StartError;
+use crate::{descriptors, log};
 
 /// UDP and TCP on one port number, over IPv4 or IPv6. SWIM uses the datagrams, Raft uses the streams.
 #[derive(Clone, Debug)]
@@ -218,7 +218,7 @@ fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
     let granted = socket.recv_buffer_size()?;
     if granted < UDP_BUFFER_BYTES_LOW {
-        tracing::warn!("the UDP receive buffer is only {granted} bytes: bursts will be lost; raise net.core.rmem_max");
+        log!(WARN, "the UDP receive buffer is only {granted} bytes: bursts will be lost; raise net.core.rmem_max");
     }
     socket.bind(&address.into())?;
     UdpSocket::from_std(socket.into())
@@ -281,7 +281,7 @@ impl StreamListener for Streams {
                 return Poll::Ready(Ok((Box::new(stream), canonical(from))));
             }
             // The other node tries again.
-            tracing::debug!("a connection from {from} was refused: too few file descriptors are left");
+            log!(DEBUG, "a connection from {from} was refused: too few file descriptors are left");
         }
     }
 

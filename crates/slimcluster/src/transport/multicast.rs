@@ -20,6 +20,7 @@ use super::interfaces::{Interface, interfaces};
 use super::ip::receive;
 use crate::error::StartError;
 use crate::latest::Latest;
+use crate::log;
 use crate::spawn::boxed;
 
 pub(super) const PORT_DEFAULT: u16 = 60000;
@@ -82,7 +83,7 @@ pub(super) async fn join(
         return Err(refuse(problem));
     }
     for problem in problems {
-        tracing::warn!("multicast group {} is not used on interface {problem}", group.address);
+        log!(WARN, "multicast group {} is not used on interface {problem}", group.address);
     }
     tokio::spawn(boxed(follow_interfaces(Arc::downgrade(&multicast))));
     Ok(Box::new(multicast))
@@ -111,10 +112,10 @@ impl Multicast {
         let Ok(interfaces) = chosen(self.to.ip(), self.bound) else { return };
         let before = self.describe();
         for problem in self.use_only(interfaces) {
-            tracing::debug!("multicast group {} is not used on interface {problem}", self.to.ip());
+            log!(DEBUG, "multicast group {} is not used on interface {problem}", self.to.ip());
         }
         if self.describe() != before {
-            tracing::info!("looking for members by multicast group {}", self.describe());
+            log!(INFO, "looking for members by multicast group {}", self.describe());
         }
     }
 

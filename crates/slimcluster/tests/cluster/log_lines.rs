@@ -116,3 +116,30 @@ async fn the_log_tells_a_node_from_its_former_self() {
     let older = format!("(id {}; another member has the same name)", nodes[2].0.self_node().id);
     logged(1, &["c3 is declared dead", &older, "node=\"c1\""]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "the lock stands for a full pipe")]
+async fn a_blocked_output_stops_no_election_and_no_shutdown() {
+    if ran_in_own_process() {
+        return;
+    }
+    let network = MemoryNetwork::new();
+    let mut nodes = start::<Talker>((1..=3).map(|port| builder(&network, "d", port))).await;
+    leader(&nodes[0].0).await;
+    nodes.sort_by_cached_key(|(cluster, _)| cluster.status().role != slimcluster::Role::Leader);
+    let cluster = &nodes[1].0;
+    let is_reported = || cluster.status().problems.iter().any(|problem| problem.name() == "log_blocked");
+
+    let full_pipe = LOG.0.lock().unwrap();
+    tokio::time::timeout(LONG, nodes[0].0.shutdown()).await.unwrap();
+    eventually(LONG, "a write", async || cluster.kv().put("k", "v").await.ok()).await;
+    eventually(LONG, "the problem", async || is_reported()).await;
+    assert_eq!(cluster.why_not_alive(), None);
+    (0..5_000).for_each(|number| slimcluster::log!(INFO, number, "a flood"));
+    assert!(!cluster.metrics().to_string().contains("log_lines_lost_total 0"));
+
+    drop(full_pipe);
+    logged(1, &["a flood number=0"]).await;
+    logged(1, &["log lines were lost"]).await;
+    eventually(LONG, "the end of the problem", async || !is_reported()).await;
+}

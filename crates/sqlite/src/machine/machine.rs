@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image};
+use slimcluster::log;
 use slimcluster_pages::{MAIN_FILE, Pages, StdFile, StdFolder, Store, bytes_in_image};
 
 use super::wire::{self, Done, Write};
@@ -118,7 +119,7 @@ impl Drop for Machine {
         match self.old.close().and(self.pages.store.close()) {
             Ok(()) if self.local.is_current() => folder::note_stop(self.local.folder(), self.bookmark),
             Ok(()) => {}
-            Err(error) => tracing::warn!("{MAIN_FILE} is not up to date, so open it with no other program: {error}"),
+            Err(error) => log!(WARN, "{MAIN_FILE} is not up to date, so open it with no other program: {error}"),
         }
     }
 }

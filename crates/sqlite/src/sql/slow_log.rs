@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use slimcluster::log;
 use slimcluster_vfs::direct::entered_names;
 
 const SLOW_AFTER: Duration = Duration::from_secs(1);
@@ -13,7 +14,7 @@ pub(crate) fn timed<T>(sql: &str, run: impl FnOnce() -> T) -> T {
     let time = began.elapsed();
     if time >= SLOW_AFTER {
         let (node, database) = entered_names().unwrap_or_default();
-        tracing::warn!(node, database, "a statement has taken {time:.1?}: {}", without_values(sql));
+        log!(WARN, node, database, "a statement has taken {time:.1?}: {}", without_values(sql));
     }
     result
 }

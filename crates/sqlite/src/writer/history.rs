@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::Connection;
+use slimcluster::log;
 
 use super::rules::{Author, Guarded};
 use super::{schema, script};
@@ -36,7 +37,7 @@ pub(super) fn adopt(file: &Guarded, migrations: &BTreeMap<u64, String>, origin: 
         return Ok(());
     };
     for (number, sql) in migrations.iter().filter(|(it, _)| applied.contains(it) && !recorded.contains_key(it)) {
-        tracing::info!("migration {number} counts as applied, because the database has had it before");
+        log!(INFO, "migration {number} counts as applied, because the database has had it before");
         file.own(|it| schema::record_migration(it, *number, sql))?;
     }
     Ok(())

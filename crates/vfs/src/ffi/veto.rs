@@ -10,6 +10,7 @@ use std::ptr;
 use std::sync::OnceLock;
 
 use libsqlite3_sys::*;
+use slimcluster::log;
 
 use super::Handle;
 use super::owner::statements;
@@ -56,7 +57,7 @@ pub(super) fn try_linked_sqlite() {
     };
     match trial() {
         Some(callbacks) => drop(CALLBACKS.set(callbacks)),
-        None => tracing::warn!("this SQLite cannot take an answer back, so writes outside a transaction are slower"),
+        None => log!(WARN, "this SQLite cannot take an answer back, so writes outside a transaction are slower"),
     }
 }
 

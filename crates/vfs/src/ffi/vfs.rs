@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use libsqlite3_sys::*;
+use slimcluster::log;
 
 use super::file::{Content, File};
 use super::{direct, hooks, memory, two_files, veto};
@@ -123,7 +124,7 @@ fn open_journal(path: &str) -> Result<Content, Failure> {
 fn refuse(path: &str, failure: Failure) -> c_int {
     match address::find(path) {
         Ok(replica) => replica.note(&failure),
-        Err(_) => tracing::warn!("a statement fails: {failure}"),
+        Err(_) => log!(WARN, "a statement fails: {failure}"),
     }
     let code = failure.code(SQLITE_CANTOPEN);
     failure.leave_on_thread();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster::disk::{Batch, Bookmark, DiskError, DiskStateMachine, Image, disk_error};
+use slimcluster::log;
 use slimcluster_pages::{Entry, Folder, MAIN_FILE, Pages, StdFile, StdFolder, Store, VARIANT};
 
 pub(crate) struct Machine {
@@ -70,7 +71,7 @@ impl DiskStateMachine for Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if let Err(error) = self.store.close() {
-            tracing::warn!("{MAIN_FILE} is not up to date, so read it only through `slimcluster extract`: {error}");
+            log!(WARN, "{MAIN_FILE} is not up to date, so read it only through `slimcluster extract`: {error}");
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::status::ShownProblem;
-use slimcluster::{Cluster, Problem, ProblemKind, ReadError, Refused, Stage};
+use slimcluster::{Cluster, Problem, ProblemKind, ReadError, Refused, Stage, log};
 use slimcluster_pages::{Command, CommitId, Connection, Host as _, Instant, PageError, Pages, WriterId};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -225,7 +225,8 @@ impl Replica {
         if !self.has_warned_of_ignored_errors.swap(true, Ordering::Relaxed) {
             let node = self.cluster().node_name();
             let database = self.name();
-            tracing::warn!(
+            log!(
+                WARN,
                 node,
                 database,
                 "{IGNORED_ERROR}. If such a commit ever fails, its call hangs. {IGNORED_ERROR_REMEDY}"
@@ -243,7 +244,7 @@ impl Replica {
             "a connection to {:?} hangs after a failed commit, because {IGNORED_ERROR}. {IGNORED_ERROR_REMEDY}",
             self.name()
         );
-        tracing::error!(node = self.cluster().node_name(), "{text}");
+        log!(ERROR, node = self.cluster().node_name(), "{text}");
         self.report_problem(ProblemKind::NeedsRestart, Some(text));
     }
 
@@ -287,7 +288,7 @@ impl Replica {
         *last = Some((failure.clone(), logged.as_ref().map_or(now, |(_, at)| *at)));
         drop(last);
         if logged.is_none() && failure.cause() != Cause::Busy {
-            tracing::warn!(node = self.cluster().node_name(), database = self.name(), "a statement fails: {failure}");
+            log!(WARN, node = self.cluster().node_name(), database = self.name(), "a statement fails: {failure}");
         }
     }
 

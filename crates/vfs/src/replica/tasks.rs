@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use slimcluster::metrics::ShownTable;
-use slimcluster::{ProblemKind, Refused, Status, SubmitError};
+use slimcluster::{ProblemKind, Refused, Status, SubmitError, log};
 use slimcluster_pages::{Command, CommitId, Host, Instant, PageError};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -52,6 +52,10 @@ impl Host for Signals {
 
     fn wake_checkpoint(&self) {
         self.checkpoint.notify_one();
+    }
+
+    fn on_repair(&self, damage: &str) {
+        log!(ERROR, "{damage}. This node replaces the file from its memory, but check its disk");
     }
 
     fn on_version(&self, head: CommitId) {

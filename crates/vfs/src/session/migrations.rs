@@ -8,7 +8,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use slimcluster::{Guard, Hold, LockError, Problem, Refused};
+use slimcluster::{Guard, Hold, LockError, Problem, Refused, log};
 use slimcluster_pages::Instant;
 use tokio::time::{sleep, timeout};
 
@@ -210,7 +210,7 @@ async fn acquire(replica: &Replica) -> Result<Guard, Failure> {
     let shown = async {
         sleep(WAIT_SHOWN_AFTER).await;
         let text = format!("this copy waits for its turn to migrate {:?}", replica.name());
-        tracing::info!(node = replica.cluster().node_name(), "{text}");
+        log!(INFO, node = replica.cluster().node_name(), "{text}");
         let remedy = "It goes on by itself when a majority runs, and the other copies have finished their migrations";
         let _shown = replica.cluster().show_problem(Problem::custom("migration_waits", text, remedy));
         pending().await

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 use slimcluster::metrics::{Action, ActionAnswer};
-use slimcluster::{BoxError, ExtensionError};
+use slimcluster::{BoxError, ExtensionError, log};
 use tempfile::NamedTempFile;
 use tokio::sync::{mpsc, oneshot};
 
@@ -71,7 +71,7 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
         let rows = tally.kept.direct + tally.kept.indirect;
         if mode != Some(Mode::Read) && rows > 0 {
             let node = replica.cluster().node_name();
-            tracing::info!(node, database = replica.name(), "the statements of an operator have changed {rows} rows");
+            log!(INFO, node, database = replica.name(), "the statements of an operator have changed {rows} rows");
         }
         let _ = lines.blocking_send(format!("{}\n", last_line(outcome, &tally)).into_bytes());
     };

@@ -24,7 +24,7 @@ fn baseline(author: &Author) -> Baseline {
 }
 
 /// Keeps a snapshot of the state at the end of the log.
-fn keep_snapshot(wal: &mut Wal, author: &Author) -> Result<Baseline, WalError> {
+pub fn keep_snapshot(wal: &mut Wal, author: &Author) -> Result<Baseline, WalError> {
     let baseline = baseline(author);
     wal.snapshots().write(baseline.last.index, 0, b"the state")?;
     wal.keep_snapshot(&baseline)?;

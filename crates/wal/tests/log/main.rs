@@ -8,6 +8,7 @@ mod freeing;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod real_disk;
+mod scrub;
 mod store;
 mod support;
 mod versions;

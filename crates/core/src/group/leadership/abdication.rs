@@ -21,6 +21,8 @@ pub(crate) struct Abdication {
     unable_since: Option<Instant>,
     /// When this node last began a transfer because it was slow.
     yielded: Option<Instant>,
+    /// The earliest time for the next transfer because of a wrong date.
+    next_for_date: Instant,
 }
 
 impl Abdication {
@@ -42,8 +44,11 @@ impl Abdication {
                 announce(cx, cause);
             }
         }
-        if condition.causes_with(Leads::UnlessBetter).next().is_some() && !transfers.is_under_way() {
-            self.yield_to_quicker(cx, state, transfers);
+        match condition.causes_with(Leads::UnlessBetter).next() {
+            None => {}
+            Some(_) if transfers.is_under_way() => {}
+            Some(Cause::WrongDate) => self.yield_to_right_date(cx, raft, transfers),
+            Some(_) => self.yield_to_quicker(cx, state, transfers),
         }
     }
 
@@ -53,7 +58,8 @@ impl Abdication {
         self.yielded.is_some_and(|at| now < at + YIELDED_FOR) && !mutant!(YieldForgotten)
     }
 
-    /// A cause that has kept this node from leading for an election timeout. Shorter trouble costs less than a transfer.
+    /// A cause that has kept this node from leading for an election timeout. Shorter trouble costs less than a
+    /// transfer.
     fn lasting_inability(&mut self, now: Instant, raft: &Raft, condition: Condition) -> Option<Cause> {
         let cause = condition.causes_with(Leads::No).find(|cause| *cause != Cause::DiskStuck);
         self.unable_since = if cause.is_some() { self.unable_since.or(Some(now)) } else { None };
@@ -62,6 +68,17 @@ impl Abdication {
         }
         // A disk counts as stuck only after that time.
         condition.causes_with(Leads::No).find(|cause| *cause == Cause::DiskStuck)
+    }
+
+    fn yield_to_right_date(&mut self, cx: &mut Context, raft: &Raft, transfers: &mut LeadershipTransfers) {
+        mutant!(WrongDateLeads => return);
+        if cx.now() >= self.next_for_date
+            && let Some(successor) = successor::with_right_date(cx, raft)
+        {
+            self.next_for_date = cx.now() + raft.timeouts().between_transfers();
+            transfers.begin_unchecked(raft, cx.id(), successor);
+            announce(cx, Cause::WrongDate);
+        }
     }
 
     fn yield_to_quicker(&mut self, cx: &mut Context, state: &State, transfers: &mut LeadershipTransfers) {
@@ -85,6 +102,8 @@ fn announce(cx: &mut Context, cause: Cause) {
         Cause::StorageFull => "its storage is full",
         Cause::Halted => "a state machine has halted",
         Cause::DiskStuck => "its disk is much slower than those of the other voters",
+        Cause::Damaged => "one of its old files is damaged",
+        Cause::WrongDate => "most voters have another date",
         _ => &cx.links().echoes.own.slowest_part(),
     };
     cx.warn(format!("this node hands the leadership over, because {reason}"));

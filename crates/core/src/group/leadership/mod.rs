@@ -1,7 +1,8 @@
 //! The leadership as the application sees it.
 //!
 //! Raft elects the leader. `tenure` decides when that leader may run the application's tasks. `transfer` gives the
-//! leadership to another node: on request, before a stop, or when `abdication` decides so. `successor` judges that node.
+//! leadership to another node: on request, before a stop, or when `abdication` decides so. `successor` judges that
+//! node.
 
 mod abdication;
 mod successor;

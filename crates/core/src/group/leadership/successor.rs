@@ -15,6 +15,7 @@ pub(super) fn check(cx: &Context, raft: &Raft, successor: NodeId) -> Result<(), 
     let pace = cx.links().echoes.measured(successor).map(|(_, pace)| pace).unwrap_or_default();
     match peer.fitness {
         _ if !raft.timeouts().answers(cx.now(), peer.contact) => refuse("it does not answer the leader"),
+        _ if pace.has_wrong_date => refuse("its clock is wrong, and it would hand the leadership back"),
         _ if pace.is_slow => refuse("it is much slower than the others, and would hand the leadership back"),
         Fitness::Reluctant => refuse("it is drained; restart it first"),
         Fitness::Unfit => refuse("it is stopping, or has had trouble with its disk or a state machine"),
@@ -32,4 +33,16 @@ pub(super) fn much_quicker(cx: &Context, raft: &Raft) -> Option<NodeId> {
     let paces = raft.configuration().voters().filter(is_fit).filter_map(|id| Some((id, echoes.measured(id)?.1)));
     let better = paces.filter(|(_, pace)| pace.would_lead_better_than(&echoes.own));
     better.min_by_key(|(_, pace)| pace.as_leader()).map(|(id, _)| id)
+}
+
+/// The fittest voter that has caught up, and whose date is not outvoted. Even a slow or drained one does less harm than
+/// a wrong date. A voter of an older release states no date, so it is the last choice.
+pub(super) fn with_right_date(cx: &Context, raft: &Raft) -> Option<NodeId> {
+    let ranked = raft.configuration().voters().filter_map(|id| {
+        let peer = raft.peer(id)?;
+        let pace = cx.links().echoes.measured(id).map(|(_, pace)| pace).unwrap_or_default();
+        let is_able = peer.is_caught_up && peer.fitness > Fitness::Unfit && !pace.has_wrong_date;
+        if is_able { Some((pace.date.is_some(), peer.fitness, id)) } else { None }
+    });
+    ranked.max().map(|(.., id)| id)
 }

@@ -63,7 +63,10 @@ impl Tenures {
     }
 
     /// Begins the tenure, makes it longer, or ends it. `is_ending`: the node stops, or transfers the leadership.
-    pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, is_ending: bool) {
+    pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, may_begin: bool, is_ending: bool) {
+        if self.current.is_none() && !may_begin {
+            return;
+        }
         let next = self.next(cx.now(), state, is_ending);
         let before = std::mem::replace(&mut self.current, next);
         if before == next {

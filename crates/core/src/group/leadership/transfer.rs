@@ -80,9 +80,13 @@ impl LeadershipTransfers {
     ) -> Result<(), ChangeRefusal> {
         let Some(raft) = state.raft.as_ref().filter(|raft| raft.id() != successor) else { return Ok(()) };
         successor::check(cx, raft, successor)?;
+        self.begin_unchecked(raft, asker, successor);
+        Ok(())
+    }
+
+    pub(super) fn begin_unchecked(&mut self, raft: &Raft, asker: NodeId, successor: NodeId) {
         let wanted = Some(Wanted { successor, asker });
         self.attempt.get_or_insert(Attempt { term: raft.term(), wanted, stage: Stage::EndsTenure });
-        Ok(())
     }
 
     pub(crate) fn step(&mut self, cx: &mut Context, state: &mut State, tenures: &mut Tenures) -> TransferStep {

@@ -27,11 +27,13 @@ pub(crate) struct KeptSnapshots {
     /// When to demand the next snapshot: the storage is full, or the snapshot after the conversion has failed. A log at
     /// its limit does not grow, so no snapshot becomes due by itself.
     next_demand: Option<Instant>,
+    /// The newest snapshot replaces damaged files, and the log before it is not freed yet.
+    is_healing: bool,
 }
 
 impl KeptSnapshots {
     pub(crate) fn new(kept: Vec<Baseline>) -> Self {
-        KeptSnapshots { kept: kept.into(), taken: None, next_demand: None }
+        KeptSnapshots { kept: kept.into(), taken: None, next_demand: None, is_healing: false }
     }
 
     pub(crate) fn newest(&self) -> Option<&Baseline> {
@@ -46,9 +48,11 @@ impl KeptSnapshots {
         self.kept.retain(|kept| kept.last.index != index);
     }
 
-    pub(crate) fn on_taken(&mut self, baseline: Baseline) {
+    pub(crate) fn on_taken(&mut self, state: &State, baseline: Baseline) {
         // Meanwhile a newer one may have come from another node.
-        if self.newest().is_none_or(|newest| newest.last < baseline.last) {
+        let is_replaced =
+            |newest: &Baseline| newest.last < baseline.last || state.damage.is_some() && newest.last == baseline.last;
+        if self.newest().is_none_or(is_replaced) {
             self.taken = Some(baseline);
         }
     }
@@ -69,22 +73,33 @@ impl KeptSnapshots {
     pub(crate) fn maybe_keep(&mut self, cx: &mut Context, state: &State, is_sent: impl FnOnce(Index) -> bool) {
         let Some(taken) = &self.taken else { return };
         let is_durable = taken.last.index <= state.raft.as_ref().map(Raft::durable_index).unwrap_or_default();
-        let is_needed = self.older().is_some_and(|older| is_sent(older.last.index)) && !state.is_full();
+        let is_urgent = state.is_full() || state.damage.is_some();
+        let is_needed = self.older().is_some_and(|older| is_sent(older.last.index)) && !is_urgent;
         cx.output_all(self.taken.take_if(|_| is_durable && !is_needed).map(Output::KeepSnapshot));
     }
 
     /// The log after the older of two snapshots stays, so that a damaged snapshot costs nothing. If the storage is
-    /// full, only the log after the newest one stays. The same holds until no Postcard command is left. Returns the
-    /// last entry that is freed now.
-    pub(crate) fn maybe_free_log(&self, cx: &mut Context, state: &mut State) -> Option<Index> {
+    /// full, only the log after the newest one stays. The same holds after damage, and until no Postcard command is
+    /// left. Returns the last entry that is freed now.
+    pub(crate) fn maybe_free_log(&mut self, cx: &mut Context, state: &mut State) -> Option<Index> {
         let older = self.older();
         let has_postcard =
             matches!(state.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
-        let covered = if state.is_full() || has_postcard { self.newest() } else { older }?;
-        state.raft.as_mut()?.forget(covered).then(|| {
-            cx.output(Output::FreeLog(covered.clone()));
-            covered.last.index
-        })
+        let covered = if state.is_full() || has_postcard || self.is_healing { self.newest() } else { older }?;
+        let index = covered.last.index;
+        // The damage may be in that snapshot, which must then not become the only copy of its entries.
+        if state.damage.is_some() && !self.is_healing {
+            return None;
+        }
+        let raft = state.raft.as_mut()?;
+        // Entries that Raft has forgotten earlier may still lie in the damaged file.
+        let frees_again = self.is_healing && index <= state.applied.min(raft.durable_index());
+        if !raft.forget(covered) && !frees_again {
+            return None;
+        }
+        cx.output(Output::FreeLog(covered.clone()));
+        self.is_healing = false;
+        Some(index)
     }
 
     /// The storage has kept a snapshot. If it came from another node, this node continues with it.
@@ -94,6 +109,10 @@ impl KeptSnapshots {
             mutant!(StateNotReplaced skips cx.output(Output::Restore(baseline.clone())));
             // The log after earlier snapshots is gone.
             self.kept.clear();
+            self.is_healing = false;
+        } else if state.damage.is_some() {
+            self.kept.retain(|kept| kept.last > baseline.last);
+            self.is_healing = true;
         }
         self.taken.take_if(|older| older.last <= baseline.last);
         if self.newest().is_none_or(|newest| newest.last < baseline.last) {

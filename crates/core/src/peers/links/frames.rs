@@ -78,7 +78,7 @@ impl Links {
             }
             (State::Inbound { answered, .. }, PeerMessage::Echo(sent)) => {
                 *answered = now;
-                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.own));
+                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.answer(now)));
             }
             (State::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
                 self.echoes.on_response(now, *peer, sent, pace);

@@ -5,7 +5,7 @@ use super::table::{Link, LinkEvent, Links, State};
 use crate::Instant;
 use crate::io::{Lane, LinkId};
 use crate::mutants::mutant;
-use crate::peers::message::{Hello, PROTOCOL_OF_ECHOES, PeerMessage, Refusal};
+use crate::peers::message::{Hello, PROTOCOL_OF_DATES, PROTOCOL_OF_ECHOES, PeerMessage, Refusal};
 use crate::peers::releases;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::warnings::Subject;
@@ -107,6 +107,10 @@ impl Links {
             entry.state =
                 State::Outbound { peer: hello.from, nonce: hello.nonce, protocol: hello.protocol, to, unconfirmed: 0 };
             entry.deadline = None;
+        }
+        if hello.protocol >= PROTOCOL_OF_DATES {
+            // A node that has just booted must know the date of its voters before they can elect it.
+            self.send_on(link, Lane::Control, &PeerMessage::Echo(now));
         }
         self.events.push_back(LinkEvent::Up(Box::new(hello)));
     }

@@ -4,8 +4,8 @@
 //! dialled. So two nodes never have to agree on which of two connections to keep. A link begins with `Hello`, answered
 //! by `Welcome` or `Refused`. No other message counts before that.
 //!
-//! Reading order: `table` (the links and their states), `address_book` (where and when to dial), `dialling`, `greeting`,
-//! `frames` (what arrives), `limits` (which link makes room).
+//! Reading order: `table` (the links and their states), `address_book` (where and when to dial), `dialling`,
+//! `greeting`, `frames` (what arrives), `limits` (which link makes room).
 
 mod address_book;
 mod dialling;

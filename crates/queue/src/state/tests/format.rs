@@ -18,7 +18,7 @@ const COMMANDS: &[u8] = include_bytes!("commands-1.msgpack");
 fn the_stored_state_opens_whole() {
     let machine: Machine = rmp_serde::from_slice(STATE).unwrap();
     assert_eq!(rmp_serde::to_vec_named(&machine).unwrap(), STATE);
-    let counts = machine.get("mails").unwrap().counts(WallTime(0));
+    let counts = machine.get("mails").unwrap().counts_at_last_change();
     assert!([counts.delayed, counts.ready, counts.running, counts.dead].iter().all(|count| *count > 0), "{counts:?}");
     // A key must find the line that was stored for it.
     let queue = machine.get("mails").unwrap();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
+use slimcluster_core::health::SqlWrites;
 use slimcluster_core::io::RequestId;
 use slimcluster_core::{Instant, LogId};
 use slimcluster_pages::{Host, PageError, Pages};
@@ -26,6 +27,8 @@ pub(super) struct Application {
     /// The earliest end of a sleep.
     pub wakes_at: Cell<u64>,
     pub has_load: Cell<bool>,
+    /// The writes that the condition of the node allows, and since when.
+    pub writes: Cell<(SqlWrites, u64)>,
     /// The world waits for a commit and a read that begin after this time.
     pub asked_since: Cell<Option<u64>>,
     /// When the last commit and the last linearizable read began that have succeeded.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_core::health::SqlWrites;
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes_if};
 use slimcluster_pages::{Connection, Host as _, Intent, Kind, LockTimes, Mark, PageError};
@@ -170,6 +171,11 @@ impl Caller {
         }
         let begun = self.connection.begin(intent, times, catch_up).await;
         application.waiters.borrow_mut().remove(&number);
+        // Any wait for the lock would have put this node into the queue for the token, before the quick ones.
+        let must_refuse = matches!(application.writes.get(), (SqlWrites::Essential, since) if since < began);
+        if must_refuse && intent == Intent::Write && (begun.is_ok() || application.now.get() > began) {
+            return Err(Violation::of("a slow writer is refused at once", format!("it gets {begun:?}")).into());
+        }
         if !begun? {
             self.cache.clear();
         }

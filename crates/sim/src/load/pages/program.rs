@@ -73,6 +73,7 @@ impl Program {
             now: Cell::default(),
             wakes_at: Cell::default(),
             has_load: Cell::default(),
+            writes: Cell::default(),
             asked_since: Cell::default(),
             served: Default::default(),
             open_transactions: Cell::default(),
@@ -174,6 +175,11 @@ impl World {
         };
         if process.is_stopping {
             application.pages.on_stopping();
+        }
+        let writes = process.node.condition().sql_writes();
+        if application.writes.get().0 != writes {
+            application.writes.set((writes, now));
+            application.pages.allow(writes);
         }
         let leader = process.node.raft().and_then(|raft| Some((raft.term(), raft.leader()? == raft.id())));
         if let Some(program) = self.program(endpoint) {

@@ -79,7 +79,7 @@ impl Fleet {
 
     /// Whether a balancer would send requests to the pod.
     pub(super) fn is_ready(&self, pod: usize) -> bool {
-        self.status(pod).is_some_and(|status| status.ready) && self.problem(pod, ProblemKind::Behind).is_none()
+        self.status(pod).is_some_and(|status| status.ready && status.condition.why_not_ready().is_none())
     }
 
     pub(super) fn members(&self, pod: usize) -> Vec<Member> {

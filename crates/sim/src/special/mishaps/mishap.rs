@@ -33,6 +33,10 @@ pub enum Mishap {
     SilentLinks,
     /// Slowness passes, or meets another event.
     SlowEpisodes,
+    /// An old file of the leader is damaged, and a follower may get a new disk.
+    LatentDamage,
+    /// The date of one node is wrong, and later those of all nodes differ.
+    WrongDate,
 }
 
 impl Mishap {
@@ -45,6 +49,8 @@ impl Mishap {
         Mishap::ScaleDown,
         Mishap::UnsoundVoter,
         Mishap::Growth,
+        Mishap::LatentDamage,
+        Mishap::WrongDate,
     ];
     /// These have a profile of their own. `slowness` has their scripts.
     pub const SLOW: &'static [Mishap] =

@@ -5,10 +5,11 @@
 //! and times, which says what must hold afterwards. Clients write to all nodes all the time.
 //!
 //! Reading order: `mishap` (the list), `goals` (what a script can wait for), `operator` (recovery and backups), `play`
-//! (the scripts), `stopwatch` (times requests), `slowness` and `episodes` (the scripts of slow worlds).
+//! and `hidden` (the scripts), `stopwatch` (times requests), `slowness` and `episodes` (the scripts of slow worlds).
 
 mod episodes;
 mod goals;
+mod hidden;
 pub(crate) mod mishap;
 mod operator;
 mod play;

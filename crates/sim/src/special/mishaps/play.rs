@@ -29,6 +29,8 @@ impl Simulation for Fleet {
             Mishap::ScaleDown => self.scale_down(nodes),
             Mishap::UnsoundVoter => self.unsound_voter(nodes.max(3)),
             Mishap::Growth => self.growth(nodes.max(3)),
+            Mishap::LatentDamage => self.latent_damage(nodes.max(3)),
+            Mishap::WrongDate => self.wrong_date(nodes.max(3)),
             Mishap::SlowNode => self.slow_node(nodes.max(3)),
             Mishap::SlowCluster => self.slow_cluster(nodes.max(3)),
             Mishap::SlowLeaders => self.slow_leaders(nodes.max(3)),

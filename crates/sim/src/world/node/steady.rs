@@ -1,4 +1,4 @@
-//! A node whose disk and state machine host never fail, and answer immediately unless a script slows them. The second
+//! A node whose disk and state machine host answer immediately, unless a script slows or damages them. The second
 //! cluster of a world and the scripted worlds consist of such nodes.
 
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use slimcluster_core::machine::{Budget, Host, Typed};
 use slimcluster_core::node::{ConsensusOptions, Membership, Node, NodeOptions, ProposalOptions};
 use slimcluster_core::random::Random;
 use slimcluster_core::snapshots::SnapshotStore as _;
-use slimcluster_core::storage::Recovered;
+use slimcluster_core::storage::{Fetched, Recovered};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::write_queue::Job;
 use slimcluster_core::{Instant, MachineId, NodeId, Nonce, WallTime, WriteQueue, raft, swim};
@@ -47,6 +47,10 @@ pub(crate) struct SteadyNode {
     pub is_disk_stuck: bool,
     /// The time that each batch of writes takes.
     pub sync: u64,
+    /// How far the wall clock is ahead.
+    pub date_error: i64,
+    /// The greatest error of a date that this node has given an entry.
+    pub worst_date: u64,
     /// Draws the ids, nonces and random seeds of the node.
     pub rng: Random,
     process: Option<Process>,
@@ -64,6 +68,8 @@ struct Process {
     on_disk: Option<DiskCopy>,
     began: u64,
     inbox: VecDeque<Input>,
+    /// The dates of the entries that this leader has written in the present step.
+    dates: Vec<WallTime>,
     step_at: Option<u64>,
     /// The results of the running sync, and when it ends.
     syncing: Option<(u64, Vec<Input>)>,
@@ -82,6 +88,8 @@ impl SteadyNode {
             state_disk,
             is_disk_stuck: false,
             sync: 0,
+            date_error: 0,
+            worst_date: 0,
             rng,
             process: None,
         }
@@ -169,6 +177,7 @@ impl SteadyNode {
             on_disk,
             began: now,
             inbox,
+            dates: Vec::new(),
             step_at: None,
             syncing: None,
         });
@@ -189,7 +198,7 @@ impl SteadyNode {
             returns: !bootstrap.is_ephemeral(),
             restart_within: Duration::from_secs(10),
             consensus: Some(ConsensusOptions {
-                raft: raft::Options::lan(),
+                raft: raft::Options { cache_bytes_max: parameters.cache_bytes_max, ..raft::Options::lan() },
                 bootstrap,
                 proposals: ProposalOptions::default(),
                 replace_after: Duration::from_secs(60),
@@ -224,9 +233,11 @@ impl SteadyNode {
     pub fn step(&mut self, now: u64) -> Result<Vec<Output>, Violation> {
         let Some(process) = &mut self.process else { return Ok(Vec::new()) };
         let mut outputs = Vec::new();
-        process
-            .step(now, (!self.is_disk_stuck).then_some(self.sync), &mut outputs)
-            .map_err(|error| self.broken(error))?;
+        let date = WallTime((EPOCH + now).saturating_add_signed(self.date_error));
+        let stepped = process.step(now, date, (!self.is_disk_stuck).then_some(self.sync), &mut outputs);
+        self.worst_date =
+            process.dates.drain(..).map(|date| date.0.abs_diff(EPOCH + now)).fold(self.worst_date, u64::max);
+        stepped.map_err(|error| self.broken(error))?;
         Ok(outputs)
     }
 
@@ -237,10 +248,10 @@ impl SteadyNode {
 
 impl Process {
     /// `sync` is `None` while the disk hangs.
-    fn step(&mut self, now: u64, sync: Option<u64>, outputs: &mut Vec<Output>) -> Result<(), String> {
+    fn step(&mut self, now: u64, date: WallTime, sync: Option<u64>, outputs: &mut Vec<Output>) -> Result<(), String> {
         let time = Instant::from_micros(now - self.began);
         loop {
-            self.node.begin_turn(time, WallTime(EPOCH + now));
+            self.node.begin_turn(time, date);
             self.inbox.drain(..).for_each(|input| self.node.handle(input));
             self.node.end_turn();
             while let Some(output) = self.node.poll_output() {
@@ -265,14 +276,21 @@ impl Process {
 
     /// Returns the output if it leaves the node.
     fn carry_out(&mut self, output: Output) -> Result<Option<Output>, String> {
-        let Process { log, reader, snapshots, host, inbox, on_disk, .. } = self;
+        let Process { node, dates, log, reader, snapshots, host, inbox, on_disk, .. } = self;
         match output {
-            Output::Write(write) => log.push(Job::Write(write)),
+            Output::Write(write) => {
+                if node.raft().is_some_and(|raft| raft.role() == raft::Role::Leader) {
+                    dates.extend(write.runs.iter().map(|run| run.header().wall_time));
+                }
+                log.push(Job::Write(write));
+            }
             Output::KeepSnapshot(baseline) => log.push(Job::KeepSnapshot(baseline)),
             Output::FreeLog(baseline) => log.push(Job::FreeLog(baseline)),
             Output::RememberPeers(peers) => log.push(Job::RememberPeers(peers)),
             Output::Fetch { group, first, last, bytes_max } => {
-                let fetched = reader.fetch(group, first, last, bytes_max).map_err(|error| error.to_string())?;
+                // An empty answer tells the core that nothing could be read, as in production.
+                let fetched =
+                    reader.fetch(group, first, last, bytes_max).unwrap_or(Fetched { group, first, runs: Vec::new() });
                 inbox.push_back(Input::Fetched(fetched));
             }
             Output::ReadPiece { to, index, piece } => {

@@ -107,6 +107,7 @@ impl World {
                     }
                 }
                 Input::StorageFull(why) => self.note_space(place, why.is_some()),
+                Input::Verified(Some(damage)) => self.check_found_damage(place, &damage.reason)?,
                 Input::StorageFailed(reason) => self.on_storage_failed(endpoint, reason)?,
                 _ => {}
             }

@@ -26,6 +26,7 @@ use crate::driver::hooks::ApplyObserver;
 use crate::driver::shared::{AppliedState, Shared};
 use crate::driver::threads::ends_within;
 use crate::format::KnownFormat;
+use crate::log;
 
 pub(super) enum Job {
     Restore(Baseline),
@@ -104,9 +105,9 @@ impl<O: ApplyObserver> ApplyThread<O> {
     pub fn end(self) {
         let _ = self.jobs.send(Job::End);
         if !ends_within(END_WAIT_MAX, &self.thread) {
-            tracing::warn!("a state machine still applies a command or writes its state; its thread is left to itself");
+            log!(WARN, "a state machine still applies a command or writes its state; its thread is left to itself");
         } else if self.thread.join().is_err() {
-            tracing::error!("the apply thread panicked");
+            log!(ERROR, "the apply thread panicked");
         }
     }
 }
@@ -243,7 +244,8 @@ impl<O: ApplyObserver> SharedApplier<O> {
         let has_own_machine = attached.keys().any(is_own);
         drop(attached);
         if has_own_machine {
-            tracing::warn!(
+            log!(
+                WARN,
                 node = self.shared.settings.node_name,
                 "an INLINE state machine held up this node for {} ms, which can cause elections: if its apply is slow, \
                  set INLINE = false",
@@ -268,7 +270,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             && (Index(1)..at).contains(&published)
         {
             let node = &self.shared.settings.node_name;
-            tracing::info!(node, "entry {at} has converted the data of release 0.1.0; older builds cannot open it");
+            log!(INFO, node, "entry {at} has converted the data of release 0.1.0; older builds cannot open it");
         }
         applier.observer.before_publish(&self.shared);
         let halted = match &applied.waiting {
@@ -294,13 +296,13 @@ impl<O: ApplyObserver> SharedApplier<O> {
 impl<O> Applier<O> {
     fn restore(&mut self, baseline: Baseline) {
         if let Err(error) = self.host.restore(baseline) {
-            tracing::error!("the state cannot be restored: {error}");
+            log!(ERROR, "the state cannot be restored: {error}");
         }
     }
 
     fn register(&mut self, name: String, machine: Box<dyn Machine>) {
         if let Err(error) = self.host.register(name.clone(), machine) {
-            tracing::error!("the machine {name:?} was not attached: {error}");
+            log!(ERROR, "the machine {name:?} was not attached: {error}");
         }
     }
 

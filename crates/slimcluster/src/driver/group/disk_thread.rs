@@ -16,6 +16,7 @@ use super::disks::DiskHealth;
 use super::wakers::Wakers;
 use crate::driver::shared::Shared;
 use crate::driver::threads::ends_within;
+use crate::log;
 use crate::status::{Problem, ProblemKind, Receiving};
 
 /// The host waits for a machine that is this far behind, and so do all other machines of the node.
@@ -135,7 +136,7 @@ impl DiskThread {
             trouble.filter(|new| self.availability.borrow().trouble.as_ref() != Some(new))
         {
             let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
-            tracing::warn!(node = shared.settings.node_name, "{text}");
+            log!(WARN, node = shared.settings.node_name, "{text}");
             shared.note(text, None);
         }
     }
@@ -195,7 +196,7 @@ impl DiskThread {
         let is_closing = || self.availability.borrow().has_ended;
         let ends = |thread| ends_within(END_WAIT_MAX, &thread) || is_closing() && ends_within(CLOSE_WAIT_MAX, &thread);
         if !thread.is_none_or(ends) {
-            tracing::warn!("a state machine on disk still works; its thread is left to itself");
+            log!(WARN, "a state machine on disk still works; its thread is left to itself");
         }
     }
 }

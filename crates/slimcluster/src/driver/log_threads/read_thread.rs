@@ -10,6 +10,7 @@ use slimcluster_core::{GroupId, Index, NodeId};
 
 use crate::driver::shared::Shared;
 use crate::driver::threads::spawn_for_storage;
+use crate::log;
 use crate::storage::{SnapshotStore, StorageReader};
 
 /// Dropping this value ends the thread after all queued reads.
@@ -40,8 +41,8 @@ impl ReadThread {
                     Wanted::Runs { group, first, last, bytes_max } => {
                         let fetched = reader.fetch(group, first, last, bytes_max).unwrap_or_else(|error| {
                             let node = &answers.settings.node_name;
-                            tracing::error!(node, "entries {first} to {last} cannot be read back: {error}");
-                            // To the core, an empty answer means that the storage has lost acknowledged entries.
+                            log!(ERROR, node, "entries {first} to {last} cannot be read back: {error}");
+                            // An empty answer tells the core that nothing could be read.
                             Fetched { group, first, runs: Vec::new() }
                         });
                         Input::Fetched(fetched)

@@ -16,6 +16,7 @@ use slimcluster_core::write_queue::Job;
 use crate::driver::clock::Clock;
 use crate::driver::shared::Shared;
 use crate::driver::threads::{ends_within, spawn_for_storage};
+use crate::log;
 use crate::storage::StorageWriter;
 
 /// Dropping `jobs` ends the thread after all queued jobs.
@@ -122,8 +123,8 @@ impl SharedWriter {
 
     fn report(&self, input: Input) {
         match &input {
-            Input::StorageFull(Some(why)) => tracing::warn!("new commands are refused: {why}"),
-            Input::StorageFull(None) => tracing::info!("the storage has room again"),
+            Input::StorageFull(Some(why)) => log!(WARN, "new commands are refused: {why}"),
+            Input::StorageFull(None) => log!(INFO, "the storage has room again"),
             _ => {}
         }
         self.shared.inbox.report(input);

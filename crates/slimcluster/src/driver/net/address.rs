@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::guess::guess;
 use crate::discovery::Discover;
 use crate::error::StartError;
+use crate::log;
 use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing};
 
 /// The address at which other nodes reach this one.
@@ -44,7 +45,8 @@ pub(super) async fn advertised_within(
             continue;
         }
         if guess.is_doubtful {
-            tracing::warn!(
+            log!(
+                WARN,
                 "bound to every interface, and no seed tells which address others reach: advertising {}; \
                  set the advertised address if that is wrong",
                 guess.ip

@@ -11,6 +11,7 @@ use slimcluster_core::io::Input;
 
 use super::gate::Gate;
 use crate::driver::arrivals::Arrivals;
+use crate::log;
 use crate::transport::{DatagramSocket, MulticastSocket};
 
 pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
@@ -40,7 +41,7 @@ async fn accept(
         // No node sends datagrams of this length, so nothing is lost.
         Ok((length, from)) if length > DATAGRAM_BYTES_MAX => {
             arrivals.drop_datagram();
-            tracing::debug!("a datagram of more than {DATAGRAM_BYTES_MAX} bytes from {from} was dropped");
+            log!(DEBUG, "a datagram of more than {DATAGRAM_BYTES_MAX} bytes from {from} was dropped");
         }
         Ok((length, from)) => {
             if let Some(bytes) = gate.open(from, &buffer[..length]) {
@@ -48,7 +49,7 @@ async fn accept(
             }
         }
         Err(error) => {
-            tracing::debug!("receiving a datagram failed: {error}");
+            log!(DEBUG, "receiving a datagram failed: {error}");
             // A permanent error must not become a busy loop.
             tokio::time::sleep(ERROR_PAUSE).await;
         }

@@ -15,6 +15,7 @@ use slimcluster_seal::{
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::log;
 use crate::transport::Stream;
 
 pub(in crate::driver) struct Gate {
@@ -156,7 +157,7 @@ pub(in crate::driver) fn key_name(key: Option<KeyName>) -> String {
 
 fn log(text: Option<String>) {
     if let Some(text) = text {
-        tracing::warn!("{text}");
+        log!(WARN, "{text}");
     }
 }
 

@@ -12,6 +12,7 @@ use super::address::resolve_advertise;
 use super::guess::{guess, serves};
 use crate::discovery::Discover;
 use crate::driver::shared::Shared;
+use crate::log;
 use crate::transport::interfaces::interfaces;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -31,7 +32,7 @@ pub(super) async fn watch(shared: Arc<Shared>, bound: SocketAddr, sources: Vec<A
     let reason = format!(
         "this node advertises {advertised}, because its address {proper} was not known at its start: start it again"
     );
-    tracing::error!(node = shared.settings.node_name, "{reason}");
+    log!(ERROR, node = shared.settings.node_name, "{reason}");
     shared.failed.send_modify(|failed| *failed = failed.take().or(Some(reason.into())));
     shared.request_stop();
 }

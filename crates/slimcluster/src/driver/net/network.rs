@@ -15,6 +15,7 @@ use super::links::Links;
 use super::resolve::Sources;
 use crate::discovery::Discover;
 use crate::driver::arrivals::{Arrival, Arrivals};
+use crate::log;
 use crate::spawn::spawn_local;
 use crate::transport::{DatagramSocket, Endpoint, MulticastSocket, StreamListener};
 
@@ -59,7 +60,7 @@ impl Network {
             }
             Arrival::Ended(link, reason, is_refused) => {
                 if self.links.ended(link) {
-                    tracing::debug!("connection {} ended: {reason}", link.0);
+                    log!(DEBUG, "connection {} ended: {reason}", link.0);
                     node.handle(Input::Disconnected { link, reason, is_refused });
                 }
             }
@@ -71,7 +72,7 @@ impl Network {
         match output {
             Output::Datagram { to, bytes } => {
                 if let Err(error) = self.datagrams.try_send(&self.gate.seal(bytes), to) {
-                    tracing::trace!("a datagram to {to} was lost: {error}");
+                    log!(TRACE, "a datagram to {to} was lost: {error}");
                 }
             }
             Output::Discover => self.sources.ask(),
@@ -79,7 +80,7 @@ impl Network {
                 if let Some(multicast) = &self.multicast
                     && let Err(error) = multicast.try_send(&self.gate.seal(bytes))
                 {
-                    tracing::debug!("an announcement was lost: {error}");
+                    log!(DEBUG, "an announcement was lost: {error}");
                 }
             }
             Output::Connect { link, to } => self.links.connect(link, to),
@@ -107,7 +108,7 @@ async fn accept(listener: Arc<dyn StreamListener>, arrivals: Arrivals) {
             Ok((stream, from)) => arrivals.push_stream(stream, from),
             Err(error) => {
                 // The process has no file descriptors left, or the peer went away before it was accepted.
-                tracing::debug!("accepting a connection failed: {error}");
+                log!(DEBUG, "accepting a connection failed: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

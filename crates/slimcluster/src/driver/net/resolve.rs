@@ -10,6 +10,7 @@ use slimcluster_core::io::Input;
 
 use crate::discovery::{Discover, wait_for_answers};
 use crate::driver::arrivals::Arrivals;
+use crate::log;
 use crate::spawn::spawn_local;
 use crate::status::MemberState;
 use crate::transport::StreamListener;
@@ -71,7 +72,7 @@ impl Sources {
                 None => next_warning.set(Some(now + SILENT_FOR)),
                 Some(at) if at <= now => {
                     next_warning.set(Some(now + WARN_EVERY));
-                    spawn_local(async move { tracing::warn!("{}", explain(&silent, &*streams).await) });
+                    spawn_local(async move { log!(WARN, "{}", explain(&silent, &*streams).await) });
                 }
                 Some(_) => {}
             }
@@ -120,7 +121,7 @@ impl Source {
             Ok(found) => {
                 self.found.replace(found);
                 if self.failing.take().is_some() {
-                    tracing::info!("{} answers again", self.discover.describe());
+                    log!(INFO, "{} answers again", self.discover.describe());
                 }
             }
             Err(problem) => self.log(problem),
@@ -132,12 +133,12 @@ impl Source {
         let text = format!("{} gave no address: {problem}; trying again", self.discover.describe());
         match &mut *self.failing.borrow_mut() {
             Some((since, warned)) if since.elapsed() >= SILENT_FOR && warned.as_ref() != Some(&problem) => {
-                tracing::warn!("{text}");
+                log!(WARN, "{text}");
                 *warned = Some(problem);
             }
             Some(_) => {}
             failing @ None => {
-                tracing::info!("{text}");
+                log!(INFO, "{text}");
                 *failing = Some((Instant::now(), None));
             }
         }

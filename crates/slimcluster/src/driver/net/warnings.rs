@@ -14,7 +14,9 @@ const WARNINGS_MAX: usize = 100;
 /// Returns the result of `work`, and the warnings that it has logged.
 pub(super) async fn collect<T>(work: impl Future<Output = T>) -> (T, Vec<String>) {
     let (sender, warnings) = sync_channel(WARNINGS_MAX);
-    (work.with_subscriber(Warnings(sender)).await, warnings.try_iter().collect())
+    let result = work.with_subscriber(Warnings(sender)).await;
+    crate::logging::flush();
+    (result, warnings.try_iter().collect())
 }
 
 struct Warnings(SyncSender<String>);

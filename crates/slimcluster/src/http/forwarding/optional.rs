@@ -7,6 +7,7 @@ use http::HeaderValue;
 use tokio::time::Instant;
 
 use super::locator::Target;
+use crate::log;
 
 /// A port behind a firewall costs each attempt the whole time for a connection.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
@@ -25,7 +26,7 @@ impl Optional {
 
     pub fn on_refusal(&self, target: &Target, reason: &str) {
         if !self.avoids(target) {
-            tracing::info!("requests stay on this node for a while, which may be slower: {reason}");
+            log!(INFO, "requests stay on this node for a while, which may be slower: {reason}");
             let refusal = (target.addressee.clone(), Instant::now());
             *self.avoided.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal);
         }

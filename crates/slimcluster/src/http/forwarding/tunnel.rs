@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, sp
 use tokio::time::timeout;
 
 use crate::http::body::CLIENT_TIMEOUT;
+use crate::log;
 use crate::spawn::boxed;
 
 /// Starts a task that connects both sides, until one of them closes or `end` has come. It keeps `held` meanwhile.
@@ -18,7 +19,7 @@ pub(super) fn open(client: OnUpgrade, server: OnUpgrade, end: BoxFuture<'static,
     tokio::spawn(boxed(async move {
         tokio::select! {
             () = connect(client, server) => {}
-            reason = end => tracing::debug!("a forwarded WebSocket is closed: {reason}"),
+            reason = end => log!(DEBUG, "a forwarded WebSocket is closed: {reason}"),
         }
         drop(held);
     }));

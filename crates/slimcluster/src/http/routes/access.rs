@@ -21,8 +21,8 @@ use http::{HeaderName, StatusCode, Version};
 use tower::Service;
 use tower::layer::layer_fn;
 
-use crate::Cluster;
 use crate::http::answers;
+use crate::{Cluster, log};
 
 /// With one of these headers, the request comes from a proxy or another node.
 const PASSED_ON: [&str; 4] = ["slimcluster-from", "forwarded", "x-forwarded-for", "via"];
@@ -59,7 +59,8 @@ impl Cluster {
         let settings = &self.shared().settings;
         if settings.has_key() && settings.requires_token.is_none() && !listens.to_canonical().is_loopback() {
             self.tokens().warning_about_proxies.call_once(|| {
-                tracing::warn!(
+                log!(
+                    WARN,
                     node = settings.node_name,
                     "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
                      SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"

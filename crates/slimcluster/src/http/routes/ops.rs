@@ -100,8 +100,10 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
 }
 
 fn livez(cluster: &Cluster) -> Response {
-    let problems = cluster.status().problems;
-    ok_unless(problems.iter().find(|problem| problem.kind == crate::ProblemKind::NeedsRestart).map(ToString::to_string))
+    // `slimcluster doctor` reads the date here, also from a server of the application.
+    let mut answer = ok_unless(cluster.why_not_alive());
+    crate::http::headers::add_date(answer.headers_mut());
+    answer
 }
 
 fn readyz(cluster: &Cluster) -> Response {

@@ -17,7 +17,7 @@ use crate::http::server::serve::{bind, serve_until};
 use crate::http::{answers, headers};
 use crate::spawn::boxed;
 use crate::status::OPS_TAG;
-use crate::{Cluster, Result};
+use crate::{Cluster, Result, log};
 
 /// Marks a request that has arrived on this port.
 #[derive(Clone, Copy)]
@@ -60,9 +60,10 @@ impl Cluster {
         match reachable(bound, self.self_node().address) {
             Some(advertised) => {
                 self.tag(OPS_TAG, &advertised.to_string())?;
-                tracing::info!(node, "serving operators on {bound}, advertised as {advertised}");
+                log!(INFO, node, "serving operators on {bound}, advertised as {advertised}");
             }
-            None => tracing::warn!(
+            None => log!(
+                WARN,
                 node,
                 "serving operators on {bound}, which other nodes cannot reach, so their pages lack this node: serve on \
                  [::] or on the address of the node"
@@ -94,7 +95,7 @@ impl Cluster {
             match bind(&address, async {}).await {
                 Ok(listener) => serve_until(listener, self.starting_router(), async { drop(done.await) }).await,
                 Err(error) => {
-                    tracing::info!(node = self.node_name(), "{address} answers no health checks now: {error}")
+                    log!(INFO, node = self.node_name(), "{address} answers no health checks now: {error}")
                 }
             }
         })

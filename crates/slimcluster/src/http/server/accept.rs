@@ -25,9 +25,9 @@ use tower::ServiceExt as _;
 use super::connections::{Connections, Socket};
 use super::streams::{Closing, SocketSlot};
 use super::turn::Turn;
-use crate::descriptors;
 use crate::http::http2;
 use crate::http::{answers, headers};
+use crate::{descriptors, log};
 
 /// Dropping the server closes its connections.
 pub(super) struct Server {
@@ -46,7 +46,7 @@ impl Server {
         loop {
             if let Err(error) = self.work(listener).await {
                 // The application has probably used up the file descriptors.
-                tracing::debug!("a connection could not be accepted: {error}");
+                log!(DEBUG, "a connection could not be accepted: {error}");
                 self.connections.make_room().await;
             }
         }
@@ -57,7 +57,7 @@ impl Server {
         // This ends the streams first, because the last clients may need their room.
         self.stopping.send_replace(true);
         if let Err(error) = self.accept_waiting(listener).await {
-            tracing::debug!("the last connections could not be accepted: {error}");
+            log!(DEBUG, "the last connections could not be accepted: {error}");
         }
         self.connections.all_ended().await;
     }
@@ -167,7 +167,7 @@ impl Client {
         let app = self.app.clone();
         let turn = Arc::clone(&self.turn);
         async move {
-            let answer = match slot {
+            let mut answer = match slot {
                 Ok(slot) => {
                     let answer = app.oneshot(request).await?;
                     if let Some(slot) = slot.filter(|_| answer.status() == StatusCode::SWITCHING_PROTOCOLS) {
@@ -177,6 +177,7 @@ impl Client {
                 }
                 Err(reason) => answers::not_applied(format_args!("not applied: {reason}")),
             };
+            headers::add_date(answer.headers_mut());
             Ok(exchange.answer(answer))
         }
     }

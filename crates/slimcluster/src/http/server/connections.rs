@@ -22,9 +22,9 @@ use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use super::turn::{PATIENCE, Turn};
-use crate::descriptors;
 use crate::http::client;
 use crate::spawn::boxed;
+use crate::{descriptors, log};
 
 #[derive(Default)]
 pub(super) struct Connections {
@@ -86,7 +86,7 @@ impl Connections {
         if self.warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             self.warned = Some(Instant::now());
             let count = self.tasks.len();
-            tracing::warn!("new clients wait: all {count} HTTP connections are busy; a higher `ulimit -n` allows more");
+            log!(WARN, "new clients wait: all {count} HTTP connections are busy; a higher `ulimit -n` allows more");
         }
     }
 

@@ -14,7 +14,7 @@ use super::accept::Server;
 use crate::boxed::SyncBoxFuture;
 use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing, all_absent};
 use crate::transport::ip::bindable;
-use crate::{Cluster, Result, settings};
+use crate::{Cluster, Result, log, settings};
 
 impl Cluster {
     /// Serves `app` at `address` until SIGTERM, Ctrl-C, [`Cluster::shutdown`] or the end of the node. Then hands the
@@ -94,14 +94,14 @@ impl Cluster {
         let advertised = own.http.unwrap_or_else(|| {
             let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
             if bound.is_ipv4() && ip.is_ipv6() {
-                tracing::warn!("other nodes cannot reach the HTTP server, which has only IPv4: serve on [::] instead");
+                log!(WARN, "other nodes cannot reach the HTTP server, which has only IPv4: serve on [::] instead");
             }
             let authority = SocketAddr::new(ip, bound.port()).to_string();
             self.advertise_http(Some(authority.clone()));
             authority
         });
         let node = self.node_name();
-        tracing::info!(node, "serving HTTP on {bound}, advertised as {advertised}");
+        log!(INFO, node, "serving HTTP on {bound}, advertised as {advertised}");
         Ok(())
     }
 }

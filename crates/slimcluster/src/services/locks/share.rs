@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::lock::{Guard, Lock};
 use crate::cluster::Cluster;
+use crate::log;
 use crate::services::hold::Hold;
 
 /// How long the work may take to end when its node is drained.
@@ -55,7 +56,7 @@ impl Share {
                 Ok(Some(guard)) => return HeldShare { guard, drained, was_drained },
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::debug!(node = self.cluster.node_name(), "{:?} waits: {error}", self.lock);
+                    log!(DEBUG, node = self.cluster.node_name(), "{:?} waits: {error}", self.lock);
                     sleep(PAUSE).await;
                 }
             }

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::topics::Topics;
 use crate::driver::{Arrivals, Pending, Room, ServiceRequest};
+use crate::log;
 use crate::spawn::spawn_local;
 
 pub(in crate::services) enum Request {
@@ -76,7 +77,7 @@ fn on_asked(topics: &Topics, arrivals: Arrivals, from: NodeId, number: u64, topi
                 Err(error) if error.is_cancelled() => Err(Unanswered::Gone),
                 Err(error) => {
                     let node = &arrivals.shared().settings.node_name;
-                    tracing::error!(node, "the handler of {topic:?} failed: {error}");
+                    log!(ERROR, node, "the handler of {topic:?} failed: {error}");
                     Err(Unanswered::Panicked)
                 }
             }

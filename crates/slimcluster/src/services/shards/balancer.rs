@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::handle::ShardError;
 use super::shard::Shard;
 use super::table::Table;
+use crate::log;
 use crate::services::locks::{Guard, LockError};
 use crate::services::owner::presence_lasts;
 use crate::services::tasks::{Runner, TaskStage};
@@ -99,7 +100,7 @@ impl Balancer {
             progress.failures += u64::from(new_error.is_some());
         });
         if let Some(text) = new_error {
-            tracing::error!(node = cluster.node_name(), "{text}");
+            log!(ERROR, node = cluster.node_name(), "{text}");
             cluster.shared().note(text, None);
         }
     }
@@ -172,7 +173,7 @@ impl Balancer {
                     progress.stage = TaskStage::Failed;
                     progress.last_error = Some(error.to_string());
                 }),
-                Err(error) => tracing::debug!(node = cluster.node_name(), "{} wait: {error}", self.runner.name),
+                Err(error) => log!(DEBUG, node = cluster.node_name(), "{} wait: {error}", self.runner.name),
             }
             sleep(PAUSE).await;
         }

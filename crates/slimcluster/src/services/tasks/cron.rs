@@ -8,6 +8,7 @@ use jiff::{Timestamp, ZonedDateTime};
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::DueTimes;
 
+use crate::log;
 use crate::settings::clean;
 
 const FIELDS: [&str; 6] = ["second", "minute", "hour", "day of the month", "month", "day of the week"];
@@ -33,7 +34,7 @@ impl Times {
             wrong_field(fields).unwrap_or_else(|| error.to_string().trim_end_matches('.').to_owned())
         })?;
         if let Some(advice) = unlike_vixie_cron(fields) {
-            tracing::warn!("the schedule {:?} {advice}", words.join(" "));
+            log!(WARN, "the schedule {:?} {advice}", words.join(" "));
         }
         let times = Times { text: words.join(" "), cron, zone, known_since: now };
         if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }

@@ -14,6 +14,7 @@ use super::state::{Progress, TaskStage};
 use crate::cluster::Cluster;
 use crate::discovery::BoxFuture;
 use crate::error::BoxError;
+use crate::log;
 use crate::services::grant::Grant;
 use crate::services::hold::Hold;
 
@@ -87,8 +88,8 @@ impl Runner {
         let name = &self.name;
         let say = |text: &str| match runs_as {
             // A thousand shards may move at the same time.
-            RunsAs::Owner(shard) => tracing::debug!(node, shard, "task {name:?} {text}"),
-            RunsAs::Leader | RunsAs::One => tracing::info!(node, "task {name:?} {text}"),
+            RunsAs::Owner(shard) => log!(DEBUG, node, shard, "task {name:?} {text}"),
+            RunsAs::Leader | RunsAs::One => log!(INFO, node, "task {name:?} {text}"),
         };
         let mut pause = PAUSE_MIN;
         let mut changes = self.cluster.shared().changes.subscribe();
@@ -124,7 +125,7 @@ impl Runner {
                         RunsAs::Leader | RunsAs::One => error.to_string(),
                     };
                     let text = format!("task {name:?} failed, and begins again in {pause:?}: {error}");
-                    tracing::error!(node, "{text}");
+                    log!(ERROR, node, "{text}");
                     self.cluster.shared().note(text, None);
                     self.note(|progress| {
                         (progress.failures, progress.last_error) = (progress.failures + 1, Some(error))
@@ -207,7 +208,7 @@ impl Drop for CatchPanics {
     fn drop(&mut self) {
         let work = self.0.take();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(work))) {
-            tracing::error!("a task was dropped, and {}", MachineError::panicked(panic));
+            log!(ERROR, "a task was dropped, and {}", MachineError::panicked(panic));
         }
     }
 }

@@ -13,6 +13,7 @@ use super::runner::TaskFn;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
 use crate::cluster::Cluster;
 use crate::error::BoxError;
+use crate::log;
 use crate::services::hold::Hold;
 use crate::services::keys::{Entry, WriteError};
 
@@ -181,7 +182,7 @@ impl Runner {
         let seconds = set_back.as_secs();
         let text =
             format!("the date went back by {seconds} s for the schedule {:?}: let NTP set all clocks", self.name);
-        tracing::warn!(node = shared.settings.node_name, "{text}");
+        log!(WARN, node = shared.settings.node_name, "{text}");
         shared.note(text, None);
         hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = Some(set_back));
     }

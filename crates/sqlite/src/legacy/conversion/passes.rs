@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use slimcluster::disk::DiskError;
-use slimcluster::{BoxError, Hold};
+use slimcluster::{BoxError, Hold, log};
 use slimcluster_pages::{CommitId, Intent, Kind, PageError};
 use slimcluster_vfs::direct::DirectFile;
 
@@ -34,7 +34,7 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
         conversion: Arc::clone(conversion),
     };
     match tokio::task::spawn_blocking(move || copier.run()).await.unwrap_or_else(|panic| Err(panic.into())) {
-        Ok(()) => tracing::info!(database = machine.name(), "the conversion to pages is done"),
+        Ok(()) => log!(INFO, database = machine.name(), "the conversion to pages is done"),
         Err(_) if conversion.engine.local.stage() == Stage::Pages => {}
         Err(error) => {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
@@ -42,7 +42,7 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
             }
             let progress = format!("the conversion tries again: {error}");
             if lock(&conversion.progress).replace(progress.clone()).as_ref() != Some(&progress) {
-                tracing::warn!(database = machine.name(), "{progress}");
+                log!(WARN, database = machine.name(), "{progress}");
             }
             // The writes must have their time before the next node pauses them.
             tokio::time::sleep(Duration::from_secs(2)).await;

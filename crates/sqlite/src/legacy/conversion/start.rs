@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use slimcluster::metrics::ActionAnswer;
-use slimcluster::{ExtensionError, MessageError, ProblemKind, WallTime};
+use slimcluster::{ExtensionError, MessageError, ProblemKind, WallTime, log};
 use slimcluster_pages::MAIN_FILE;
 use tokio::time::timeout;
 
@@ -79,7 +79,7 @@ impl Conversion {
                         && let Err(error) = self.begin(IS_DUE).await
                         && last_refusal.replace(error.clone()).as_ref() != Some(&error)
                     {
-                        tracing::warn!(database = self.engine.machine.name(), "{error}");
+                        log!(WARN, database = self.engine.machine.name(), "{error}");
                     }
                 }
                 Stage::Converting => passes::take_turn(&self).await,
@@ -132,7 +132,7 @@ impl Conversion {
             }
         }
         machine.submit(Write::Convert).await??;
-        tracing::info!(database = machine.name(), "the conversion to pages has begun");
+        log!(INFO, database = machine.name(), "the conversion to pages has begun");
         Ok(())
     }
 

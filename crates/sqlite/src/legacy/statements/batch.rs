@@ -4,6 +4,7 @@
 //! run a second time, and the batch ends. So each command has the same result in every batch.
 
 use slimcluster::disk::{Batch, DiskError};
+use slimcluster::log;
 
 use super::apply;
 use super::execution::{Broken, Execution, GROWTH_BYTES_MAX};
@@ -75,7 +76,7 @@ fn try_batch(writer: &Writer, local: &Local, batch: &mut Batch<'_, Machine>, pla
                 return if count == 0 { Ok(Ok(Done::OtherEngine)) } else { Err(Stop::End) };
             };
             if local.build.skipped.contains(&cx.index()) {
-                tracing::warn!("entry {} is skipped, as {SKIP_VARIABLE} asks", cx.index());
+                log!(WARN, "entry {} is skipped, as {SKIP_VARIABLE} asks", cx.index());
                 return Ok(Err(SqlError::invalid("an operator has skipped this write")));
             }
             local.legacy.set_running_entry(Some(cx.index()));

@@ -143,9 +143,10 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
 }
 
 fn notes(cluster: &Cluster) -> Vec<Value> {
+    let started = cluster.shared().started();
     let notes = cluster.shared().history.lock().unwrap_or_else(PoisonError::into_inner);
     let view = |note: &crate::driver::Note| {
-        let mut view = json!({ "at": millis(note.at), "text": note.text });
+        let mut view = json!({ "at": millis(started + note.since_start), "text": note.text });
         if let Some(EventKind::LeaderChanged(leader)) = &note.kind {
             view["leader"] = json!(leader.as_ref().map(|leader| &leader.name));
             view["term"] = json!(leader.as_ref().map(|leader| leader.term.0));

@@ -1,0 +1,77 @@
+//! Heals damage in the old files of a running node (rule 60).
+//!
+//! The state in memory is a sound copy of everything that was applied. So the node saves it as a new snapshot, and
+//! frees the log before that one. It keeps its id and its vote, and needs no peer. A restart would be too late for
+//! this: it could only begin a new store, as a new member.
+//!
+//! A snapshot that exists already does not suffice, although it may cover the damaged entries. It lies on the same
+//! disk, nothing may have read it for hours, and it would be the only copy once the log is freed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::kept::KeptSnapshots;
+use crate::context::Context;
+use crate::group::state::State;
+use crate::io::{Event, Output};
+use crate::mutants::mutant;
+use crate::situations::{Situation, sometimes};
+use crate::storage::LatentDamage;
+use crate::{Index, Instant};
+
+#[derive(Debug, Default)]
+pub(crate) struct Healing {
+    /// The latest result of the storage's own verification.
+    pub(crate) found: Option<LatentDamage>,
+    /// The latest report about damage in this process, for people.
+    pub(crate) report: Option<Arc<str>>,
+    next_demand: Instant,
+}
+
+impl Healing {
+    /// Keeps [`State::damage`] up to date, and demands snapshots until it is gone. Needs no timer, like health.
+    pub(crate) fn look(&mut self, cx: &mut Context, state: &mut State, snapshots: &KeptSnapshots) {
+        let Some(raft) = &state.raft else { return };
+        // A peer may need the damaged entries before the verification has reached them.
+        let unreadable = || Some(LatentDamage::new("old entries of the log cannot be read back", raft.unreadable()?));
+        let Some(LatentDamage { reason, through }) = self.found.clone().or_else(unreadable) else {
+            if let Some(reason) = state.damage.take() {
+                self.on_repaired(cx, &reason);
+            }
+            return;
+        };
+        if through == Index(0) {
+            self.found = None;
+            self.on_damaged(cx, &reason);
+            return self.on_repaired(cx, &reason);
+        }
+        if state.damage.is_none() {
+            self.on_damaged(cx, &reason);
+        }
+        state.damage = Some(reason);
+        // Entries that are not applied may exist nowhere else, so they stay. A new leader may have cut some off.
+        if state.applied >= through.min(raft.last().index) && cx.now() >= self.next_demand && !mutant!(DamageNotHealed)
+        {
+            self.next_demand = cx.now() + DEMAND_EVERY;
+            // Without a command since the newest snapshot, the host must write that one again.
+            cx.output(Output::TakeSnapshot { damaged: snapshots.newest().map(|newest| newest.last.index) });
+        }
+    }
+
+    fn on_damaged(&mut self, cx: &mut Context, reason: &str) {
+        self.tell(cx, Event::Damaged, format!("{reason}. This node replaces the file from its memory"));
+    }
+
+    fn on_repaired(&mut self, cx: &mut Context, reason: &str) {
+        sometimes(Situation::LatentDamageHealed);
+        self.tell(cx, Event::Repaired, format!("this node is repaired, but check its disk. The reason was: {reason}"));
+    }
+
+    fn tell(&mut self, cx: &mut Context, event: fn(String) -> Event, report: String) {
+        self.report = Some(report.as_str().into());
+        cx.event(event(report));
+    }
+}
+
+/// A snapshot may hold up commands, and on a failing disk each one may be in vain.
+const DEMAND_EVERY: Duration = Duration::from_secs(5);

@@ -1,0 +1,122 @@
+//! Compares the date of this node with those of the voters (rule 59).
+//!
+//! The protocols never read a date, but applications do: a leader that is five years ahead runs next month's jobs, and
+//! its clean-up deletes today's rows. Unlike with speed, the harm is immediate and permanent. So there is no smoothing
+//! here: a node judges in the same turn in which its date jumps.
+//!
+//! No node knows the true time, so the majority decides. A leader that is outvoted hands over. Until then, it writes
+//! the date of the majority into its entries, because Raft may have to elect it for its longer log.
+
+use std::time::Duration;
+
+use crate::{Instant, WallTime};
+
+/// A wall clock, as the date that it showed at [`Instant::ZERO`] of this node, in microseconds. This number stays the
+/// same while the clock runs, so readings from different moments can be compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Epoch(i64);
+
+impl Epoch {
+    pub(crate) fn of(date: WallTime, at: Instant) -> Self {
+        Epoch(i64::try_from(date.0).unwrap_or(i64::MAX).saturating_sub_unsigned(at.as_micros()))
+    }
+
+    /// The clock of a peer, which it has read at some moment between `sent` and `now`. Returns `None` if that is too
+    /// vague.
+    pub(crate) fn of_answer(date: WallTime, sent: Instant, now: Instant) -> Option<Self> {
+        let error = now.since(sent) / 2;
+        if error <= JUMP { Some(Epoch::of(date, sent + error)) } else { None }
+    }
+
+    pub(crate) fn date_at(self, now: Instant) -> WallTime {
+        WallTime(now.as_micros().saturating_add_signed(self.0))
+    }
+
+    /// Whether the clock was set between these two readings.
+    pub(crate) fn has_jumped_from(self, before: Epoch) -> bool {
+        self.0.abs_diff(before.0) > JUMP.as_micros() as u64
+    }
+
+    pub(super) fn distance(self, other: Epoch) -> Duration {
+        Duration::from_micros(self.0.abs_diff(other.0))
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Dates {
+    #[default]
+    Agree,
+    Outvoted {
+        own: Epoch,
+        majority: Epoch,
+    },
+    /// No date has a majority. The field is the distance between the earliest and the latest one.
+    Differ(Duration),
+}
+
+impl Dates {
+    /// The verdict that follows this one. `voters` are the clocks of the voters that state a date, also that of this
+    /// node. The others abstain.
+    pub(super) fn judge(self, own: Epoch, voters: &mut [Epoch]) -> Dates {
+        voters.sort_unstable();
+        let (Some(earliest), Some(latest)) = (voters.first(), voters.last()) else { return Dates::Agree };
+        let has_majority = |clock: Epoch, tolerance: Duration| {
+            2 * voters.iter().filter(|voter| voter.distance(clock) <= tolerance).count() > voters.len()
+        };
+        // A clock near the limit must not change the verdict with the jitter of each echo.
+        if has_majority(own, if self == Dates::Agree { TOLERANCE } else { TOLERANCE - JUMP }) {
+            return Dates::Agree;
+        }
+        // Any majority of neighbours includes the median.
+        let median = voters[voters.len() / 2];
+        if has_majority(median, TOLERANCE) && median.distance(own) > TOLERANCE - JUMP {
+            Dates::Outvoted { own, majority: median }
+        } else {
+            Dates::Differ(earliest.distance(*latest))
+        }
+    }
+}
+
+/// NTP keeps clocks within milliseconds, and a leap second moves them by one. A reading may be off by another second.
+const TOLERANCE: Duration = Duration::from_secs(5);
+const JUMP: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn clock(millis: i64) -> Epoch {
+        Epoch(millis * 1_000)
+    }
+
+    #[test]
+    fn the_majority_of_the_stated_dates_decides() {
+        let outvoted = |own, majority| Dates::Outvoted { own: clock(own), majority: clock(majority) };
+        let differ = |millis| Dates::Differ(Duration::from_millis(millis));
+        for (case, before, own, voters, expected) in [
+            ("all others abstain", Dates::Agree, 9_000, &[9_000][..], Dates::Agree),
+            ("a learner among older voters", Dates::Agree, 9_000, &[], Dates::Agree),
+            ("another node is wrong", Dates::Agree, 0, &[0, 9_000, 10], Dates::Agree),
+            ("ahead", Dates::Agree, 9_000, &[9_000, 0, 10], outvoted(9_000, 10)),
+            ("behind", Dates::Agree, -9_000, &[-9_000, 0, 10], outvoted(-9_000, 0)),
+            ("a learner has no say", Dates::Agree, 9_000, &[0], outvoted(9_000, 0)),
+            ("one against one", Dates::Agree, 0, &[0, 9_000], differ(9_000)),
+            ("two against two", Dates::Agree, 0, &[0, 0, 9_000, 9_000], differ(9_000)),
+            ("three dates", Dates::Agree, 0, &[0, 9_000, -9_000], differ(18_000)),
+            ("just within the limit", Dates::Agree, 4_900, &[4_900, 0, 0], Dates::Agree),
+            ("no flapping", outvoted(5_100, 0), 4_900, &[4_900, 0, 0], outvoted(4_900, 0)),
+            ("corrected", outvoted(5_100, 0), 3_900, &[3_900, 0, 0], Dates::Agree),
+        ] {
+            let mut voters: Vec<Epoch> = voters.iter().copied().map(clock).collect();
+            assert_eq!(before.judge(clock(own), &mut voters), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_late_answer_states_no_date() {
+        let read = |seconds| {
+            Epoch::of_answer(WallTime(9_000_000), Instant::ZERO, Instant::ZERO + Duration::from_secs(seconds))
+        };
+        assert_eq!([read(2), read(3)], [Some(clock(8_000)), None]);
+    }
+}

@@ -1,0 +1,70 @@
+//! Verifies the files of an open store, a little in each upkeep, while a sound source still exists (rule 60).
+//!
+//! The source of a block is another node. The source of the manifest and of the journal is the memory of this process,
+//! so a checkpoint replaces them.
+
+use slimcluster_core::machine::disk::DiskError;
+
+use super::records::RecordWriter;
+use super::version::Version;
+use crate::block::{ZEROS, offset_of};
+
+/// The page cache hides damage on the disk. But commands wait during an upkeep, and a node may have a hundred
+/// databases. So a pass goes past the cache only after this many upkeeps, which take about an hour.
+const CACHED_UPKEEPS: u32 = 3_600;
+
+#[derive(Default)]
+pub(super) struct BlockScrub {
+    next: u32,
+    is_uncached: bool,
+    cached_upkeeps: u32,
+}
+
+impl BlockScrub {
+    pub fn step(&mut self, version: &Version, blocks: usize) -> Result<(), DiskError> {
+        let first = self.next;
+        let end = version.count().min(first.saturating_add(blocks as u32));
+        self.next = if end < version.count() { end } else { 0 };
+        if first == 0 {
+            self.is_uncached = self.cached_upkeeps >= CACHED_UPKEEPS;
+        }
+        if self.is_uncached {
+            self.cached_upkeeps = 0;
+            // The reads below bring the blocks back, so queries do not miss them.
+            version.main.file.drop_cached(offset_of(first)..offset_of(end));
+        }
+        self.cached_upkeeps += 1;
+        let mut block = ZEROS;
+        (first..end).try_for_each(|number| version.read(number, &mut block))
+    }
+}
+
+/// The progress in one file of records.
+#[derive(Default)]
+pub(super) struct RecordScrub {
+    offset: u64,
+    /// The bytes that were read ahead of the rate. The first record of a manifest has a checksum for each block.
+    debt: u64,
+}
+
+/// The average for each upkeep. These files are small beside the main file.
+const RECORD_BYTES: u64 = 16 << 10;
+/// Even a tiny file costs a read from the disk, so a pass counts as at least ten upkeeps.
+const PASS_BYTES: u64 = 10 * RECORD_BYTES;
+
+impl RecordWriter {
+    pub fn scrub(&mut self) -> Result<(), DiskError> {
+        let RecordScrub { offset, debt } = &mut self.scrub;
+        *debt = debt.saturating_sub(RECORD_BYTES);
+        if *debt > 0 || self.end == 0 {
+            return Ok(());
+        }
+        if *offset == 0 {
+            self.file.drop_cached(0..self.end);
+        }
+        let reached = super::records::verify(&*self.file, *offset..self.end.min(*offset + RECORD_BYTES))?;
+        *debt = reached - *offset + if reached < self.end { 0 } else { PASS_BYTES };
+        *offset = if reached < self.end { reached } else { 0 };
+        Ok(())
+    }
+}

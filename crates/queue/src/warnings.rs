@@ -1,0 +1,66 @@
+//! Shows in health that a limit of the queues is near.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use slimcluster::status::LimitWarning;
+use tokio::time::timeout;
+
+use crate::limits::{ALL_BYTES_MAX, QUEUE_BYTES_DEFAULT, QUEUES_MAX, WORKERS_MAX};
+use crate::state::Backlogs;
+use crate::store::QueueStore;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The sizes that this process has given to queues. Each push brings its own, so the state does not know them.
+#[derive(Default)]
+pub(crate) struct Sizes(Mutex<BTreeMap<Arc<str>, u64>>);
+
+impl Sizes {
+    pub fn note(&self, queue: &Arc<str>, bytes_max: u64) {
+        let mut sizes = self.lock();
+        // A program may make handles for any number of names.
+        if sizes.insert(Arc::clone(queue), bytes_max).is_none() && sizes.len() > 2 * QUEUES_MAX {
+            sizes.pop_first();
+        }
+    }
+
+    fn of(&self, queue: &str) -> u64 {
+        self.lock().get(queue).copied().unwrap_or(QUEUE_BYTES_DEFAULT)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Runs until the node has stopped. A queue in the user's own state machine has no limit together with others.
+pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<Sizes>, has_own_machine: bool) {
+    let cluster = store.cluster();
+    let [mut names, mut all_bytes, mut bytes, mut workers] = <[LimitWarning; 4]>::default();
+    while timeout(LOOK_EVERY, cluster.stopped()).await.is_err() {
+        // A node that cannot read its state keeps the last warnings.
+        let _ = store.read_local(&mut |queues: &dyn Backlogs| {
+            let all = queues.all();
+            if has_own_machine {
+                names.update(cluster, "queues", all.len() as u64, QUEUES_MAX as u64);
+                all_bytes.update(
+                    cluster,
+                    "bytes of all queues",
+                    all.iter().map(|(_, it)| it.bytes()).sum(),
+                    ALL_BYTES_MAX,
+                );
+            }
+            // Only the fullest queue is named, so that the list of problems stays short.
+            let filled = all.iter().map(|(name, queue)| (*name, queue.bytes(), sizes.of(name)));
+            let (name, used, limit) =
+                filled.max_by_key(|(_, used, limit)| used * 10 / limit.max(&1)).unwrap_or_default();
+            bytes.update(cluster, format_args!("bytes of the queue {name:?}"), used, limit);
+            let (used, name) =
+                all.iter().map(|(name, queue)| (queue.workers().count(), *name)).max().unwrap_or_default();
+            workers.update(cluster, format_args!("workers of the queue {name:?}"), used as u64, WORKERS_MAX as u64);
+            true
+        });
+    }
+}

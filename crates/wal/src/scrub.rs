@@ -1,0 +1,184 @@
+//! Verifies the files of an open store, a little at a time (rule 60).
+//!
+//! A node may run for months without reading its old files. Damage would then show at the worst moment: when a peer has
+//! lost its disk and needs them, or when all nodes restart after a power loss. So the scrub reads everything that the
+//! next open would need, past the page cache. It opens each file by its name, and so also notices a missing one.
+//!
+//! The writer takes the steps between its batches, so no file changes during a step. It writes the small files again
+//! by itself. For a segment or a snapshot, it asks the node for a new snapshot.
+
+use std::collections::VecDeque;
+use std::sync::PoisonError;
+
+use slimcluster_core::Index;
+use slimcluster_core::snapshots::PIECE_BYTES;
+use slimcluster_core::storage::LatentDamage;
+
+use crate::device::{Window, or_full};
+use crate::identity::IdentityFile;
+use crate::record::{self, Link};
+use crate::{Wal, WalError, segment, snapshots};
+
+/// A commit may wait for one step, and an SSD reads this much in about a millisecond.
+const STEP_BYTES: usize = PIECE_BYTES;
+
+#[derive(Default)]
+pub(crate) struct Scrub {
+    /// The rest of the present pass. New files wait for the next one, so a busy log cannot keep the scrub to itself.
+    plan: VecDeque<Step>,
+    /// The newest segment with damage. Segments are freed in order, so the older ones go before it.
+    segment: Option<(u64, String)>,
+    pub snapshot: Option<(Index, String)>,
+}
+
+impl Scrub {
+    /// Whether the file of this segment may have damage, and so must not be used again.
+    pub fn distrusts(&self, segment: u64) -> bool {
+        self.segment.as_ref().is_some_and(|(damaged, _)| segment <= *damaged)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Step {
+    Identity,
+    HardState,
+    Beginning,
+    /// `link` describes the record before `offset`.
+    Segment {
+        number: u64,
+        offset: u64,
+        link: Option<Link>,
+    },
+    Snapshot {
+        index: Index,
+        piece: u64,
+    },
+}
+
+impl Wal {
+    /// Takes one step. Returns the damage that is not repaired yet, or that this step has repaired. Fails like
+    /// [`Wal::write`].
+    pub fn verify(&mut self) -> Result<Option<LatentDamage>, WalError> {
+        self.check_poison()?;
+        let result = self.take_step().and_then(|repaired| Ok(self.unrepaired()?.or(repaired)));
+        self.poison_on_error(result.map_err(or_full))
+    }
+
+    fn take_step(&mut self) -> Result<Option<LatentDamage>, WalError> {
+        if self.parts.scrub.plan.is_empty() {
+            self.parts.scrub.plan = self.plan_pass();
+        }
+        let Some(step) = self.parts.scrub.plan.pop_front() else { return Ok(None) };
+        let reason = match self.read(step).map_err(or_full) {
+            Ok(next) => {
+                next.into_iter().for_each(|next| self.parts.scrub.plan.push_front(next));
+                return Ok(None);
+            }
+            // A lack of file descriptors says nothing about the file.
+            Err(error) if error.is_retryable() => return Ok(None),
+            // A failed read may pass, but the repair of a sound file does no harm.
+            Err(error) => error.without_remedy(),
+        };
+        let parts = &mut self.parts;
+        match step {
+            Step::Identity => self.write_identity()?,
+            Step::HardState => parts.hard_state.replace(&parts.directory)?,
+            Step::Beginning => snapshots::write_beginning(&parts.directory, parts.log.baseline(), 0)?,
+            Step::Segment { number, .. } => {
+                parts.scrub.segment = parts.scrub.segment.take().max(Some((number, reason)));
+                return Ok(None);
+            }
+            Step::Snapshot { index, .. } => {
+                parts.scrub.snapshot = parts.scrub.snapshot.take().max(Some((index, reason)));
+                return Ok(None);
+            }
+        }
+        Ok(Some(LatentDamage::new(reason, Index(0))))
+    }
+
+    fn plan_pass(&self) -> VecDeque<Step> {
+        let numbers = self.oldest_segment()..=self.parts.current.number;
+        let segments = numbers.map(|number| Step::Segment { number, offset: 0, link: None });
+        let snapshots = self.parts.kept.indices().map(|index| Step::Snapshot { index, piece: 0 });
+        segments.chain(snapshots).chain([Step::Identity, Step::HardState, Step::Beginning]).collect()
+    }
+
+    /// Returns the next step in the same file. A file that the store has deleted since the plan is skipped.
+    fn read(&self, step: Step) -> Result<Option<Step>, WalError> {
+        let parts = &self.parts;
+        match step {
+            Step::Identity => drop(IdentityFile::read(&parts.directory)?),
+            Step::HardState => parts.hard_state.verify(&parts.directory)?,
+            Step::Beginning if self.oldest_segment() > 1 => {
+                snapshots::read_beginning(&parts.directory, &[snapshots::BEGINNING.to_owned()])?;
+            }
+            Step::Segment { number, offset, link } if number >= self.oldest_segment() => {
+                return self.read_records(number, offset, link);
+            }
+            Step::Snapshot { index, piece } if parts.kept.indices().any(|kept| kept == index) => {
+                let has_more = snapshots::verify_piece(&parts.directory, parts.identity.store, index, piece)?;
+                return Ok(if has_more { Some(Step::Snapshot { index, piece: piece + 1 }) } else { None });
+            }
+            Step::Beginning | Step::Segment { .. } | Step::Snapshot { .. } => {}
+        }
+        Ok(None)
+    }
+
+    /// Also reads the records of freed and replaced entries, because an open stops at the first one that is invalid.
+    fn read_records(&self, number: u64, mut offset: u64, mut link: Option<Link>) -> Result<Option<Step>, WalError> {
+        let parts = &self.parts;
+        let store = parts.identity.store;
+        let used = parts.closed.iter().find(|closed| closed.number == number).map_or(parts.current.used, |it| it.used);
+        let end = used.min(offset + STEP_BYTES as u64);
+        let file = parts.directory.open(&segment::name(number))?;
+        // The pages after `used` must stay cached, or each of the next writes would have to read its page first.
+        file.drop_cached(offset..end)?;
+        let mut window = Window::new(&file, used, STEP_BYTES);
+        if offset == 0 {
+            let length = file.len()?;
+            let is_right =
+                |header: segment::Header| (header.store, header.number) == (store, number) && header.length <= length;
+            if !segment::Header::read(&file, &mut window)?.is_some_and(is_right) {
+                return Err(file.damaged(0, "its header does not verify"));
+            }
+            offset = segment::HEADER_BYTES as u64;
+        }
+        while offset < end {
+            let header = record::read(&mut window, offset)?.map(|(header, _)| header).filter(|header| {
+                (header.store, header.use_number) == (store, number) && link.is_none_or(|it| it.crc == header.previous)
+            });
+            let header = header.ok_or_else(|| file.damaged(offset, "a record of the log no longer verifies"))?;
+            link = Some(Link::after(&header));
+            offset = header.end();
+        }
+        Ok(if offset < used { Some(Step::Segment { number, offset, link }) } else { None })
+    }
+
+    /// Notes the failures of readers. Only a closed segment can be freed, so this also ends a damaged current one.
+    pub(crate) fn close_damaged_segment(&mut self) -> Result<(), WalError> {
+        let oldest = self.oldest_segment();
+        let of_readers = self.parts.shared.unreadable.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let scrub = &mut self.parts.scrub;
+        scrub.segment = scrub.segment.take().max(of_readers).filter(|(number, _)| *number >= oldest);
+        if !scrub.distrusts(self.parts.current.number) {
+            return Ok(());
+        }
+        // Without space for the next segment, the next step tries again.
+        self.close_segment().or_else(|error| if error.is_retryable() { Ok(()) } else { Err(error) })
+    }
+
+    fn unrepaired(&mut self) -> Result<Option<LatentDamage>, WalError> {
+        self.close_damaged_segment()?;
+        let scrub = &self.parts.scrub;
+        let Some((number, reason)) = scrub.segment.clone() else {
+            return Ok(scrub.snapshot.clone().map(|(index, reason)| LatentDamage::new(reason, index)));
+        };
+        let next = self.parts.closed.iter().find(|closed| closed.number > number);
+        let through = next.map_or(self.parts.current.after, |next| next.after);
+        Ok(Some(LatentDamage::new(reason, through.max(Index(1)))))
+    }
+
+    fn oldest_segment(&self) -> u64 {
+        self.parts.closed.front().map_or(self.parts.current.number, |oldest| oldest.number)
+    }
+}

@@ -1,0 +1,78 @@
+//! An open store finds all damage that would stop its next open, and gets rid of it.
+
+use slimcluster_core::storage::LatentDamage;
+use slimcluster_core::{GroupId, Index};
+use slimcluster_wal::Wal;
+
+use crate::freeing::{filled, free_log, keep_snapshot};
+use crate::support::disk::MemoryDisk;
+use crate::support::{Author, Place, hard_state, open, runs};
+
+/// A store with a file of each kind.
+fn store() -> (MemoryDisk, Author, Wal) {
+    let (disk, author, mut wal, [older, _]) = filled();
+    free_log(&mut wal, &older).unwrap();
+    wal.write(&[hard_state(40, 7)]).unwrap();
+    wal.idle().unwrap();
+    (disk, author, wal)
+}
+
+/// The first finding of a whole pass.
+fn scrub(wal: &mut Wal) -> Option<LatentDamage> {
+    (0..20).find_map(|_| wal.verify().unwrap())
+}
+
+/// Does what the node does, and then starts again.
+fn heal_and_reopen(disk: &MemoryDisk, mut author: Author, mut wal: Wal) {
+    if scrub(&mut wal).is_some_and(|damage| damage.through > Index(0)) {
+        let baseline = keep_snapshot(&mut wal, &author).unwrap();
+        free_log(&mut wal, &baseline).unwrap();
+    }
+    assert_eq!(scrub(&mut wal), None);
+    wal.write(&[runs(&[author.append(&[b"after the repair"])])]).unwrap();
+    drop(wal);
+    disk.lose_power();
+    let (mut wal, recovered) = open(disk).unwrap();
+    assert_eq!((recovered.log.last(), recovered.hard_state.term.0), (author.log.last(), 40));
+    assert_eq!((recovered.damaged, scrub(&mut wal)), (Vec::new(), None));
+}
+
+#[test]
+fn a_flipped_bit_in_any_file_is_healed() {
+    let (specimen, _, mut wal) = store();
+    assert_eq!(scrub(&mut wal), None);
+    for name in specimen.names() {
+        let bytes = specimen.contents(&name);
+        let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        for &at in written.iter().step_by(1 + written.len() / 16) {
+            let _place = Place(|| format!("{name} at {at}"));
+            let (disk, author, wal) = store();
+            let mut bytes = bytes.clone();
+            bytes[at] ^= 4;
+            disk.tamper(&name, bytes);
+            heal_and_reopen(&disk, author, wal);
+        }
+    }
+}
+
+#[test]
+fn a_deleted_file_is_healed() {
+    for name in store().0.names() {
+        let _place = Place(|| name.clone());
+        let (disk, author, wal) = store();
+        disk.delete(&name);
+        heal_and_reopen(&disk, author, wal);
+    }
+}
+
+#[test]
+fn a_damaged_segment_stays_until_a_snapshot_covers_all_its_entries() {
+    let (disk, author, mut wal, [_, newer]) = filled();
+    let last = author.log.last().index;
+    let name = disk.names().into_iter().rfind(|name| name.starts_with("log-")).unwrap();
+    disk.tamper(&name, vec![0; 4096]);
+    assert!(wal.reader().fetch(GroupId::DEFAULT, last, last, 1).is_err());
+    free_log(&mut wal, &newer).unwrap();
+    assert_eq!(wal.verify().unwrap().map(|damage| damage.through), Some(last));
+    assert!(disk.names().contains(&name));
+}
