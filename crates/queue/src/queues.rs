@@ -70,6 +70,7 @@ impl Queues {
     /// Returns a handle that sets [`Queue::with_bytes_max`] for each of its queues, and for its HTTP routes.
     #[must_use]
     pub fn with_bytes_max(self, bytes: u64) -> Self {
+        self.service.sizes.note_for_all(bytes);
         Queues { bytes_max: Some(bytes), ..self }
     }
 

@@ -1,7 +1,7 @@
 //! Shows in health that a limit of the queues is near.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use slimcluster::status::LimitWarning;
@@ -15,9 +15,17 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The sizes that this process has given to queues. Each push brings its own, so the state does not know them.
 #[derive(Default)]
-pub(crate) struct Sizes(Mutex<BTreeMap<Arc<str>, u64>>);
+pub(crate) struct Sizes {
+    by_queue: Mutex<BTreeMap<Arc<str>, u64>>,
+    /// For the queues that this process has not used yet.
+    of_others: OnceLock<u64>,
+}
 
 impl Sizes {
+    pub fn note_for_all(&self, bytes_max: u64) {
+        self.of_others.get_or_init(|| bytes_max);
+    }
+
     pub fn note(&self, queue: &Arc<str>, bytes_max: u64) {
         let mut sizes = self.lock();
         // A program may make handles for any number of names.
@@ -27,11 +35,11 @@ impl Sizes {
     }
 
     fn of(&self, queue: &str) -> u64 {
-        self.lock().get(queue).copied().unwrap_or(QUEUE_BYTES_DEFAULT)
+        self.lock().get(queue).or(self.of_others.get()).copied().unwrap_or(QUEUE_BYTES_DEFAULT)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -43,9 +43,10 @@ macro_rules! log {
 
 /// Lets the thread for logs call `emit`, in the present span. [`log!`](crate::log!) expands to this.
 pub fn defer(level: Level, emit: Box<dyn FnOnce() + Send>) {
-    if level > Level::INFO && level > LevelFilter::current() {
-        // No subscriber wants this line, and a flood of such lines must not displace the others.
-        return emit();
+    // Without a subscriber, a logger of the crate `log` may want this line. But a flood must not displace the others.
+    let may_be_wanted = || LevelFilter::current() == LevelFilter::OFF && queue().lines.len() < LINES_MAX / 8;
+    if level > Level::INFO && level > LevelFilter::current() && !may_be_wanted() {
+        return;
     }
     let line = Line { emit, span: Span::current(), dispatch: dispatcher::get_default(Dispatch::clone) };
     let mut queue = queue();

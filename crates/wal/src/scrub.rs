@@ -164,7 +164,7 @@ impl Wal {
             return Ok(());
         }
         // Without space for the next segment, the next step tries again.
-        self.close_segment().or_else(|error| if error.is_retryable() { Ok(()) } else { Err(error) })
+        self.try_to_close_segment()
     }
 
     fn unrepaired(&mut self) -> Result<Option<LatentDamage>, WalError> {
@@ -175,7 +175,8 @@ impl Wal {
         };
         let next = self.parts.closed.iter().find(|closed| closed.number > number);
         let through = next.map_or(self.parts.current.after, |next| next.after);
-        Ok(Some(LatentDamage::new(reason, through.max(Index(1)))))
+        let of_snapshot = scrub.snapshot.as_ref().map_or(Index(1), |(index, _)| *index);
+        Ok(Some(LatentDamage::new(reason, through.max(of_snapshot))))
     }
 
     fn oldest_segment(&self) -> u64 {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
@@ -219,6 +219,15 @@ pub(crate) fn give_up(directory: &Directory, index: Index) -> Result<(), WalErro
     directory.give_up(&unfinished_name(index))
 }
 
+/// Fails unless the last piece of a snapshot that is not kept yet was written.
+pub(crate) fn check_written(directory: &Directory, store: StoreId, index: Index) -> Result<(), WalError> {
+    let snapshot = StoredSnapshot { file: directory.open(&unfinished_name(index))?, store, index };
+    match snapshot.piece(snapshot.file.len()?.saturating_sub(BASELINE_BYTES) / FRAME_BYTES)? {
+        Some(last) if last.len() < PIECE_BYTES => Ok(()),
+        _ => Err(snapshot.file.damaged(0, "the snapshot lacks its last piece")),
+    }
+}
+
 /// Completes a snapshot whose pieces are written. It does not count yet.
 pub(crate) fn complete(directory: &Directory, baseline: &Baseline, is_ahead: bool) -> Result<StoreFile, WalError> {
     let index = baseline.last.index;
@@ -247,15 +256,24 @@ pub(crate) fn delete_unfinished(directory: &Directory, names: &[String]) -> Resu
 /// The file of the newest snapshot. It stays open, because the state machines need it even if no file descriptor is
 /// free.
 #[derive(Clone, Default)]
-pub(crate) struct Newest(Arc<Mutex<Option<(Index, StoreFile)>>>);
+pub(crate) struct Newest {
+    file: Arc<Mutex<Option<(Index, StoreFile)>>>,
+    naming: Arc<Mutex<()>>,
+}
 
 impl Newest {
+    /// After damage, the apply thread may begin a snapshot anew while the log's thread keeps the earlier one with the
+    /// same index. Both take this lock, so that the file which was synced is the one that gets the final name.
+    pub fn lock_names(&self) -> MutexGuard<'_, ()> {
+        self.naming.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn set(&self, file: Option<(Index, StoreFile)>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = file;
+        *self.file.lock().unwrap_or_else(PoisonError::into_inner) = file;
     }
 
     fn get(&self, index: Index) -> Option<StoreFile> {
-        let newest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         newest.as_ref().filter(|(at, _)| *at == index).map(|(_, file)| file.clone())
     }
 }
@@ -294,6 +312,7 @@ impl Snapshots {
     fn write_piece(&self, directory: &Directory, index: Index, piece: u64, bytes: &[u8]) -> Result<(), WalError> {
         let name = unfinished_name(index);
         let file = if piece == 0 {
+            let _names = self.newest.lock_names();
             // Snapshots that failed in the middle must not fill the disk.
             delete_unfinished(directory, &directory.list()?)?;
             let file = directory.create_anew(&name)?;

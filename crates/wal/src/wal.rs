@@ -282,6 +282,10 @@ impl Wal {
     /// lost. After that, this call fails like [`Wal::write`].
     pub fn keep_snapshot(&mut self, baseline: &Baseline) -> Result<(), WalError> {
         self.check_poison()?;
+        let newest = self.parts.newest_snapshot.clone();
+        let _names = newest.lock_names();
+        snapshots::check_written(&self.parts.directory, self.parts.identity.store, baseline.last.index)
+            .map_err(or_full)?;
         let raised = self.raise_format(self.snapshots().version_of_unfinished(baseline.last.index));
         self.poison_on_error(raised)?;
         let parts = &mut self.parts;
@@ -395,6 +399,20 @@ impl Wal {
             return Err(WalError::Full { directory: self.parts.directory.path(), reason: reason.clone() });
         }
         self.append_to(Room::Next, &[Body::Empty])
+    }
+
+    /// Like [`Wal::close_segment`], if the disk has room. Otherwise the current segment goes on taking writes.
+    pub(crate) fn try_to_close_segment(&mut self) -> Result<(), WalError> {
+        let length = segment::length(self.parts.current.number + 1, self.parts.options.segment_bytes);
+        if self.parts.next.is_none() && self.parts.spares.is_empty() && !self.parts.directory.may_have_room(length) {
+            return Ok(());
+        }
+        let full = self.full.clone();
+        match self.close_segment() {
+            Err(error) if error.is_retryable() => self.full = full,
+            result => result?,
+        }
+        Ok(())
     }
 
     /// Replaces the identity. When the node becomes part of a cluster, its log starts after the first configuration.

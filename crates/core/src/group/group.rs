@@ -646,7 +646,7 @@ impl Group {
     }
 
     pub(crate) fn judge_health(&mut self, cx: &mut Context) {
-        self.healing.look(cx, &mut self.state, &self.snapshots);
+        self.healing.look(cx, &mut self.state, &mut self.snapshots);
         self.odd_nodes.correct_log(cx.now(), &mut self.state);
         if let Some(raft) = &mut self.state.raft {
             self.health.measure_paces(cx, raft, self.abdication.has_yielded(cx.now()));

@@ -91,8 +91,8 @@ impl Checkpoints {
     }
 
     /// Call this only between checkpoints.
-    pub(super) fn scrub_manifest(&self) -> Result<(), DiskError> {
-        lock(&self.progress).manifest.as_mut().map_or(Ok(()), Manifest::scrub)
+    pub(super) fn scrub_manifest(&self, is_deleted: bool) -> Result<(), DiskError> {
+        lock(&self.progress).manifest.as_mut().map_or(Ok(()), |manifest| manifest.scrub(is_deleted))
     }
 
     /// No step touches the files after this call.

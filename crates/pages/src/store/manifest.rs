@@ -69,8 +69,8 @@ impl Manifest {
     }
 
     /// Verifies a part of the file. After damage, the next checkpoint writes it anew.
-    pub fn scrub(&mut self) -> Result<(), DiskError> {
-        self.records.scrub().inspect_err(|_| self.bytes_max = 0)
+    pub fn scrub(&mut self, is_deleted: bool) -> Result<(), DiskError> {
+        self.records.scrub(is_deleted).inspect_err(|_| self.bytes_max = 0)
     }
 
     pub fn has_room(&self) -> bool {

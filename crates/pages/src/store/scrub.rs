@@ -5,6 +5,7 @@
 
 use slimcluster_core::machine::disk::DiskError;
 
+use super::files::{Folder, JOURNAL, MAIN_FILE, MANIFEST};
 use super::records::RecordWriter;
 use super::version::Version;
 use crate::block::{ZEROS, offset_of};
@@ -53,7 +54,10 @@ const RECORD_BYTES: u64 = 16 << 10;
 const PASS_BYTES: u64 = 10 * RECORD_BYTES;
 
 impl RecordWriter {
-    pub fn scrub(&mut self) -> Result<(), DiskError> {
+    pub fn scrub(&mut self, is_deleted: bool) -> Result<(), DiskError> {
+        if is_deleted {
+            return Err(DiskError::Damaged(format!("{} was deleted", self.file.name())));
+        }
         let RecordScrub { offset, debt } = &mut self.scrub;
         *debt = debt.saturating_sub(RECORD_BYTES);
         if *debt > 0 || self.end == 0 {
@@ -67,4 +71,45 @@ impl RecordWriter {
         *offset = if reached < self.end { reached } else { 0 };
         Ok(())
     }
+}
+
+/// A deleted file can still be read and written, until the process ends. So only its folder shows the loss.
+#[derive(Default)]
+pub(super) struct Deleted {
+    pub main_file: bool,
+    pub manifest: bool,
+    pub journal: bool,
+}
+
+impl Deleted {
+    /// No checkpoint may run, because it replaces files.
+    pub fn in_folder(folder: &dyn Folder) -> Result<Deleted, DiskError> {
+        let names = match folder.list() {
+            Ok(names) => names,
+            Err(missing @ DiskError::Damaged(_)) => return Err(missing),
+            // The list needs a free file descriptor. The next upkeep tries again.
+            Err(_) => return Ok(Deleted::default()),
+        };
+        let [main_file, manifest] = [MAIN_FILE, MANIFEST].map(|wanted| names.iter().all(|name| name != wanted));
+        Ok(Deleted { main_file, manifest, journal: names.iter().all(|name| JOURNAL.number(name).is_none()) })
+    }
+}
+
+const COPIED_BYTES: usize = 1 << 20;
+
+/// Copies the open main file to its name. No peer is asked, because one script may have deleted it on all nodes.
+pub(super) fn write_back(version: &Version) -> Result<(), DiskError> {
+    let (old, folder) = (&version.main.file, &version.main.folder);
+    let copy = || {
+        let (new, bytes) = (folder.create(MAIN_FILE)?, old.bytes()?);
+        let mut buffer = vec![0; COPIED_BYTES];
+        for offset in (0..bytes).step_by(COPIED_BYTES) {
+            let piece = &mut buffer[..(bytes - offset).min(COPIED_BYTES as u64) as usize];
+            old.read(offset, piece)?;
+            new.write(offset, piece)?;
+        }
+        new.sync().and_then(|()| folder.sync())
+    };
+    // Half a copy would hide the loss from the next upkeep.
+    copy().inspect_err(|_| drop(folder.remove(MAIN_FILE)))
 }

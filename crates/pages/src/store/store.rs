@@ -10,7 +10,7 @@ use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};
 use super::image::{Exported, Summary};
 use super::manifest::{self, Manifest, Plan};
 use super::records::RecordWriter;
-use super::scrub::BlockScrub;
+use super::scrub::{BlockScrub, Deleted, write_back};
 use super::version::{Layer, Version};
 use crate::block::ZEROS;
 use crate::mutants::mutant;
@@ -128,11 +128,26 @@ impl Store {
     }
 
     pub fn upkeep(&mut self) -> Result<(), DiskError> {
-        self.with_open(|open, pages| {
+        let to_reopen = self.with_open(|open, pages| {
             open.quiet_upkeeps = open.quiet_upkeeps.saturating_add(1);
             open.tend_checkpoints(pages)?;
-            open.verify_some(pages)
-        })
+            let deleted = if open.running.is_none() {
+                Deleted::in_folder(&*open.version.main.folder)?
+            } else {
+                Deleted::default()
+            };
+            open.verify_some(pages, &deleted)?;
+            if !deleted.main_file {
+                return Ok(None);
+            }
+            open.finish_checkpoint(pages)?;
+            write_back(&open.version)?;
+            pages.host.on_repair(&format!("{} was deleted", open.version.main.file.name()));
+            Ok(Some(Arc::clone(&open.version.main.folder)))
+        })?;
+        let Some(folder) = to_reopen else { return Ok(()) };
+        self.shut(PageError::Unavailable("this copy replaces a deleted file of the database".to_owned()));
+        self.open(&folder).map(drop)
     }
 
     /// The orderly stop: ends all transactions, and brings the main file up to date.
@@ -255,9 +270,10 @@ impl Open {
         Ok(())
     }
 
-    fn verify_some(&mut self, pages: &Pages) -> Result<(), DiskError> {
+    fn verify_some(&mut self, pages: &Pages, deleted: &Deleted) -> Result<(), DiskError> {
         if self.running.is_none()
-            && let Err(damage) = pages.checkpoints.scrub_manifest().and_then(|()| self.journal.scrub())
+            && let Err(damage) =
+                pages.checkpoints.scrub_manifest(deleted.manifest).and_then(|()| self.journal.scrub(deleted.journal))
         {
             self.begin_checkpoint(pages)?;
             pages.host.wake_checkpoint();

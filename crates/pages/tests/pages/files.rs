@@ -194,3 +194,25 @@ fn an_open_store_replaces_a_damaged_manifest_or_journal() {
         assert_eq!(after_crash.content().unwrap(), b"a row", "{prefix}");
     }
 }
+
+#[test]
+fn an_open_store_writes_deleted_files_again() {
+    for prefix in ["manifest", "journal-", "database", ""] {
+        let (folder, mut nodes) = (TempDir::new().unwrap(), [Node::new(1)]);
+        nodes[0].open(folder.path()).unwrap();
+        let connection = nodes[0].connect();
+        run(&mut nodes, write(connection, 0, b"a row")).unwrap();
+        for file in fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+            if file.file_name().to_string_lossy().starts_with(prefix) {
+                fs::remove_file(file.path()).unwrap();
+            }
+        }
+        nodes[0].store.upkeep().unwrap();
+        while nodes[0].pages.step_checkpoint() {}
+        assert_eq!(nodes[0].content().unwrap(), b"a row", "{prefix}");
+
+        let mut after_crash = Node::new(2);
+        after_crash.open(folder.path()).unwrap();
+        assert_eq!(after_crash.content().unwrap(), b"a row", "{prefix}");
+    }
+}

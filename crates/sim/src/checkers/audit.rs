@@ -134,6 +134,9 @@ impl World {
         let has_lost_nodes = (0..self.parameters.nodes).any(|place| self.budget.is_lost(place));
         let may_last = |problem: &&Problem| match problem.kind {
             ProblemKind::FewVoters => true,
+            ProblemKind::WrongDate | ProblemKind::DatesDiffer => {
+                self.places.iter().any(|place| !place.clock.shows_the_date())
+            }
             ProblemKind::OtherCluster => self.has_namesakes(),
             ProblemKind::VoterSilent | ProblemKind::VoterStopped => has_lost_nodes,
             _ => false,

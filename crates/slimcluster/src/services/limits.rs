@@ -1,7 +1,8 @@
 //! Warns of a limit before it refuses anything.
 
 use std::fmt::Display;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use slimcluster_core::coordination::Coordination;
 use slimcluster_core::node::Node;
@@ -36,17 +37,29 @@ impl LimitWarning {
 /// The usage of the node's own limits. The event loop reads it here, because it must not wait for a state machine.
 #[derive(Default)]
 pub(super) struct BuiltInLimits {
-    coordination: [AtomicUsize; Coordination::LIMITS.len()],
+    /// Each usage, and when it has last grown.
+    coordination: Mutex<[(usize, Option<Instant>); Coordination::LIMITS.len()]>,
 }
+
+/// Expired budgets of rate limits make room only when a new one needs it. So their number matters only while it grows.
+const BUDGETS_MATTER_FOR: Duration = Duration::from_secs(60);
 
 impl BuiltInLimits {
     pub fn note(&self, usage: [usize; Coordination::LIMITS.len()]) {
-        self.coordination.iter().zip(usage).for_each(|(known, used)| known.store(used, Ordering::Relaxed));
+        let mut all = self.coordination.lock().unwrap_or_else(PoisonError::into_inner);
+        for ((known, grown), used) in all.iter_mut().zip(usage) {
+            if std::mem::replace(known, used) < used {
+                *grown = Some(Instant::now());
+            }
+        }
     }
 
     pub fn problems(&self, node: &Node) -> Vec<Problem> {
         let nodes = node.raft().map_or(0, |raft| raft.configuration().nodes().len());
-        let usage = self.coordination.iter().map(|used| used.load(Ordering::Relaxed));
+        let [(keys, _), (locks, _), (budgets, grown)] =
+            *self.coordination.lock().unwrap_or_else(PoisonError::into_inner);
+        let budgets_grow = grown.is_some_and(|at| at.elapsed() < BUDGETS_MATTER_FOR);
+        let usage = [keys, locks, if budgets_grow { budgets } else { 0 }];
         let all = Coordination::LIMITS.into_iter().zip(usage).chain([(("voters and learners", NODES_MAX), nodes)]);
         all.filter_map(|((units, limit), used)| near_limit(units, used as u64, limit as u64)).collect()
     }

@@ -247,6 +247,17 @@ fn spoil(disk: &MemoryDisk, baseline: &Baseline) {
 }
 
 #[test]
+fn a_snapshot_that_is_written_again_does_not_replace_the_kept_one_too_early() {
+    let (disk, author, mut wal, baselines) = filled();
+    free_log(&mut wal, &baselines[0]).unwrap();
+    let first_piece = vec![7; slimcluster_core::snapshots::PIECE_BYTES];
+    wal.snapshots().write(baselines[1].last.index, 0, &first_piece).unwrap();
+    wal.keep_snapshot(&baselines[1]).unwrap_err();
+    drop(wal);
+    check(&disk, &author, &baselines);
+}
+
+#[test]
 fn one_damaged_snapshot_costs_nothing_and_two_are_reported() {
     let (disk, author, mut wal, baselines) = filled();
     free_log(&mut wal, &baselines[0]).unwrap();

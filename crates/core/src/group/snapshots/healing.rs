@@ -26,11 +26,12 @@ pub(crate) struct Healing {
     /// The latest report about damage in this process, for people.
     pub(crate) report: Option<Arc<str>>,
     next_demand: Instant,
+    pause: Duration,
 }
 
 impl Healing {
     /// Keeps [`State::damage`] up to date, and demands snapshots until it is gone. Needs no timer, like health.
-    pub(crate) fn look(&mut self, cx: &mut Context, state: &mut State, snapshots: &KeptSnapshots) {
+    pub(crate) fn look(&mut self, cx: &mut Context, state: &mut State, snapshots: &mut KeptSnapshots) {
         let Some(raft) = &state.raft else { return };
         // A peer may need the damaged entries before the verification has reached them.
         let unreadable = || Some(LatentDamage::new("old entries of the log cannot be read back", raft.unreadable()?));
@@ -45,16 +46,19 @@ impl Healing {
             self.on_damaged(cx, &reason);
             return self.on_repaired(cx, &reason);
         }
+        snapshots.suspect_through = through;
         if state.damage.is_none() {
+            (self.pause, self.next_demand) = (Duration::ZERO, self.next_demand.min(cx.now() + PAUSE_MIN));
             self.on_damaged(cx, &reason);
         }
         state.damage = Some(reason);
         // Entries that are not applied may exist nowhere else, so they stay. A new leader may have cut some off.
         if state.applied >= through.min(raft.last().index) && cx.now() >= self.next_demand && !mutant!(DamageNotHealed)
         {
-            self.next_demand = cx.now() + DEMAND_EVERY;
-            // Without a command since the newest snapshot, the host must write that one again.
-            cx.output(Output::TakeSnapshot { damaged: snapshots.newest().map(|newest| newest.last.index) });
+            self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.next_demand = cx.now() + self.pause;
+            // Without a command since its last snapshot, the host must write that one again.
+            cx.output(Output::TakeSnapshot { damaged: Some(state.applied) });
         }
     }
 
@@ -73,5 +77,7 @@ impl Healing {
     }
 }
 
-/// A snapshot may hold up commands, and on a failing disk each one may be in vain.
-const DEMAND_EVERY: Duration = Duration::from_secs(5);
+/// The pause between two demands doubles. A snapshot may hold up commands, on a failing disk each one may be in vain,
+/// and on a slow one the next snapshot must not keep replacing the one that waits to be kept.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(160);

@@ -29,11 +29,19 @@ pub(crate) struct KeptSnapshots {
     next_demand: Option<Instant>,
     /// The newest snapshot replaces damaged files, and the log before it is not freed yet.
     is_healing: bool,
+    /// While there is damage: it may be in any snapshot up to this entry.
+    pub(super) suspect_through: Index,
 }
 
 impl KeptSnapshots {
     pub(crate) fn new(kept: Vec<Baseline>) -> Self {
-        KeptSnapshots { kept: kept.into(), taken: None, next_demand: None, is_healing: false }
+        KeptSnapshots {
+            kept: kept.into(),
+            taken: None,
+            next_demand: None,
+            is_healing: false,
+            suspect_through: Index(0),
+        }
     }
 
     pub(crate) fn newest(&self) -> Option<&Baseline> {
@@ -87,8 +95,10 @@ impl KeptSnapshots {
             matches!(state.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
         let covered = if state.is_full() || has_postcard || self.is_healing { self.newest() } else { older }?;
         let index = covered.last.index;
-        // The damage may be in that snapshot, which must then not become the only copy of its entries.
-        if state.damage.is_some() && !self.is_healing {
+        // The damage may be in that snapshot, which must then not become the only copy of its entries. But a full
+        // disk has no room for a new one, so it trusts a snapshot beyond the known damage.
+        let is_trusted = self.is_healing || state.is_full() && index > self.suspect_through;
+        if state.damage.is_some() && !is_trusted {
             return None;
         }
         let raft = state.raft.as_mut()?;

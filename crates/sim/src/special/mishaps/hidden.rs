@@ -23,17 +23,20 @@ impl Fleet {
         // Without commands, no usual snapshot deletes the damaged file.
         self.is_quiet = true;
         self.run_for(SECOND)?;
-        let disk = &self.pods[damaged].steady.disk;
-        let file = if self.rng.chance(2, 3) { disk.rot(&mut self.rng) } else { disk.break_sector(&mut self.rng) };
-        self.trace.event(self.now, [40, damaged as u64, 0], || format!("p{damaged}: damage hits {file:?}"));
-
         let id = self.node(damaged).map(|node| node.id());
         if self.rng.chance(2, 3) {
             // The other voters need the damaged one to let the new node in.
             order[1..=nodes / 2].iter().for_each(|&pod| self.end(pod, false));
             self.wipe(replaced);
             self.start(&[replaced], 0);
+            // The verification of so small a store would otherwise always come before the read for the new node.
+            if self.rng.chance(1, 2) {
+                self.run_until_admitted(damaged, replaced)?;
+            }
         }
+        let disk = &self.pods[damaged].steady.disk;
+        let file = if self.rng.chance(2, 3) { disk.rot(&mut self.rng) } else { disk.break_sector(&mut self.rng) };
+        self.trace.event(self.now, [40, damaged as u64, 0], || format!("p{damaged}: damage hits {file:?}"));
         self.run_for(60 * SECOND)?;
         self.wait("old damage costs no vote", 0, |fleet| {
             [damaged, replaced].into_iter().find(|pod| !fleet.is_ready(*pod)).map(|pod| format!("p{pod} is not ready"))
@@ -45,6 +48,18 @@ impl Fleet {
         self.serve(&pods, &[])?;
         if self.node(damaged).map(|node| node.id()) != id {
             return Err(Violation::of("old damage costs no vote", format!("p{damaged} has a new id")));
+        }
+        Ok(())
+    }
+
+    fn run_until_admitted(&mut self, leader: usize, new: usize) -> Verdict {
+        let deadline = self.now + 30 * SECOND;
+        let is_admitted = |fleet: &Self| {
+            let id = fleet.node(new)?.id();
+            Some(fleet.node(leader)?.raft()?.configuration().nodes().iter().any(|node| node.id == id))
+        };
+        while is_admitted(self) != Some(true) && self.now < deadline {
+            self.run_for(SECOND / 1_000)?;
         }
         Ok(())
     }
