@@ -7,7 +7,7 @@ use std::time::Duration;
 use slimcluster::{StartError, settings};
 
 use crate::error::Result;
-use crate::place::Address;
+use crate::place::{Address, Patience};
 use crate::repository::{Keep, Key, Repository};
 
 pub(crate) const PLACE: &str = "SLIMCLUSTER_BACKUP";
@@ -172,7 +172,11 @@ impl Backups {
     }
 
     pub(crate) fn open(&self) -> Result<Repository> {
-        Ok(Repository::new(self.address.open()?, self.address.to_string(), self.keys.clone()))
+        self.open_with(Patience::default())
+    }
+
+    pub(crate) fn open_with(&self, patience: Patience) -> Result<Repository> {
+        Ok(Repository::new(self.address.open(patience)?, self.address.to_string(), self.keys.clone()))
     }
 }
 

@@ -1,14 +1,12 @@
-//! The calls of operators. They need no node, and change no backup.
+//! The calls of operators. They need no node, and change no backup. Each one outlasts an outage of five minutes.
 
 use std::fmt;
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use slimcluster::storage::StagedRestore;
 use tokio::net::TcpStream;
@@ -16,8 +14,9 @@ use tokio::time::timeout;
 
 use crate::boxed::SyncBoxFuture;
 use crate::error::{BackupError, Result};
+use crate::place::Patience;
 use crate::repository::{
-    Catalog, Contents, Date, Heartbeat, Manifest, Repository, Series, Silence, StoredBackup, StoredLog,
+    Catalog, Contents, Date, Heartbeat, Manifest, Repository, Series, Silence, StoredBackup, StoredLog, Until,
 };
 use crate::restoring::Target;
 use crate::{Backups, restoring, thread};
@@ -31,9 +30,10 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 pub struct Restore {
     directory: PathBuf,
     name: Option<String>,
-    at: Option<SystemTime>,
+    until: Option<Until>,
     cluster_id: Option<String>,
     is_forced: bool,
+    replaces: bool,
     progress: Progress,
 }
 
@@ -58,17 +58,36 @@ impl Restore {
     /// Restores the latest moment into this data directory: the newest backup, and the shipped log after it.
     pub fn to(directory: impl Into<PathBuf>) -> Self {
         let progress = Progress::new(Box::new(|_, _| ()));
-        Restore { directory: directory.into(), name: None, at: None, cluster_id: None, is_forced: false, progress }
+        Restore {
+            directory: directory.into(),
+            name: None,
+            until: None,
+            cluster_id: None,
+            is_forced: false,
+            replaces: false,
+            progress,
+        }
     }
 
-    /// Takes the backup with this name or number instead. The log after it counts only with [`Restore::at`].
+    /// Takes the backup with this name or number instead. The log after it counts only with a time or an entry.
     pub fn name(self, name: impl Into<String>) -> Self {
         Restore { name: Some(name.into()), ..self }
     }
 
-    /// Ends before the first entry that the leader has dated after this time. This needs [`Backups::ship_log`].
+    /// Takes the state at this time, by the clock of the leader. This needs [`Backups::ship_log`]. If a wrong clock has
+    /// made the time ambiguous, the error names the choices for [`Restore::entry`].
     pub fn at(self, time: SystemTime) -> Self {
-        Restore { at: Some(time), ..self }
+        Restore { until: Some(Until::Date(Date::from(time))), ..self }
+    }
+
+    /// Ends with this entry of the log, instead of at a time. [`Restore::name`] must name a backup or a base before it.
+    pub fn entry(self, index: u64) -> Self {
+        Restore { until: Some(Until::Entry(index)), ..self }
+    }
+
+    /// Accepts a directory with the data of a stopped node. Its files move into a folder such as `given-up-1` there.
+    pub fn replace(self) -> Self {
+        Restore { replaces: true, ..self }
     }
 
     /// Makes a separate cluster with this id, for example for staging. The original one may keep running, and the copy
@@ -100,7 +119,7 @@ impl Backups {
 
     fn list_boxed(&self) -> SyncBoxFuture<'_, Result<Vec<StoredBackup>>> {
         Box::pin(async move {
-            let repository = self.open()?;
+            let repository = self.open_with(Patience::of_tools())?;
             thread::run(async move || Ok(Catalog::read(&repository, Series::Backups).await?.into_list())).await
         })
     }
@@ -123,7 +142,7 @@ impl Backups {
 
     fn stored_log(&self, verifies: bool) -> SyncBoxFuture<'_, Result<StoredLog>> {
         Box::pin(async move {
-            let repository = self.open()?;
+            let repository = self.open_with(Patience::of_tools())?;
             thread::run(async move || repository.stored_log(verifies).await).await
         })
     }
@@ -134,15 +153,12 @@ impl Backups {
     /// # Errors
     /// Any [`BackupError`]. `out` may have a part of the file.
     pub async fn read(&self, name: Option<&str>, mut out: impl Write + Send + 'static) -> Result<Contents> {
-        let repository = self.open()?;
+        let repository = self.open_with(Patience::of_tools())?;
         let name = name.map(str::to_owned);
         let unwritten = |error| BackupError::Local(format!("the backup cannot be written: {error}"));
         thread::run(async move || {
             let manifest = repository.find(name.as_deref()).await?;
-            let mut chunks = pin!(repository.download(&manifest));
-            while let Some(chunk) = chunks.try_next().await? {
-                out.write_all(&chunk).map_err(unwritten)?;
-            }
+            repository.read(&manifest, |chunk| out.write_all(chunk).map_err(unwritten)).await?;
             out.flush().map_err(unwritten)?;
             Ok(manifest.contents())
         })
@@ -153,6 +169,7 @@ impl Backups {
     /// time and the index of the last restored entry.
     ///
     /// If the cluster has written a heartbeat in the last ten minutes, the call first waits up to a minute for another.
+    /// If the call fails or is interrupted after that check, no node starts on the directory until a restore succeeds.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the directory has data, the cluster may live, or the target lacks that moment.
@@ -163,22 +180,29 @@ impl Backups {
 
     fn restore_boxed(&self, restore: Restore) -> SyncBoxFuture<'_, Result<Contents>> {
         Box::pin(async move {
-            let Restore { directory, name, at, cluster_id, is_forced, progress } = restore;
-            let repository = self.open()?;
+            let Restore { directory, name, until, cluster_id, is_forced, replaces, progress } = restore;
+            let repository = self.open_with(Patience::of_tools())?;
             thread::run(async move || {
-                let find_route = async || repository.route(name.as_deref(), at.map(Date::from)).await;
+                let find_route = async || repository.route(name.as_deref(), until).await;
                 let mut route = find_route().await?;
-                if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? {
-                    let remedy = "move it aside, or name an empty directory";
+                if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? && !replaces {
+                    let remedy = "move it aside with --replace, or name an empty directory";
                     return Err(BackupError::Refused(format!(
                         "{} holds data of a node: {remedy}",
                         directory.display()
                     )));
                 }
+                let mark = |is_begun| StagedRestore::mark(&directory, is_begun).map_err(BackupError::local);
+                let was_begun = mark(true)?;
                 let cluster_id = cluster_id.filter(|id| *id != route.manifest.origin.cluster_id);
                 let mut silence = None;
                 if !is_forced && cluster_id.is_none() {
-                    silence = Some(confirm_loss(&repository, &route.manifest).await?);
+                    let confirmed = confirm_loss(&repository, &route.manifest).await;
+                    if let Err(BackupError::Refused(_)) = confirmed {
+                        // A node on this directory may join the living cluster.
+                        mark(was_begun)?;
+                    }
+                    silence = Some(confirmed?);
                     // A stopping cluster may have shipped more.
                     route = find_route().await?;
                 }
@@ -190,7 +214,7 @@ impl Backups {
                     // The new cluster need not wait for the same silence again.
                     Heartbeat::write(&repository, staged.uuid().0, node, None, Duration::ZERO).await?;
                 }
-                staged.commit().map_err(BackupError::local)?;
+                if replaces { staged.replace() } else { staged.commit() }.map_err(BackupError::local)?;
                 Ok(reached)
             })
             .await

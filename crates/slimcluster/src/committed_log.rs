@@ -1,18 +1,20 @@
 //! The committed entries of the log, for an archive outside the cluster.
 
-use std::io;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use slimcluster_core::coordination::{Command, Coordination};
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::machine::BUILT_IN;
 use slimcluster_core::{GroupId, Index, MachineId, Run, RunKind};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::boxed::SyncBoxFuture;
-use crate::driver::Request;
+use crate::driver::{FinalLog, Request};
+use crate::storage::StorageReader;
 use crate::{Cluster, ReplicateError, Result, StateMachine as _};
 
 const DISKS_FOLLOW_WITHIN: Duration = Duration::from_millis(500);
@@ -29,7 +31,39 @@ pub struct CommittedLog {
     pub is_idle: bool,
 }
 
+/// Holds up the end of an orderly stop until it is dropped. [`Cluster::last_read`] makes one.
+#[must_use]
+#[non_exhaustive]
+pub struct LastRead {
+    cluster: Cluster,
+    log: watch::Receiver<Option<FinalLog>>,
+}
+
+impl LastRead {
+    /// Waits until the stopping node has answered its last command. Returns how long [`Cluster::committed_log`] still
+    /// works: until eight seconds after the stop began. Returns `None` if the node has ended without such a time.
+    pub async fn begun(&self) -> Option<Duration> {
+        let mut log = self.log.clone();
+        let offered = async { Some(log.wait_for(Option::is_some).await.ok()?.as_ref()?.until - Instant::now()) };
+        tokio::select! {
+            time = offered => time,
+            () = self.cluster.stopped() => None,
+        }
+    }
+}
+
+impl fmt::Debug for LastRead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LastRead").finish_non_exhaustive()
+    }
+}
+
 impl Cluster {
+    /// Lets an archive read the end of the log when this node stops, so that it gets every acknowledged write.
+    pub fn last_read(&self) -> LastRead {
+        LastRead { cluster: self.unowned(), log: self.shared().stop.final_log.subscribe() }
+    }
+
     /// Reads the entries after `after` from this node's log: about `bytes_max` bytes, or a single larger entry.
     /// [`StagedRestore::with_log`](crate::storage::StagedRestore::with_log) takes them.
     ///
@@ -47,13 +81,9 @@ impl Cluster {
             if !self.has_consensus() {
                 return Err(ReplicateError::NoConsensus.into());
             }
-            let (answer, opened) = oneshot::channel();
-            // A refused request drops the sender.
-            let _ = self.shared().inbox.push(Request::ReadLog { answer });
-            let (reader, durable) =
-                opened.await.map_err(|_| io::Error::other("this node has no cluster, or has stopped"))?;
-            let end = durable.min(self.shared().applied.borrow().index);
-            let last = self.applied_on_disks(end).await;
+            let (reader, end) = self.open_log().await?;
+            let applied = self.shared().applied.borrow().index;
+            let last = self.applied_on_disks(end.min(applied)).await;
             let mut runs = Vec::new();
             if after < last {
                 let fetched =
@@ -67,6 +97,24 @@ impl Cluster {
             let is_idle = runs.iter().all(|run| only_renews(run, built_in));
             Ok(Some(CommittedLog { has_more: runs.last().map_or(after, Run::last) < end, is_idle, runs }))
         })
+    }
+
+    /// Also returns the last entry that a caller should get.
+    async fn open_log(&self) -> io::Result<(Arc<dyn StorageReader>, Index)> {
+        let shared = self.shared();
+        let last = shared.stop.final_log.borrow().clone();
+        if let Some(FinalLog { reader, committed, .. }) = last {
+            // A write may be acknowledged before it is applied, and no later call would bring it.
+            let mut applied = shared.applied.subscribe();
+            let _ = timeout(DISKS_FOLLOW_WITHIN, applied.wait_for(|applied| applied.index >= committed)).await;
+            return Ok((reader, committed));
+        }
+        let (answer, opened) = oneshot::channel();
+        // A refused request drops the sender.
+        let _ = shared.inbox.push(Request::ReadLog { answer });
+        let (reader, durable) =
+            opened.await.map_err(|_| io::Error::other("this node has no cluster, or has stopped"))?;
+        Ok((reader, durable.min(shared.applied.borrow().index)))
     }
 
     /// The last entry up to `end` that all machines on disk have applied. They follow the others on their own threads.

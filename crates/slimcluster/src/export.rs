@@ -36,6 +36,8 @@ const UNSERVED_MAX: u64 = 100;
 pub struct Export {
     /// The last entry of the log that the state includes.
     pub index: Index,
+    /// The hash of the log up to that entry, as [`Run::chain_at`](crate::storage::Run::chain_at) gives it.
+    pub chain: u64,
     /// The size of the file.
     pub bytes: u64,
     sections: Vec<Section>,
@@ -83,10 +85,10 @@ impl Cluster {
             let late = |_| Err("this node cannot save its state now; its log says why".to_owned());
             let saved = timeout(SAVED_WITHIN, self.saved()).await.unwrap_or_else(late);
             let Saved { head, snapshot, images } = saved.map_err(io::Error::other)?;
-            let index = head.baseline.last.index;
+            let (index, chain) = (head.baseline.last.index, head.baseline.chain);
             let encoded = spawn_blocking(move || encode(&head, snapshot, images)).await.map_err(io::Error::other)?;
             let (bytes, sections) = encoded.map_err(io::Error::other)?;
-            Ok(Export { index, bytes, sections })
+            Ok(Export { index, chain, bytes, sections })
         })
     }
 

@@ -111,7 +111,7 @@ pub mod for_cli {
 
 pub use any_error::{Error, Result};
 pub use cluster::{Cluster, StatusWatch};
-pub use committed_log::CommittedLog;
+pub use committed_log::{CommittedLog, LastRead};
 pub use discovery::{Discover, Seeds};
 pub use error::{
     BoxError, ChangeError, LeaveError, ReadError, Refused, ReplicateError, StartError, SubmitError, TransferError,

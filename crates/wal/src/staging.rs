@@ -2,6 +2,8 @@
 //! no half store, and a node without a cluster may use the directory meanwhile.
 //!
 //! The folder is named `restore.incoming` while it grows, and `restore.import` from the moment at which it counts.
+//! An operator's restore also leaves the file `restore.begun` until then. No node starts beside that file: it would
+//! serve an empty state, or the one that the operator has given up.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,6 +22,7 @@ use crate::stores::{self, Stores};
 use crate::{Disk, StdDisk, snapshots};
 
 const GROWING: &str = "restore.incoming";
+const BEGUN: &str = "restore.begun";
 const WHOLE: &str = "restore.import";
 
 /// Dropping this value deletes the unfinished store.
@@ -37,6 +40,38 @@ pub fn is_blank(directory: &Path) -> Result<bool, BackupError> {
     move_up(directory).map_err(at(directory))?;
     clear(&directory.join(GROWING))?;
     Ok(has_no_data(&Stores::of(&locked.next)?))
+}
+
+/// Sets or removes the mark of a restore. Returns whether it was set before.
+pub fn mark(directory: &Path, is_begun: bool) -> Result<bool, BackupError> {
+    let _locked = Stores::lock(open(directory)?)?;
+    let path = directory.join(BEGUN);
+    let was_begun = path.exists();
+    let changed = if is_begun { File::create(&path).map(drop) } else { unless_missing(fs::remove_file(&path)) };
+    changed.and_then(|()| File::open(directory)?.sync_all()).map_err(at(&path))?;
+    Ok(was_begun)
+}
+
+/// The trace of an unfinished restore that keeps a node from starting here. A restore that counts is completed.
+pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
+    let [whole, begun, growing] = [WHOLE, BEGUN, GROWING].map(|name| directory.join(name));
+    if !(whole.exists() || begun.exists() || growing.exists()) {
+        return Ok(None);
+    }
+    let stores = Stores::lock(open(directory)?)?;
+    // A node of an older release has ignored these folders, and may have got data since.
+    let is_blank = has_no_data(&stores);
+    if is_blank || begun.exists() {
+        move_up(directory).map_err(at(directory))?;
+    }
+    let is_abandoned = is_blank && growing.exists() && Stores::lock(open(&growing)?).is_ok();
+    Ok(if begun.exists() {
+        Some(begun)
+    } else if is_abandoned {
+        Some(growing)
+    } else {
+        None
+    })
 }
 
 impl Staging {
@@ -59,9 +94,18 @@ impl Staging {
 
     /// Makes the new store that of the directory, unless that has got data meanwhile.
     pub fn commit(self) -> Result<(), BackupError> {
+        self.commit_if(has_no_data)
+    }
+
+    /// Like [`Staging::commit`], and gives up a store with data. Its files stay in a folder.
+    pub fn replace(self) -> Result<(), BackupError> {
+        self.commit_if(|_| true)
+    }
+
+    fn commit_if(self, may_go: fn(&Stores) -> bool) -> Result<(), BackupError> {
         let directory = &self.directory;
         let stores = Stores::lock(open(directory)?)?;
-        if !has_no_data(&stores) || stores.next.store != self.store {
+        if !may_go(&stores) || stores.next.store != self.store {
             return Err(BackupError::NotEmpty { directory: directory.display().to_string() });
         }
         stores.in_use.iter().try_for_each(stores::give_up)?;
@@ -115,6 +159,8 @@ fn move_up(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()?;
     names.iter().try_for_each(|name| fs::rename(whole.join(name), directory.join(name)))?;
     File::open(directory)?.sync_all()?;
+    unless_missing(fs::remove_file(directory.join(BEGUN)))?;
+    File::open(directory)?.sync_all()?;
     fs::remove_dir_all(whole)
 }
 
@@ -158,6 +204,23 @@ mod tests {
             assert!(!data.path().join(GROWING).exists() && !data.path().join(WHOLE).exists());
             assert_eq!(identity(open(data.path()), 8).node, NodeId(if moved.is_some() { 7 } else { 8 }));
         }
+    }
+
+    #[test]
+    fn only_the_end_of_a_restore_removes_its_mark() {
+        let data = tempfile::tempdir().unwrap();
+        assert!(!mark(data.path(), true).unwrap());
+        drop(Staging::begin(data.path()).unwrap());
+        assert!(is_blank(data.path()).unwrap());
+        assert_eq!(unfinished(data.path()).unwrap(), Some(data.path().join(BEGUN)));
+
+        fs::write(data.path().join("identity"), "old data").unwrap();
+        let staging = Staging::begin(data.path()).unwrap();
+        identity(staging.disk(), 7);
+        staging.replace().unwrap();
+        assert_eq!(unfinished(data.path()).unwrap(), None);
+        assert_eq!(identity(open(data.path()), 8).node, NodeId(7));
+        assert_eq!(fs::read(data.path().join("given-up-1/identity")).unwrap(), b"old data");
     }
 
     #[test]

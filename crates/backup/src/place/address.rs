@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use slimcluster::settings;
 
-use super::Place;
 use super::folder::Folder;
+use super::{Patience, Place};
 #[cfg(feature = "s3")]
 use super::{s3::S3, s3_client::Bucket};
 use crate::error::Result;
@@ -40,11 +40,11 @@ impl Address {
     }
 
     /// Sends nothing yet.
-    pub fn open(&self) -> Result<Arc<dyn Place>> {
+    pub fn open(&self, patience: Patience) -> Result<Arc<dyn Place>> {
         Ok(match self {
-            Address::Folder(path) => Arc::new(Folder::new(path)),
+            Address::Folder(path) => Arc::new(Folder::new(path, patience)),
             #[cfg(feature = "s3")]
-            Address::S3(bucket) => Arc::new(S3::new(bucket)?),
+            Address::S3(bucket) => Arc::new(S3::new(bucket, patience)?),
         })
     }
 }

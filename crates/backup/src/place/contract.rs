@@ -24,12 +24,20 @@ pub(crate) trait Place: Send + Sync {
     /// The object appears whole or not at all, and is durable after a success.
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>>;
 
+    /// Like `put`, for an object that may exist. Returns the answer of a store that works, but refuses this write.
+    fn replace<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<Option<BackupError>>> {
+        Box::pin(async move { self.put(path, bytes).await.map(|()| None) })
+    }
+
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<Fetched>>>;
 
-    /// Visits the objects in this folder and in its folders whose paths sort after `after`. They come in any order, and
-    /// perhaps twice.
-    fn scan<'a>(&'a self, folder: &'a str, after: &'a str, visit: &'a dyn Fn(Object))
-    -> LocalBoxFuture<'a, Result<()>>;
+    /// Visits the objects in this folder and in its folders. They come in any order, and perhaps twice.
+    fn scan<'a>(
+        &'a self,
+        folder: &'a str,
+        names: &'a Between,
+        visit: &'a dyn Fn(Object),
+    ) -> LocalBoxFuture<'a, Result<()>>;
 
     /// A missing object is no error.
     fn delete<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<()>>;
@@ -38,22 +46,38 @@ pub(crate) trait Place: Send + Sync {
 impl dyn Place {
     /// The objects in this folder and in its folders, sorted by their paths.
     pub async fn list(&self, folder: &str) -> Result<Vec<Object>> {
-        self.collect(folder, "", Some).await
+        self.collect(folder, &Between::ALL, Some).await
     }
 
     /// Like [`Place::scan`]. Returns what `select` makes of the objects, sorted.
     pub async fn collect<T: Ord>(
         &self,
         folder: &str,
-        after: &str,
+        names: &Between,
         select: impl Fn(Object) -> Option<T>,
     ) -> Result<Vec<T>> {
         let all = RefCell::new(Vec::new());
-        self.scan(folder, after, &|object| all.borrow_mut().extend(select(object))).await?;
+        self.scan(folder, names, &|object| all.borrow_mut().extend(select(object))).await?;
         let mut all = all.into_inner();
         all.sort_unstable();
         all.dedup();
         Ok(all)
+    }
+}
+
+/// Limits a list to the names between two others, in a folder without folders.
+#[derive(Clone)]
+pub(crate) struct Between {
+    pub after: Option<String>,
+    pub before: Option<String>,
+}
+
+impl Between {
+    pub const ALL: Between = Between { after: None, before: None };
+
+    pub fn contains(&self, name: &str) -> bool {
+        self.after.as_deref().is_none_or(|after| name > after)
+            && self.before.as_deref().is_none_or(|before| name < before)
     }
 }
 

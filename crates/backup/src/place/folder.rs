@@ -4,12 +4,15 @@ use std::fs::{self, File, Metadata, ReadDir};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
-use super::contract::{OBJECT_BYTES_MAX, Object, Place, UNFINISHED, in_time};
+use super::contract::{Between, OBJECT_BYTES_MAX, Object, Place, UNFINISHED, in_time};
+use super::patience::Patience;
 use crate::error::{BackupError, Result};
 
 /// A call to a silent file server keeps its thread.
@@ -21,14 +24,15 @@ const SYNCED_BYTES: usize = 256 << 10;
 
 pub(super) struct Folder {
     root: PathBuf,
+    patience: Patience,
     calls: Arc<Semaphore>,
     /// The device and the inode of the root at the last call.
     identity: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 impl Folder {
-    pub fn new(root: &Path) -> Self {
-        Folder { root: root.to_owned(), calls: Arc::new(Semaphore::new(CALLS_MAX)), identity: Arc::default() }
+    pub fn new(root: &Path, patience: Patience) -> Self {
+        Folder { root: root.to_owned(), patience, calls: Arc::new(Semaphore::new(CALLS_MAX)), identity: Arc::default() }
     }
 
     /// Gives `work` the full path, on a thread that may block.
@@ -55,7 +59,13 @@ impl Folder {
             })
             .await
         };
-        in_time(&self.root.display(), bytes, call).await?
+        let (mut call, began) = (pin!(call), Instant::now());
+        loop {
+            match in_time(&self.root.display(), bytes, &mut call).await {
+                Ok(result) => return result,
+                Err(silence) => self.patience.endure(began, silence).await?,
+            }
+        }
     }
 }
 
@@ -87,7 +97,7 @@ impl Place for Folder {
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        after: &'a str,
+        names: &'a Between,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
@@ -96,8 +106,8 @@ impl Place for Folder {
                 let mut rest = self.call(&folder, 0, |path| if_present(fs::read_dir(path))).await?;
                 while let Some(entries) = rest {
                     let some;
-                    let after = after.strip_prefix(&format!("{folder}/")).unwrap_or_default().to_owned();
-                    (some, rest) = self.call(&folder, 0, move |_| next_entries(entries, &after)).await?;
+                    let names = names.clone();
+                    (some, rest) = self.call(&folder, 0, move |_| next_entries(entries, &names)).await?;
                     for (name, facts) in some {
                         let path = format!("{folder}/{name}");
                         match facts.is_dir() {
@@ -159,11 +169,11 @@ fn drop_cache(_file: &File) {
 type Entries = Vec<(String, Metadata)>;
 
 /// Also returns the rest, if there may be more.
-fn next_entries(mut entries: ReadDir, after: &str) -> io::Result<(Entries, Option<ReadDir>)> {
+fn next_entries(mut entries: ReadDir, names: &Between) -> io::Result<(Entries, Option<ReadDir>)> {
     let mut some = Vec::new();
     for _ in 0..LISTED_AT_ONCE {
         let Some(entry) = entries.next().transpose()? else { return Ok((some, None)) };
-        if let Some(name) = entry.file_name().into_string().ok().filter(|name| name.as_str() > after) {
+        if let Some(name) = entry.file_name().into_string().ok().filter(|name| names.contains(name)) {
             some.extend(if_present(entry.metadata())?.map(|facts| (name, facts)));
         }
     }

@@ -3,10 +3,12 @@
 mod address;
 mod contract;
 mod folder;
+mod patience;
 #[cfg(feature = "s3")]
 mod s3;
 #[cfg(feature = "s3")]
 mod s3_client;
 
 pub(crate) use address::Address;
-pub(crate) use contract::{Object, Place, UNFINISHED};
+pub(crate) use contract::{Between, Object, Place, UNFINISHED};
+pub(crate) use patience::Patience;

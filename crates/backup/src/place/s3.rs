@@ -9,13 +9,19 @@ use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, PutPayload};
+use tokio::time::Instant;
 
-use super::contract::{OBJECT_BYTES_MAX, Object, Place, in_time};
+use super::contract::{Between, OBJECT_BYTES_MAX, Object, Place, in_time};
+use super::patience::Patience;
 use super::s3_client::Bucket;
 use crate::error::{BackupError, Result};
 
 /// The first of these words in an error chooses its remedy.
-const REMEDIES: [(&[&str], &str); 6] = [
+const REMEDIES: [(&[&str], &str); 7] = [
+    (
+        &["ExpiredToken", "InvalidToken", "TokenRefreshRequired"],
+        "renew AWS_SESSION_TOKEN with its keys, and restart. The role of a pod or a machine renews itself",
+    ),
     (&["NoSuchBucket"], "create the bucket, or correct its name"),
     (&["RequestTimeTooSkewed"], "set the clock of this host"),
     (&["Quota", "StorageFull", "Insufficient Storage"], "make room, or delete the oldest objects in backups/"),
@@ -38,17 +44,28 @@ pub(super) struct S3 {
     /// A bucket with Object Lock needs a checksum for each write. Some other servers refuse one.
     with_checksums: PrefixStore<AmazonS3>,
     needs_checksums: AtomicBool,
+    patience: Patience,
+    /// Until then, a closed port is more likely a wrong address than an outage.
+    has_answered: AtomicBool,
     url: String,
     /// An answer may repeat the credentials, and everybody can read the status.
     secrets: Vec<String>,
 }
 
 impl S3 {
-    pub fn new(bucket: &Bucket) -> Result<S3> {
+    pub fn new(bucket: &Bucket, patience: Patience) -> Result<S3> {
         let clients = bucket.clients().map_err(|error| BackupError::Place(error.to_string()))?;
         let [store, with_checksums] = clients.map(|client| PrefixStore::new(client, bucket.prefix.clone()));
-        let needs_checksums = AtomicBool::new(false);
-        Ok(S3 { store, with_checksums, needs_checksums, url: bucket.to_string(), secrets: bucket.secrets() })
+        let (needs_checksums, has_answered) = Default::default();
+        Ok(S3 {
+            store,
+            with_checksums,
+            needs_checksums,
+            patience,
+            has_answered,
+            url: bucket.to_string(),
+            secrets: bucket.secrets(),
+        })
     }
 
     async fn write(&self, path: &Path, payload: &PutPayload) -> Result<(), Error> {
@@ -63,13 +80,28 @@ impl S3 {
         Ok(())
     }
 
-    /// Makes a second attempt after a silence, so that one dead connection does not end a long backup.
+    /// `attempt` fails after a silence, and otherwise returns what the client has returned.
     async fn ask<T>(&self, attempt: impl AsyncFn() -> Result<Result<T, Error>>) -> Result<T> {
-        let answer = match attempt().await {
-            Ok(answer) => answer,
-            Err(_) => attempt().await?,
-        };
-        answer.map_err(|error| self.explained(&error))
+        let mut down_since = None;
+        loop {
+            // One dead connection must not end a long backup, even without any patience.
+            let answer = match attempt().await {
+                Err(_) => attempt().await,
+                answer => answer,
+            };
+            let (status, error) = match answer {
+                Ok(Ok(value)) => {
+                    self.has_answered.store(true, Ordering::Relaxed);
+                    return Ok(value);
+                }
+                Ok(Err(error)) => (status_of(&error), self.explained(&error)),
+                Err(silence) => (None, silence),
+            };
+            if !status.map_or(self.has_answered.load(Ordering::Relaxed), is_passing) {
+                return Err(error);
+            }
+            self.patience.endure(*down_since.get_or_insert_with(Instant::now), error).await?;
+        }
     }
 
     fn explained(&self, error: &Error) -> BackupError {
@@ -92,9 +124,20 @@ impl S3 {
 
 impl Place for S3 {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.replace(path, bytes).await?.map_or(Ok(()), Err) })
+    }
+
+    fn replace<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<Option<BackupError>>> {
         let length = bytes.len() as u64;
         let payload = PutPayload::from(bytes);
-        Box::pin(self.ask(async move || in_time(&self.url, length, self.write(&Path::from(path), &payload)).await))
+        Box::pin(self.ask(async move || {
+            match in_time(&self.url, length, self.write(&Path::from(path), &payload)).await? {
+                Err(error) if status_of(&error).is_some_and(|status| !is_passing(status)) => {
+                    Ok(Ok(Some(self.explained(&error))))
+                }
+                answer => Ok(answer.map(|()| None)),
+            }
+        }))
     }
 
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
@@ -115,16 +158,20 @@ impl Place for S3 {
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        after: &'a str,
+        names: &'a Between,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(self.ask(async move || {
-            let mut listed = match after {
-                "" => self.store.list(Some(&Path::from(folder))),
-                after => self.store.list_with_offset(Some(&Path::from(folder)), &Path::from(after)),
+            let path_of = |name: &String| Path::from(format!("{folder}/{name}"));
+            let mut listed = match &names.after {
+                None => self.store.list(Some(&Path::from(folder))),
+                Some(after) => self.store.list_with_offset(Some(&Path::from(folder)), &path_of(after)),
             };
+            let end = names.before.as_ref().map(path_of);
             loop {
                 match in_time(&self.url, 0, listed.try_next()).await? {
+                    // S3 lists in the order of the paths.
+                    Ok(Some(it)) if end.as_ref().is_some_and(|end| it.location >= *end) => return Ok(Ok(())),
                     Ok(Some(it)) => visit(Object { version: version(&it), bytes: it.size, path: it.location.into() }),
                     end => return Ok(end.map(drop)),
                 }
@@ -138,6 +185,15 @@ impl Place for S3 {
             answer => Ok(answer),
         }))
     }
+}
+
+/// The client has the status of most answers only in its text.
+fn status_of(error: &Error) -> Option<u16> {
+    error.to_string().split_once("status code: ")?.1.get(..3)?.parse().ok()
+}
+
+fn is_passing(status: u16) -> bool {
+    matches!(status, 408 | 429 | 500 | 502..=504)
 }
 
 /// Some servers quote the ETag only in one of their answers.
@@ -158,14 +214,14 @@ mod tests {
         let usual =
             [("AWS_ENDPOINT_URL", "http://127.0.0.1:1"), ("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
         bucket.variables = usual.iter().chain(variables).map(|(name, it)| (name.to_string(), it.to_string())).collect();
-        S3::new(&bucket)
+        S3::new(&bucket, Patience::default())
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_call_to_a_silent_store_ends() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let store = store(&[("AWS_ENDPOINT_URL", &format!("http://{}", silent.local_addr().unwrap()))]).unwrap();
-        let read = [store.get("a").await.err(), store.scan("a", "", &drop).await.err()];
+        let read = [store.get("a").await.err(), store.scan("a", &Between::ALL, &drop).await.err()];
         for error in read.into_iter().chain([store.put("a", vec![1]).await.err(), store.delete("a").await.err()]) {
             assert!(error.unwrap().to_string().starts_with("s3://backups/shop has not answered for 20s: check"));
         }
@@ -205,6 +261,27 @@ mod tests {
         let error = store.put("a", Vec::new()).await.unwrap_err().to_string();
         assert!(error.contains("InvalidRequest: (hidden) must use KMS; check the settings of the bucket"), "{error}");
         assert!(heads.recv().unwrap().starts_with("PUT http://127.0.0.1:1/backups/shop/a "));
+    }
+
+    #[tokio::test]
+    async fn a_tool_does_not_wait_after_a_refusal_and_names_an_expired_token() {
+        let (url, heads) = server("?", "ExpiredToken");
+        let store = S3 { patience: Patience::of_tools(), ..store(&[("AWS_ENDPOINT_URL", &url)]).unwrap() };
+        let refusal = store.replace("a", Vec::new()).await.unwrap().unwrap().to_string();
+        assert!(refusal.contains("renew AWS_SESSION_TOKEN"), "{refusal}");
+        store.get("a").await.unwrap_err();
+        assert_eq!(heads.try_iter().count(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tool_waits_five_minutes_for_a_store_that_has_worked() {
+        let store = S3 { patience: Patience::of_tools(), ..store(&[]).unwrap() };
+        for (outage, succeeds) in [(10, false), (0, true), (290, true), (310, false)] {
+            let began = Instant::now();
+            let attempt =
+                async || if began.elapsed().as_secs() < outage { Err(BackupError::local("down")) } else { Ok(Ok(())) };
+            assert_eq!(store.ask(attempt).await.is_ok(), succeeds, "{outage}");
+        }
     }
 
     #[test]

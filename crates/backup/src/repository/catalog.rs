@@ -1,6 +1,7 @@
 //! The objects of one series at one moment, and which of them each backup needs.
 
 use super::cipher::OVERHEAD_BYTES;
+use super::lines::Start;
 use super::manifest::{Chunk, Contents, Manifest, Name, Series};
 use super::objects::Repository;
 use super::retention::Facts;
@@ -31,6 +32,7 @@ pub(super) struct Entry {
     contents: Result<Contents>,
     /// `None` if the manifest cannot be read.
     pub facts: Option<Facts>,
+    start: Option<Start>,
     /// The sorted places of its chunks in the catalog. Paths would take much memory with many backups.
     chunks: Vec<u32>,
 }
@@ -46,7 +48,7 @@ impl Catalog {
                 let entry = match repository.manifest(&name).await {
                     Ok((manifest, _)) => catalog.entry(name, manifest),
                     Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
-                    Err(error) => Entry { name, contents: Err(error), facts: None, chunks: Vec::new() },
+                    Err(error) => Entry { name, contents: Err(error), facts: None, start: None, chunks: Vec::new() },
                 };
                 catalog.backups.push(entry);
             } else if path.strip_suffix(UNFINISHED).and_then(|path| Name::of_manifest(series, path)).is_some() {
@@ -64,6 +66,10 @@ impl Catalog {
     /// The backups whose manifests can be read, the oldest first.
     pub(super) fn readable(&self) -> impl Iterator<Item = (&Entry, Facts)> {
         self.backups.iter().filter_map(|entry| Some((entry, entry.facts?)))
+    }
+
+    pub(super) fn starts(&self) -> impl Iterator<Item = &Start> {
+        self.backups.iter().filter_map(|entry| entry.start.as_ref())
     }
 
     pub(super) fn next_number(&self) -> u32 {
@@ -113,9 +119,10 @@ impl Catalog {
         };
         let mut chunks: Vec<u32> = manifest.chunks.iter().filter_map(|chunk| self.place_of(chunk)).collect();
         chunks.sort_unstable();
+        let start = Some(Start::of(name.clone(), &manifest, contents.is_ok()));
         let Manifest { origin, time, index, details, .. } = manifest;
-        let facts = Facts { uuid: origin.uuid, time, index, details, is_whole: contents.is_ok() };
-        Entry { name, contents, facts: Some(facts), chunks }
+        let facts = Facts { uuid: origin.uuid, time, made_by: time, index, details, is_whole: contents.is_ok() };
+        Entry { name, contents, facts: Some(facts), start, chunks }
     }
 
     fn is_complete(&self, chunk: &Chunk) -> bool {

@@ -16,7 +16,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use super::key::{Key, KeyName};
 use crate::error::{BackupError, Result};
 
-pub(super) const VERSION_MAX: u32 = 2;
+pub(super) const VERSION_MAX: u32 = 3;
 const MAGIC: &[u8; 8] = b"slimbkup";
 const TAG_BYTES: usize = 16;
 const SALT_BYTES: usize = 32;
@@ -71,9 +71,9 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// Release 0.1.3 must still read the backups.
+/// Release 0.1.3 must still read the backups, and release 0.1.4 the bases and the log.
 fn version_of(path: &str) -> u32 {
-    if path.starts_with("backups/") || path.starts_with("chunks/") { 1 } else { VERSION_MAX }
+    if path.starts_with("backups/") || path.starts_with("chunks/") { 1 } else { 2 }
 }
 
 fn derive(key: &Key, salt: &[u8; SALT_BYTES], path: &str) -> Result<LessSafeKey> {

@@ -13,7 +13,32 @@ const MICROS: u64 = 1_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Date(pub u64);
 
+/// How the date has changed from one entry to a later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Steady,
+    /// The cluster was down, or a clock has jumped forward. The log does not tell which.
+    Pause,
+    /// A clock was set back, so some dates occur twice.
+    Setback,
+}
+
+/// Even an idle cluster ships a part within this time.
+const PAUSE_MICROS: u64 = 120 * MICROS;
+/// The clocks of two leaders may differ by this much.
+pub(super) const SKEW_MICROS: u64 = MICROS;
+
 impl Date {
+    pub(super) fn step_to(self, next: Date) -> Step {
+        if next.0.saturating_sub(self.0) > PAUSE_MICROS {
+            Step::Pause
+        } else if self.0.saturating_sub(next.0) > SKEW_MICROS {
+            Step::Setback
+        } else {
+            Step::Steady
+        }
+    }
+
     pub fn of(run: &Run) -> Date {
         Date(run.header().wall_time.0)
     }

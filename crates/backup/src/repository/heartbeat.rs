@@ -1,4 +1,5 @@
-//! A leader with a majority keeps changing one object. So a restore notices a living cluster even from another network.
+//! A leader with a majority keeps writing to the target. So a restore notices a living cluster even from another
+//! network.
 
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use super::manifest::unix_seconds;
 use super::objects::Repository;
 use crate::error::{BackupError, Result};
 
-const PATH: &str = "heartbeat";
 const PROBE: &str = "probe";
 /// A cluster counts as gone after this many missing heartbeats.
 pub(crate) const MISSED: u32 = 4;
@@ -40,6 +40,8 @@ pub(crate) struct Heartbeat {
 pub(crate) struct Silence {
     last: Option<Vec<u8>>,
     since: Instant,
+    /// Why older releases cannot see the heartbeat that this process has written.
+    pub(super) refusal: Option<BackupError>,
 }
 
 impl Heartbeat {
@@ -67,29 +69,32 @@ impl Heartbeat {
             address,
         };
         let bytes = serde_json::to_vec(&heartbeat).map_err(BackupError::local)?;
-        repository.place.put(PATH, bytes.clone()).await?;
-        Ok(Silence { last: Some(bytes), since: Instant::now() })
+        let refusal = repository.put_beat(bytes.clone()).await?;
+        Ok(Silence { last: Some(bytes), since: Instant::now(), refusal })
     }
 }
 
 impl Silence {
     pub async fn begin(repository: &Repository) -> Result<Silence> {
-        let last = repository.place.get(PATH).await?.map(|(bytes, _)| bytes);
-        Ok(Silence { last, since: Instant::now() })
+        Ok(Silence { last: repository.last_beat().await?, since: Instant::now(), refusal: None })
     }
 
     /// Waits until the cluster counts as gone.
     pub async fn confirm(repository: &Repository) -> Result<Silence> {
-        repository.place.put(PROBE, PROBE.into()).await.map_err(|error| {
+        let probe = format!("{PROBE}-{:08x}", u32::from_le_bytes(random()?));
+        repository.place.put(&probe, PROBE.into()).await.map_err(|error| {
             let doubt = "the target takes no writes, so a living cluster would have no heartbeat";
             BackupError::Refused(format!("{doubt}. If all its nodes are stopped, give --force. {error}"))
         })?;
         // It does no harm if it stays.
-        let _ = repository.place.delete(PROBE).await;
-        let silence = Silence::begin(repository).await?;
+        let _ = repository.place.delete(&probe).await;
+        let mut silence = Silence::begin(repository).await?;
         while !silence.proves_loss() {
             sleep(LOOK_EVERY).await;
+            let asked = Instant::now();
             silence.check(repository).await?;
+            // A living cluster is silent during an outage of the store, so that time does not count.
+            silence.since += asked.elapsed().saturating_sub(LOOK_EVERY);
         }
         Ok(silence)
     }

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use super::ages::Leap;
 use super::cipher::random;
 use super::date::Date;
 use crate::error::Result;
@@ -49,6 +50,23 @@ pub(crate) struct Details {
     pub settings_since: u64,
     /// For a base: how far back the log had to reach.
     pub reach_seconds: u64,
+    /// Version 2 lacks these two.
+    #[serde(default)]
+    pub descent: Option<Descent>,
+    #[serde(default)]
+    pub leap: Option<Leap>,
+}
+
+/// The place of a backup or a base among the others. After a rollback of all disks, neither its index nor its date
+/// tells that.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Descent {
+    /// The hash of the log up to the last entry.
+    pub chain: u64,
+    /// It rises with each manifest of either series.
+    pub sequence: u64,
+    /// The number of the last one of its series that the cluster had recorded, or 0.
+    pub parent: u32,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -159,6 +177,10 @@ impl fmt::Display for Name {
 impl Manifest {
     pub fn date(&self) -> Date {
         self.details.map_or(Date::of_seconds(self.time), |details| details.date)
+    }
+
+    pub fn descent(&self) -> Option<Descent> {
+        self.details?.descent
     }
 
     pub fn contents(&self) -> Contents {

@@ -6,7 +6,8 @@
 //! | `chunks/NAME/N` | a *chunk*: about 2 MiB of a backup file. Later backups may list it too |
 //! | `bases/NAME`, `base-chunks/NAME/N` | the same for a *base*: a backup from which the shipped log goes on |
 //! | `log/HISTORY/PART` | the entries of about a second |
-//! | `heartbeat` | the last sign of life of the cluster |
+//! | `setbacks/HISTORY/PART` | a note that the date went back before this part |
+//! | `heartbeat`, `heartbeats/` | the last sign of life of the cluster |
 //!
 //! A lock lets one node write. But a node may stand still, lose the lock, and continue much later. So safety rests on
 //! these invariants:
@@ -16,16 +17,21 @@
 //! 4. A node deletes only objects that it has listed before a write under the lock. So they belong to no later holder.
 //! 5. Whole backups are deleted only after a new one is recorded. Every later backup descends from that one.
 //!
-//! Reading order: `date`, `manifest`, `key`, `cipher`, `objects`, `catalog`, `retention` (what may go), `heartbeat`,
-//! `owner` (who may write), `upload` (one backup), `log`, `spans` (what can be reached), `route` (the way there).
+//! Reading order: `date`, `manifest`, `key`, `cipher`, `objects`, `catalog`, `ages` and `retention` (what may go),
+//! `beacon`, `heartbeat` and `owner` (who may write), `upload` (one backup), `log`, `lines` (what belongs together),
+//! `timeline` (what a date means), `route` (the way there), `spans` (what can be reached), `meter`.
 
+mod ages;
+mod beacon;
 mod catalog;
 mod cipher;
 mod date;
 mod heartbeat;
 mod key;
+mod lines;
 mod log;
 mod manifest;
+mod meter;
 mod objects;
 mod owner;
 mod retention;
@@ -33,6 +39,7 @@ mod route;
 mod spans;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod upload;
 
 pub(crate) use catalog::Catalog;
@@ -46,6 +53,6 @@ pub(crate) use manifest::{Manifest, Origin, Series, unix_seconds};
 pub(crate) use objects::Repository;
 pub(crate) use owner::{Claim, Pulse, Standing};
 pub(crate) use retention::{Keep, Retention};
-pub(crate) use route::Route;
+pub(crate) use route::{Route, Until};
 pub use spans::{Span, StoredLog};
-pub(crate) use upload::{Made, Order, Section, Source};
+pub(crate) use upload::{Exported, Made, Order, Section, Source};

@@ -1,14 +1,16 @@
 //! Reads and writes the encrypted objects of a target.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
 
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use super::cipher::{decrypt, digest, encrypt};
 use super::key::Key;
 use super::manifest::{Chunk, Manifest, Name, Series};
+use super::meter::Meter;
 use crate::error::{BackupError, Result};
-use crate::place::Place;
+use crate::place::{Between, Place};
 
 /// This many chunks are on their way, which hides the latency of S3.
 pub(super) const TRANSFERS: usize = 4;
@@ -18,6 +20,8 @@ pub(crate) struct Repository {
     /// The target, for people.
     pub address: String,
     keys: Vec<Key>,
+    /// The folder and the number of the newest substitute of the heartbeat that a list has shown.
+    pub(super) substitute: Mutex<(String, u64)>,
 }
 
 /// A decrypted object.
@@ -30,12 +34,12 @@ pub(super) struct Opened {
 impl Repository {
     /// The first key encrypts.
     pub fn new(place: Arc<dyn Place>, address: String, keys: Vec<Key>) -> Self {
-        Repository { place, address, keys }
+        Repository { place, address, keys, substitute: Mutex::default() }
     }
 
     /// The oldest one comes first.
     pub async fn names(&self, series: Series) -> Result<Vec<Name>> {
-        self.place.collect(series.manifests(), "", |object| Name::of_manifest(series, &object.path)).await
+        self.place.collect(series.manifests(), &Between::ALL, |object| Name::of_manifest(series, &object.path)).await
     }
 
     /// The backups, or the bases if somebody has deleted all backups.
@@ -46,20 +50,23 @@ impl Repository {
 
     /// The backup with this name or number, or the newest one. A base needs its whole name.
     pub async fn find(&self, wanted: Option<&str>) -> Result<Manifest> {
+        Ok(self.manifest(&self.find_name(wanted).await?).await?.0)
+    }
+
+    pub(super) async fn find_name(&self, wanted: Option<&str>) -> Result<Name> {
         let is_meant = |name: &Name| wanted.is_none_or(|it| it == name.as_str() || it.parse() == Ok(name.number));
         let name = match self.any_names().await?.into_iter().rfind(is_meant) {
             None => self.names(Series::Bases).await?.into_iter().find(|name| wanted == Some(name.as_str())),
             found => found,
         };
-        let name = name.ok_or_else(|| {
+        name.ok_or_else(|| {
             BackupError::Refused(match wanted {
                 Some(name) => {
                     format!("{} has no backup {name:?}: `slimcluster backup --list` names them", self.address)
                 }
                 None => format!("{} has no backup: name the target that the nodes had", self.address),
             })
-        })?;
-        Ok(self.manifest(&name).await?.0)
+        })
     }
 
     /// The checked chunks of a backup, in order.
@@ -70,6 +77,17 @@ impl Repository {
             if is_listed { Ok(bytes) } else { Err(BackupError::damaged(&chunk.path, "differs from its manifest")) }
         });
         chunks.buffered(TRANSFERS)
+    }
+
+    /// Like [`Repository::download`], and logs its progress.
+    pub async fn read(&self, manifest: &Manifest, mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        let (mut meter, units) = (Meter::new(), format!("chunks of {}", manifest.name));
+        let mut chunks = pin!(self.download(manifest).enumerate());
+        while let Some((done, chunk)) = chunks.next().await {
+            take(&chunk?)?;
+            meter.show(done + 1, manifest.chunks.len(), &units);
+        }
+        Ok(())
     }
 
     /// Also returns whether the backup has the key that encrypts now.

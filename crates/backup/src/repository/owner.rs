@@ -103,6 +103,11 @@ impl Pulse {
         Ok(Some(if self.strangers > STRANGERS_MAX { Standing::Rival(heard.node()) } else { Standing::Waiting }))
     }
 
+    /// Why older releases cannot see the last heartbeat.
+    pub fn refusal(&self) -> Option<&BackupError> {
+        self.last.as_ref()?.refusal.as_ref()
+    }
+
     /// Writes a heartbeat, or returns the node of another cluster that does.
     ///
     /// A copy may even have the same addresses. So a new leader first looks whether its heartbeats stay.

@@ -1,16 +1,15 @@
 //! Decides which backups and bases may go. It sees only their facts, and no clock.
-//!
-//! Ages count from the backup before the newest one. So one wrong date, or a long pause, makes nothing old.
 
 use slimcluster::ClusterUuid;
 
+use super::ages::{self, Leap};
 use super::manifest::{Details, Series};
 
-const HOUR: u64 = 3_600;
-const DAY: u64 = 24 * HOUR;
+pub(super) const HOUR: u64 = 3_600;
+pub(super) const DAY: u64 = 24 * HOUR;
 const WEEK: u64 = 7 * DAY;
 /// A backup outside the schedule stays this long. So do all backups after a restore, or after a change of the settings.
-const GRACE: u64 = WEEK;
+pub(super) const GRACE: u64 = WEEK;
 /// A script that asks for a backup every minute must not fill the target.
 const UNSCHEDULED_MAX: usize = 200;
 /// One backup deletes two others, or this part of the outdated ones.
@@ -40,6 +39,8 @@ pub(crate) enum Retention {
 pub(super) struct Facts {
     pub uuid: u128,
     pub time: u64,
+    /// The same, or the next right date if this one is wrong.
+    pub made_by: u64,
     pub index: u64,
     pub details: Option<Details>,
     pub is_whole: bool,
@@ -65,12 +66,17 @@ impl Retention {
     }
 
     /// Adds this rule to the details of a new backup of the cluster `uuid`.
-    pub(super) fn note(self, details: Details, uuid: u128, previous: Option<Facts>) -> Details {
+    pub(super) fn note(self, details: Details, uuid: u128, earlier: &[Facts]) -> Details {
         let now = details.date.seconds();
+        let details = Details { leap: Leap::before(now, earlier), ..details };
         match self {
             Retention::Backups { settings, .. } => {
-                let same = previous.filter(|it| it.has(uuid, settings));
-                Details { settings, settings_since: same.map_or(now, |it| it.settings_since().min(now)), ..details }
+                let same = earlier.last().filter(|it| it.has(uuid, settings));
+                let since = same.map_or(now, |it| it.settings_since().min(now));
+                // A date in the past must not end the week of grace.
+                let changed =
+                    earlier.iter().rfind(|it| !it.has(uuid, settings) && it.time <= now).map_or(0, |it| it.time);
+                Details { settings, settings_since: since.max(changed), ..details }
             }
             Retention::Bases { reach_seconds } => Details { reach_seconds, ..details },
         }
@@ -78,8 +84,8 @@ impl Retention {
 
     /// The places in `all` of those that go now. The last one is new and whole.
     pub(super) fn outdated(self, all: &[Facts]) -> Vec<usize> {
-        let [.., previous, new] = all else { return Vec::new() };
-        let now = previous.time.min(new.time);
+        let all = &ages::corrected(all)[..];
+        let (Some(new), Some(now)) = (all.last(), ages::now(all)) else { return Vec::new() };
         let ours = (0..all.len()).filter(|at| new.descends_from(all[*at].uuid));
         match self {
             Retention::Bases { reach_seconds } => {
@@ -96,7 +102,7 @@ impl Retention {
 
                 let mut outdated = beyond_ages(all, &others, keep.ages.or(Keep::DEFAULT.ages), now);
                 let is_recent =
-                    |at: usize| now.saturating_sub(all[at].time) < GRACE && newer(&others, at) < UNSCHEDULED_MAX;
+                    |at: usize| now.saturating_sub(all[at].made_by) < GRACE && newer(&others, at) < UNSCHEDULED_MAX;
                 outdated.retain(|at| newer(&judged, *at) >= keep.newest && !is_recent(*at));
                 if new.is_scheduled() {
                     // The newest go first, so that the history gets thinner before it gets shorter.
@@ -115,6 +121,12 @@ impl Facts {
         self.uuid == uuid || ClusterUuid(self.uuid).succeeds(ClusterUuid(uuid))
     }
 
+    /// Whether the disks of the cluster went back to a time before an `earlier` backup.
+    fn has_forgotten(&self, earlier: &Facts) -> bool {
+        let parent = |it: &Facts| Some(it.details?.descent?.parent);
+        self.index < earlier.index || parent(self).is_some_and(|own| Some(own) < parent(earlier))
+    }
+
     /// Version 1 did not say, so its backups count like those of the present schedule.
     fn is_scheduled(&self) -> bool {
         self.details.is_none_or(|details| details.is_scheduled)
@@ -131,16 +143,18 @@ impl Facts {
 
 /// Those of `among` that no age keeps. The first one of each period stays, so a new backup never replaces an old one.
 ///
-/// The last one before a restore or a recovery stays forever, because it may have writes that no later one has.
+/// The last one before a restore, a recovery or a rollback stays forever, because it may have writes that no later one
+/// has.
 fn beyond_ages(all: &[Facts], among: &[usize], ages: Option<[u32; 3]>, now: u64) -> Vec<usize> {
     let stays = |at: usize| {
-        let Facts { time, uuid, is_whole, .. } = all[at];
+        let Facts { time, made_by, uuid, is_whole, .. } = all[at];
         let earlier = || among.iter().take_while(|it| **it < at).map(|it| &all[*it]).filter(|it| it.is_whole);
         let is_kept_by = |(count, period): (u32, u64)| {
-            let is_young = count > 0 && time / period + u64::from(count) >= now / period;
+            let is_young = count > 0 && made_by / period + u64::from(count) >= now / period;
             is_young && !earlier().any(|it| it.time / period == time / period)
         };
-        let is_last = is_whole && !all[at + 1..].iter().any(|later| later.is_whole && later.uuid == uuid);
+        let next = all[at + 1..].iter().find(|later| later.is_whole && later.uuid == uuid);
+        let is_last = is_whole && next.is_none_or(|next| next.has_forgotten(&all[at]));
         is_last || ages.into_iter().flatten().zip([HOUR, DAY, WEEK]).any(is_kept_by)
     };
     among.iter().copied().filter(|at| !stays(*at)).collect()
@@ -160,7 +174,7 @@ fn is_in_grace(backups: &[Facts], now: u64) -> bool {
 fn is_needed_for_log(bases: &[Facts], reach_seconds: u64, now: u64) -> bool {
     let Some((own, later)) = bases.split_first() else { return false };
     let reach = reach_seconds.max(own.details.map_or(0, |details| details.reach_seconds));
-    later.iter().find(|it| it.is_whole).is_none_or(|next| now.saturating_sub(next.time.max(own.time)) < reach)
+    later.iter().find(|it| it.is_whole).is_none_or(|next| now.saturating_sub(next.made_by) < reach)
 }
 
 fn few(mut outdated: Vec<usize>) -> Vec<usize> {

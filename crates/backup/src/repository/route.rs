@@ -1,27 +1,40 @@
 //! The way to one moment: a backup or a base, and the log after it.
+//!
+//! Every restore takes its route from [`Repository::route`]. Where the target allows two answers, that function refuses
+//! and names both, because a restore with the wrong data looks like any other.
 
-use std::cmp::Reverse;
 use std::pin::pin;
 
 use futures_util::TryStreamExt as _;
-use slimcluster::ClusterUuid;
 use slimcluster::storage::Run;
+use slimcluster::{ClusterUuid, Index};
 
-use super::date::Date;
-use super::log::{Part, continuing};
+use super::date::{Date, SKEW_MICROS, Step};
+use super::lines::{Line, Start};
+use super::log::Part;
 use super::manifest::{Contents, Manifest, Name, Series};
 use super::objects::Repository;
-use super::spans::hole;
+use super::timeline::{Location, Stretch, Timeline, future};
 use crate::error::{BackupError, Result};
 
-/// Even an idle cluster ships a part within this time.
-const PARTS_APART_SECONDS: u64 = 120;
+/// Where a restore ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Until {
+    Date(Date),
+    Entry(u64),
+}
 
 pub(crate) struct Route {
     pub manifest: Manifest,
     parts: Vec<Part>,
-    /// Dates can go back, so the route ends before the first entry with a later date.
-    until: Option<Date>,
+    last: u64,
+}
+
+/// One state on a line.
+pub(super) struct Position<'a> {
+    line: &'a Line,
+    entry: u64,
+    date: Date,
 }
 
 impl Route {
@@ -31,12 +44,26 @@ impl Route {
     }
 }
 
+impl Position<'_> {
+    fn end_of(line: &Line) -> Position<'_> {
+        let (entry, date) = line.end();
+        Position { line, entry, date }
+    }
+}
+
 impl Repository {
-    /// A name alone means that backup without any log. Neither a name nor a date means the latest moment.
-    pub async fn route(&self, name: Option<&str>, at: Option<Date>) -> Result<Route> {
-        match (name, at) {
-            (_, Some(at)) => self.route_to(name, at).await,
-            (Some(_), None) => Ok(Route { manifest: self.find(name).await?, parts: Vec::new(), until: None }),
+    /// A name alone means that backup without any log. Neither a name nor an end means the latest moment.
+    pub async fn route(&self, name: Option<&str>, until: Option<Until>) -> Result<Route> {
+        match (name, until) {
+            (_, Some(Until::Date(at))) => self.route_to_date(name, at).await,
+            (Some(name), Some(Until::Entry(entry))) => self.route_to_entry(name, entry).await,
+            (None, Some(Until::Entry(entry))) => Err(BackupError::Refused(format!(
+                "several histories may have the entry {entry}: add the --name of a backup or a base before it"
+            ))),
+            (Some(_), None) => {
+                let manifest = self.find(name).await?;
+                Ok(Route { last: manifest.index, manifest, parts: Vec::new() })
+            }
             (None, None) => self.route_to_latest().await,
         }
     }
@@ -47,22 +74,14 @@ impl Repository {
         route: &Route,
         mut take: impl AsyncFnMut(Vec<Run>, u64) -> Result<()>,
     ) -> Result<Contents> {
-        let Route { manifest, parts, until } = route;
+        let Route { manifest, parts, last } = route;
         let mut reached = manifest.contents();
         let mut read = pin!(self.read_log(manifest.origin.uuid, manifest.index, parts));
         for part in parts {
-            let mut runs = match read.try_next().await {
-                Err(BackupError::Damaged(flaw)) => {
-                    let (from, to) = (manifest.date(), Date::from(reached.time));
-                    let others = "`slimcluster backup --verify` shows the others";
-                    return Err(BackupError::Damaged(format!(
-                        "{flaw}. --at reaches the moments from {from} to {to}. {others}"
-                    )));
-                }
-                runs => runs?.unwrap_or_default(),
-            };
-            let later = runs.iter().position(|run| until.is_some_and(|until| Date::of(run) > until));
-            runs.truncate(later.unwrap_or(runs.len()));
+            let runs =
+                read.try_next().await.map_err(|error| with_reach(error, manifest.date(), reached.time.into()))?;
+            let cut = |run: &Run| run.slice(run.first(), run.last().min(Index(*last)));
+            let runs: Vec<Run> = runs.iter().flatten().filter_map(cut).collect();
             if let Some(run) = runs.last() {
                 reached.index = run.last().0;
                 reached.time = Date::of(run).into();
@@ -72,41 +91,49 @@ impl Repository {
         Ok(reached)
     }
 
-    async fn route_to(&self, name: Option<&str>, at: Date) -> Result<Route> {
-        let mut flaws = Vec::new();
-        let mut starts = self.starts(&mut flaws).await?;
+    async fn route_to_date(&self, name: Option<&str>, at: Date) -> Result<Route> {
+        let (mut starts, mut flaws) = self.starts().await?;
+        starts.retain(|start| start.is_whole && start.has_exact_date);
         if name.is_some() || starts.is_empty() {
             // This also explains an empty target, and a wrong key.
             let wanted = self.find(name).await?.name;
             starts.retain(|start| start.name.as_str() == wanted);
-            if let Some(later) = starts.first().filter(|start| start.date > at) {
-                return Err(BackupError::Refused(format!(
-                    "{wanted} is from {}, after {at}: leave out --name",
-                    later.date
-                )));
+            if let Some(Start { date, .. }) = starts.first().filter(|start| start.date > at) {
+                return Err(BackupError::Refused(format!("{wanted} is from {date}, after {at}: leave out --name")));
             }
         }
-        starts.retain(|start| start.date <= at);
-        starts.sort_by_key(|start| Reverse((start.date, start.index)));
-        // After the clock was set back, a start from after that moment can have an earlier date.
-        if let Some(uuid) = starts.first().map(|start| start.uuid).filter(|_| name.is_none()) {
-            let passes = |part: &Part| part.to > at && part.to.seconds() <= at.seconds() + PARTS_APART_SECONDS;
-            let end = self.parts(uuid, 0).await?.into_iter().find(passes).map_or(u64::MAX, |part| part.last);
-            starts.retain(|start| start.uuid != uuid || start.index < end);
-        }
-        starts.dedup_by_key(|start| start.uuid);
-        for start in starts {
-            let all = self.parts(start.uuid, start.index).await?;
-            let (mut parts, beyond) = continuing(&all, start.index);
-            if start.date < at && parts.iter().all(|part| part.to < at) {
-                flaws.extend(parts.last().and_then(|last| hole(start.uuid, last.last, beyond)));
-                continue;
+        let setbacks = self.setbacks().await?;
+        // Only a refusal needs the whole list.
+        for is_thorough in [false, true] {
+            let mut lines = Vec::new();
+            for history in starts.chunk_by(|a, b| a.uuid == b.uuid) {
+                let repeats =
+                    setbacks.iter().any(|&(uuid, from, to)| uuid == history[0].uuid && (from..=to).contains(&at));
+                let (near, before) = if is_thorough || repeats { (history, None) } else { around(history, at) };
+                lines.extend(self.lines(near, before, false).await?);
             }
-            // A part that begins later is not needed, and may be the damaged one.
-            if let Some(later) = parts.iter().position(|part| part.to > at) {
-                parts.truncate(later + usize::from(parts[later].from <= at));
+            let mut witnesses = vec![future()];
+            if !is_thorough {
+                witnesses.extend(starts.iter().map(|start| (start.date, start.date)));
+                witnesses.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
             }
-            return Ok(Route { manifest: self.manifest(&start.name).await?.0, parts, until: Some(at) });
+            match Timeline::new(&lines, witnesses).locate(at) {
+                Location::In(stretch) => {
+                    return self.route_on(stretch.line, self.position(stretch, at).await?.entry).await;
+                }
+                _ if !is_thorough => {}
+                Location::Doubtful(stretches) => {
+                    let mut choices = Vec::new();
+                    for stretch in stretches {
+                        choices.push(self.position(stretch, at).await?);
+                    }
+                    return Err(ambiguous(&format!("the moment {at}"), &choices));
+                }
+                Location::Nowhere => {
+                    let before = lines.iter().filter(|line| !line.parts.is_empty() && line.first.date <= at);
+                    flaws.extend(before.filter_map(|line| line.flaw.clone()));
+                }
+            }
         }
         let flaw = flaws.pop().map(|flaw| format!(" ({flaw})")).unwrap_or_default();
         Err(BackupError::Refused(format!(
@@ -116,43 +143,138 @@ impl Repository {
         )))
     }
 
-    /// A missing part is an error, so that nobody loses the later writes without knowing.
-    async fn route_to_latest(&self) -> Result<Route> {
-        let mut manifest = self.newest_start().await?;
-        let uuid = manifest.origin.uuid;
-        // The log may lead past an incomplete one.
-        let whole = self.starts(&mut Vec::new()).await?.into_iter().filter(|start| start.uuid == uuid);
-        if let Some(start) = whole.max_by_key(|start| start.index).filter(|start| start.index < manifest.index) {
-            let (parts, _) = continuing(&self.parts(uuid, start.index).await?, start.index);
-            if parts.last().is_some_and(|part| part.last >= manifest.index) {
-                manifest = self.manifest(&start.name).await?.0;
+    /// The state before the first entry of the stretch that has a later date.
+    async fn position<'a>(&self, stretch: &Stretch<'a>, at: Date) -> Result<Position<'a>> {
+        let line = stretch.line;
+        let passing = stretch.parts.clone().find(|place| line.parts[*place].to > at);
+        let (mut entry, mut date) = line.after(passing.unwrap_or(stretch.parts.end));
+        // A part that begins later is not needed, and may be the damaged one.
+        if let Some(part) = passing.map(|place| &line.parts[place]).filter(|part| part.from <= at) {
+            let runs = self.runs_of(line.first.uuid, part).await;
+            let runs = runs.map_err(|error| with_reach(error, line.start_for(entry).date, date))?;
+            let earlier = runs.iter().filter(|run| run.last().0 > entry).take_while(|run| Date::of(run) <= at);
+            if let Some(run) = earlier.last() {
+                (entry, date) = (run.last().0, Date::of(run));
             }
         }
-        let all = self.parts(uuid, manifest.index).await?;
-        let (parts, beyond) = continuing(&all, manifest.index);
-        match hole(uuid, parts.last().map_or(manifest.index, |part| part.last), beyond) {
-            Some(flaw) => Err(BackupError::Damaged(format!("{flaw}. {}", self.reachable().await?))),
-            None => Ok(Route { manifest, parts, until: None }),
+        Ok(Position { line, entry, date })
+    }
+
+    async fn route_to_entry(&self, name: &str, entry: u64) -> Result<Route> {
+        let Manifest { name, index, .. } = self.find(Some(name)).await?;
+        let (mut starts, _) = self.starts().await?;
+        starts.retain(|start| start.name.as_str() == name);
+        let line = self.lines(&starts, None, false).await?.pop();
+        let last = line.as_ref().map_or(index, |line| line.end().0);
+        match line {
+            Some(line) if (index..=last).contains(&entry) => self.route_on(&line, entry).await,
+            _ => {
+                Err(BackupError::Refused(format!("{name} does not lead to the entry {entry}: give {index} to {last}")))
+            }
         }
     }
 
-    /// The newest backup, or a later base of its cluster.
-    async fn newest_start(&self) -> Result<Manifest> {
-        let backup = self.find(None).await?;
+    /// The end of the line with the newest start. A missing part is an error, so that nobody loses the later writes
+    /// without knowing.
+    async fn route_to_latest(&self) -> Result<Route> {
+        let mut newest = self.newest_start().await?;
+        let (mut starts, _) = self.starts().await?;
+        newest.is_whole = starts.iter().any(|start| start.name == newest.name && start.is_whole);
+        starts.retain(|start| start.uuid == newest.uuid && (start.is_whole || start.name == newest.name));
+        // Usually the log goes on from the newest start, and then no other line can be newer.
+        let mut lines = self.lines(std::slice::from_ref(&newest), None, false).await?;
+        let leads_on = |line: &Line| !line.parts.is_empty() && starts.iter().all(|start| start.index <= line.end().0);
+        if !(newest.is_whole && newest.descent.is_some() && lines.iter().all(leads_on)) {
+            lines = self.lines(&starts, None, false).await?;
+        }
+        let Position { line, entry, .. } = latest(&lines, &newest)?;
+        match &line.flaw {
+            Some(flaw) => Err(BackupError::Damaged(format!("{flaw}. {}", self.reachable().await?))),
+            None => self.route_on(line, entry).await,
+        }
+    }
+
+    /// The newest backup, or a later base of its cluster. Fails if the newest manifest cannot be read.
+    pub(super) async fn newest_start(&self) -> Result<Start> {
+        let read = async |name: &Name| Ok(Start::of(name.clone(), &self.manifest(name).await?.0, true));
+        let backup = read(&self.find_name(None).await?).await?;
         for name in self.names(Series::Bases).await?.iter().rev() {
-            let is_older = Name::parse(Series::Backups, &backup.name).is_some_and(|it| name.date() < it.date());
-            let base = match self.manifest(name).await {
+            let base = match read(name).await {
                 // Its key may be long gone.
-                Err(BackupError::Key(_) | BackupError::Damaged(_)) if is_older => break,
-                base => base?.0,
+                Err(BackupError::Key(_) | BackupError::Damaged(_)) if name.date() < backup.name.date() => break,
+                base => base?,
             };
-            if base.origin.uuid == backup.origin.uuid {
-                return Ok(if base.index > backup.index { base } else { backup });
+            if base.uuid == backup.uuid {
+                return Ok(if backup.is_older_than(&base) { base } else { backup });
             }
-            if ClusterUuid(backup.origin.uuid).succeeds(ClusterUuid(base.origin.uuid)) {
+            if ClusterUuid(backup.uuid).succeeds(ClusterUuid(base.uuid)) {
                 break;
             }
         }
         Ok(backup)
     }
+
+    async fn route_on(&self, line: &Line, last: u64) -> Result<Route> {
+        let start = line.start_for(last);
+        let [first, end] = [start.index + 1, last].map(|entry| line.parts.partition_point(|part| part.last < entry));
+        let parts = if last > start.index { line.parts[first..=end].to_vec() } else { Vec::new() };
+        Ok(Route { manifest: self.manifest(&start.name).await?.0, parts, last })
+    }
+}
+
+/// The starts of one history that may lead to a date which occurs only once, and an entry that lies beyond it.
+fn around(history: &[Start], at: Date) -> (&[Start], Option<u64>) {
+    // A node before version 3 notes no setbacks.
+    let is_old_base = |start: &Start| start.name.series == Series::Bases && start.descent.is_none();
+    let goes_back = |pair: &[Start]| pair[0].date.step_to(pair[1].date) == Step::Setback;
+    if history.iter().any(is_old_base) || history.windows(2).any(goes_back) {
+        return (history, None);
+    }
+    let first = history.iter().rposition(|start| start.date.0.saturating_add(SKEW_MICROS) <= at.0).unwrap_or(0);
+    let end = history.iter().rposition(|start| start.date <= at).map_or(0, |last| last + 1);
+    // The part with the date may reach beyond the next start, but not beyond a pause after the date.
+    let beyond = history[end..].iter().position(|start| at.step_to(start.date) == Step::Pause);
+    (&history[first..end], beyond.and_then(|beyond| history.get(end + beyond + 1)).map(|start| start.index))
+}
+
+/// The end of the line with the `newest` start, unless another line of its history may have been written later.
+pub(super) fn latest<'a>(lines: &'a [Line], newest: &Start) -> Result<Position<'a>> {
+    let lines = || lines.iter().filter(|line| line.first.uuid == newest.uuid);
+    let own = lines().find(|line| line.has(newest));
+    let own = Position::end_of(own.ok_or_else(|| BackupError::damaged(newest.name.as_str(), "is incomplete"))?);
+    let shipped = lines().filter_map(|line| Some(line.parts.last()?.last)).max();
+    let is_rival = |other: &Position<'_>| {
+        // A living cluster may have made a further start while the target was read.
+        let is_new = other.line.starts().any(|start| newest.precedes(start) == Some(true));
+        // The disks may have gone back to a time before the newest start, and after the last shipped entry.
+        let is_shipped_later = Some(other.entry) == shipped && other.date.step_to(own.date) == Step::Setback;
+        // Before version 3, a rollback and a wrong date look the same.
+        let is_last_of_series =
+            |start: &Start| lines().flat_map(Line::starts).all(|it| start.precedes(it) != Some(true));
+        let is_unordered = other.entry > own.entry && other.line.starts().any(is_last_of_series);
+        !other.line.has(newest) && !is_new && (is_shipped_later || is_unordered)
+    };
+    let mut choices: Vec<_> = lines().map(Position::end_of).filter(is_rival).collect();
+    if choices.is_empty() {
+        return Ok(own);
+    }
+    choices.push(own);
+    Err(ambiguous("the latest moment", &choices))
+}
+
+fn ambiguous(moment: &str, choices: &[Position<'_>]) -> BackupError {
+    let text = |Position { line, entry, date }: &Position<'_>| {
+        format!("`--name {} --entry {entry}` for the entry with the date {date}", line.start_for(*entry).name)
+    };
+    BackupError::Refused(format!(
+        "{moment} is ambiguous, because a clock was wrong or disks were rolled back or copied. Give {}. \
+         `slimcluster extract` shows the rows of a choice",
+        choices.iter().map(text).collect::<Vec<_>>().join(", or ")
+    ))
+}
+
+fn with_reach(error: BackupError, from: Date, to: Date) -> BackupError {
+    let BackupError::Damaged(flaw) = error else { return error };
+    let others = "`slimcluster backup --verify` shows the others";
+    BackupError::Damaged(format!("{flaw}. --at reaches the moments from {from} to {to}. {others}"))
 }

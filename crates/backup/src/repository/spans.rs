@@ -1,16 +1,15 @@
 //! The moments that a target can bring back.
 
-use std::pin::pin;
 use std::time::SystemTime;
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
 use slimcluster::ClusterUuid;
 
-use super::catalog::Catalog;
 use super::date::Date;
-use super::log::{Part, continuing};
-use super::manifest::{Name, Series};
+use super::lines::{Line, Start, flaw};
+use super::manifest::Series;
 use super::objects::Repository;
+use super::route::latest;
+use super::timeline::{Timeline, future};
 use crate::error::{BackupError, Result};
 
 /// An error names at most this many of the newest spans.
@@ -22,7 +21,7 @@ const NAMED_MAX: usize = 5;
 pub struct StoredLog {
     /// The oldest comes first.
     pub spans: Vec<Span>,
-    /// The missing and damaged objects. No span needs them.
+    /// The missing and damaged objects, which no span needs. A doubt about the latest moment is listed too.
     pub flaws: Vec<BackupError>,
 }
 
@@ -42,34 +41,43 @@ pub struct Span {
     pub bytes: u64,
 }
 
-/// A whole backup or base, from which the log may go on.
-pub(super) struct Start {
-    pub name: Name,
-    pub uuid: u128,
-    pub index: u64,
-    pub date: Date,
-}
-
 impl Repository {
     /// With `verifies`, this reads every base and every part.
     pub async fn stored_log(&self, verifies: bool) -> Result<StoredLog> {
-        let mut log = StoredLog::default();
+        // The lists of the backups and the bases report why this fails.
+        let newest = self.newest_start().await;
+        flaw(newest.clone())?;
+        let (listed, mut flaws) = self.starts().await?;
         let mut starts = Vec::new();
-        for start in self.starts(&mut log.flaws).await? {
-            let is_read = verifies && start.name.series == Series::Bases;
-            match if is_read { flaw(self.verify(&start.name).await)? } else { None } {
-                None => starts.push(start),
+        for start in listed.into_iter().filter(|start| start.is_whole && start.has_exact_date) {
+            let verify = async { self.read(&self.manifest(&start.name).await?.0, |_| Ok(())).await };
+            match if verifies && start.name.series == Series::Bases { flaw(verify.await)? } else { None } {
+                None => starts.push(start.clone()),
                 // The cluster may have deleted it meanwhile.
-                Some(flaw) if self.names(Series::Bases).await?.contains(&start.name) => log.flaws.push(flaw),
+                Some(flaw) if self.names(Series::Bases).await?.contains(&start.name) => flaws.push(flaw),
                 Some(_) => {}
             }
         }
-        starts.sort_by_key(|start| (start.uuid, start.index));
+        let mut lines = Vec::new();
         for history in starts.chunk_by(|a, b| a.uuid == b.uuid) {
-            self.add_spans(history, verifies, &mut log).await?;
+            lines.extend(self.lines(history, None, verifies).await?);
         }
-        log.spans.sort_by_key(|span| span.from);
-        Ok(log)
+        for flaw in lines.iter().filter(|line| keeps_its_log(line, &starts)).filter_map(|line| line.flaw.as_ref()) {
+            if !flaws.contains(flaw) {
+                flaws.push(flaw.clone());
+            }
+        }
+        if let Ok(Err(doubt @ BackupError::Refused(_))) = newest.map(|newest| latest(&lines, &newest)) {
+            flaws.push(doubt);
+        }
+        let span = |(line, from, to): (&Line, Date, Date)| Span {
+            from: from.into(),
+            to: to.into(),
+            history: ClusterUuid(line.first.uuid),
+            base: line.first.name.to_string(),
+            bytes: line.parts.iter().filter(|part| part.from <= to && part.to >= from).map(|part| part.bytes).sum(),
+        };
+        Ok(StoredLog { spans: Timeline::new(&lines, vec![future()]).spans().into_iter().map(span).collect(), flaws })
     }
 
     /// A sentence for an error.
@@ -83,78 +91,11 @@ impl Repository {
         };
         Ok(format!("{log}. --name takes a backup of `slimcluster backup --list`"))
     }
-
-    /// Adds the flaws of the bases to `flaws`. The backups of version 1 have no exact date, so they do not count.
-    pub(super) async fn starts(&self, flaws: &mut Vec<BackupError>) -> Result<Vec<Start>> {
-        let [backups, bases] = [Catalog::read(self, Series::Backups).await?, Catalog::read(self, Series::Bases).await?];
-        let whole = backups.readable().chain(bases.readable()).filter(|(_, facts)| facts.is_whole);
-        let starts = whole.filter_map(|(entry, facts)| {
-            Some(Start { name: entry.name.clone(), uuid: facts.uuid, index: facts.index, date: facts.details?.date })
-        });
-        let starts = starts.collect();
-        flaws.extend(bases.into_list().into_iter().filter_map(|base| base.contents.err()));
-        Ok(starts)
-    }
-
-    /// `starts` are those of one history, in the order of the log.
-    async fn add_spans(&self, starts: &[Start], verifies: bool, log: &mut StoredLog) -> Result<()> {
-        let Some(&Start { uuid, index, .. }) = starts.first() else { return Ok(()) };
-        let parts = self.parts(uuid, index).await?;
-        // Retention deletes the log before the oldest base.
-        let kept_after = starts.iter().find(|start| start.name.series == Series::Bases).map(|start| start.index);
-        let mut covered = None;
-        for start in starts {
-            if covered >= Some(start.index) {
-                continue;
-            }
-            let (mut taken, beyond) = continuing(&parts, start.index);
-            let end = taken.last().map_or(start.index, |part| part.last);
-            let mut found = hole(uuid, end, beyond).filter(|_| kept_after.is_some_and(|index| index <= end));
-            if verifies && let Some((good, flaw)) = self.first_flaw(start, &taken).await? {
-                let is_there = self.parts(uuid, start.index).await?.contains(&taken[good]);
-                found = Some(flaw).filter(|_| is_there);
-                taken.truncate(good);
-            }
-            log.flaws.extend(found.filter(|flaw| !log.flaws.contains(flaw)));
-            covered = taken.last().map(|part| part.last);
-            log.spans.extend(taken.last().map(|last| Span {
-                from: start.date.into(),
-                to: last.to.into(),
-                history: ClusterUuid(uuid),
-                base: start.name.to_string(),
-                bytes: taken.iter().map(|part| part.bytes).sum(),
-            }));
-        }
-        Ok(())
-    }
-
-    async fn verify(&self, name: &Name) -> Result<()> {
-        self.download(&self.manifest(name).await?.0).map_ok(drop).try_collect().await
-    }
-
-    /// Also returns the number of good parts before it.
-    async fn first_flaw(&self, start: &Start, parts: &[Part]) -> Result<Option<(usize, BackupError)>> {
-        let mut read = pin!(self.read_log(start.uuid, start.index, parts).enumerate());
-        while let Some((good, runs)) = read.next().await {
-            if let Some(flaw) = flaw(runs)? {
-                return Ok(Some((good, flaw)));
-            }
-        }
-        Ok(None)
-    }
 }
 
-/// The loss between the entry `end` and the parts `beyond` it, unless a node has recorded a gap there.
-pub(super) fn hole(uuid: u128, end: u64, beyond: &[Part]) -> Option<BackupError> {
-    let next = beyond.first().filter(|part| !part.follows_gap)?;
-    let (first, last) = (end + 1, next.first - 1);
-    Some(BackupError::Damaged(format!("the entries {first} to {last} are missing, before {}", next.path(uuid))))
-}
-
-/// Tells the fault of one object from that of the target.
-fn flaw<T>(result: Result<T>) -> Result<Option<BackupError>> {
-    match result {
-        Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
-        result => Ok(result.err()),
-    }
+/// Retention deletes the log before the oldest base, so a hole there is no loss.
+fn keeps_its_log(line: &Line, starts: &[Start]) -> bool {
+    let mut bases = starts.iter().filter(|start| start.uuid == line.first.uuid && start.name.series == Series::Bases);
+    !line.parts.is_empty()
+        || bases.any(|base| line.has(base) || base.index <= line.first.index && base.is_older_than(&line.first))
 }

@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep};
 use super::catalog::{Catalog, Entry};
 use super::cipher::{VERSION_MAX, digest};
 use super::date::Date;
-use super::manifest::{Chunk, Contents, Details, Manifest, Name, Origin};
+use super::manifest::{Chunk, Contents, Descent, Details, Manifest, Name, Origin, Series};
 use super::objects::{Repository, TRANSFERS};
 use super::retention::{Facts, Retention};
 use crate::error::{BackupError, Result};
+use crate::place::Between;
 
 /// A medium may lose bits unnoticed. So a shared chunk is read again each day, and for each request of an operator.
 const TRUSTED_SECONDS: u64 = 20 * 3_600;
@@ -25,13 +26,20 @@ const RETRIED_FOR_MAX: Duration = Duration::from_secs(180);
 /// The chunks of one section of an export.
 pub(crate) type Section = LocalBoxStream<'static, Result<Vec<u8>>>;
 
+/// The present state, with the index, the date and the hash of its last entry.
+pub(crate) struct Exported {
+    pub index: u64,
+    pub date: Date,
+    pub chain: u64,
+    pub sections: Vec<Section>,
+}
+
 /// The cluster, as seen by a node that has taken the lock.
 pub(crate) trait Source {
     /// Succeeds only if no other node has had the lock since.
     async fn confirm(&self) -> Result<()>;
 
-    /// The last entry of the present state, the date of that entry, and the bytes.
-    async fn export(&self) -> Result<(u64, Date, Vec<Section>)>;
+    async fn export(&self) -> Result<Exported>;
 
     /// Like `confirm`, and makes this backup the parent of the next one.
     async fn record(&self, made: &Made) -> Result<()>;
@@ -79,21 +87,24 @@ impl Repository {
         let (series, uuid) = (retention.series(), origin.uuid);
         let catalog = Catalog::read(self, series).await?;
         self.check_owner(uuid).await?;
-        let known = self.chunks_by_digest(parent.and_then(|parent| Name::parse(series, parent))).await?;
+        let parent = parent.and_then(|parent| Name::parse(series, parent));
+        let known = self.chunks_by_digest(parent.clone()).await?;
+        let sequence = self.next_sequence().await?;
         source.confirm().await?;
         // The chunks of failed attempts may fill the target. If they cannot go, the last step reports that.
         let shared: Vec<Chunk> = known.values().cloned().collect();
         let _ = self.delete(catalog.garbage(&[], &shared)).await;
 
-        let (index, date, sections) = source.export().await?;
+        let Exported { index, date, chain, sections } = source.export().await?;
         let time = date.seconds();
         let name = Name::new(series, catalog.next_number(), date)?;
         let (entries, mut all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
         // The first backup of a target begins the schedule. The first one after a restore is not part of it.
         let is_scheduled = all.last().is_none_or(|previous| is_scheduled && previous.uuid == uuid);
-        let details = Details { version: VERSION_MAX, date, is_scheduled, ..Details::default() };
-        let details = Some(retention.note(details, uuid, all.last().copied()));
-        all.push(Facts { uuid, time, index, details, is_whole: true });
+        let descent = Some(Descent { chain, sequence, parent: parent.map_or(0, |parent| parent.number) });
+        let details = Details { version: VERSION_MAX, date, is_scheduled, descent, ..Details::default() };
+        let details = Some(retention.note(details, uuid, &all));
+        all.push(Facts { uuid, time, made_by: time, index, details, is_whole: true });
         let outdated: Vec<&Entry> = retention.outdated(&all).into_iter().map(|at| entries[at]).collect();
         let store = async |(number, bytes): (usize, Result<Vec<u8>>)| {
             let bytes = bytes?;
@@ -160,9 +171,26 @@ impl Repository {
         removed.await.map_err(|error| BackupError::Place(format!("the new one is good, but old ones stay: {error}")))
     }
 
+    async fn next_sequence(&self) -> Result<u64> {
+        let mut highest = 0;
+        for series in [Series::Backups, Series::Bases] {
+            for name in self.names(series).await?.iter().rev() {
+                let descent = match self.manifest(name).await {
+                    Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
+                    read => read.ok().and_then(|(manifest, _)| manifest.descent()),
+                };
+                if let Some(descent) = descent {
+                    highest = descent.sequence.max(highest);
+                    break;
+                }
+            }
+        }
+        Ok(highest.saturating_add(1))
+    }
+
     /// A long backup may have outlasted a change of the mount, or somebody's tidying.
     async fn check_presence(&self, name: &Name, manifest: &Manifest) -> Result<()> {
-        let present = self.place.collect(name.series.chunks(), "", |object| Some(object.path)).await?;
+        let present = self.place.collect(name.series.chunks(), &Between::ALL, |object| Some(object.path)).await?;
         match manifest.chunks.iter().find(|chunk| present.binary_search(&chunk.path).is_err()) {
             Some(Chunk { path, .. }) => Err(BackupError::Place(format!("{}/{path} has vanished", self.address))),
             None => Ok(()),

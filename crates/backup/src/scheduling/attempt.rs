@@ -12,7 +12,7 @@ use super::context::{Access, Context};
 use super::progress::{Cause, Keys, Progress, Record};
 use super::requests::data_bytes;
 use crate::error::{BackupError, Result};
-use crate::repository::{Date, Made, Order, Origin, Repository, Retention, Section, Source};
+use crate::repository::{Date, Exported, Made, Order, Origin, Repository, Retention, Section, Source};
 use crate::thread::blocking;
 
 /// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
@@ -91,14 +91,16 @@ impl Source for Attempt<'_> {
         self.keys.write(&self.fenced, &self.before.record).await.map(drop).map_err(BackupError::local)
     }
 
-    async fn export(&self) -> Result<(u64, Date, Vec<Section>)> {
+    async fn export(&self) -> Result<Exported> {
         let cluster = &self.context.cluster;
         check_way_back(cluster)?;
         let export = cluster.export().await.map_err(BackupError::local)?;
         let last = cluster.committed_log(export.index.prev(), 0).await.map_err(BackupError::local)?;
         // A full disk frees that entry at once.
         let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));
-        Ok((export.index.0, date, export.into_sections().into_iter().map(|it| paced(in_chunks(it), cluster)).collect()))
+        let (index, chain) = (export.index.0, export.chain);
+        let sections = export.into_sections().into_iter().map(|it| paced(in_chunks(it), cluster)).collect();
+        Ok(Exported { index, date, chain, sections })
     }
 
     async fn record(&self, made: &Made) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use slimcluster::{Member, MemberState, Term};
+use slimcluster::{Member, MemberState, Problem, Term};
 use tokio::time::{Instant, sleep};
 
 use super::context::{Access, Context, NAME};
@@ -55,6 +55,7 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
     };
     let mut seen: Option<Situation> = None;
     let mut next = None;
+    let mut shown = None;
     loop {
         sleep(TICK).await;
         if lookout.situation() == seen && next.is_none_or(|next| Instant::now() < next) {
@@ -78,8 +79,22 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
         }
         next = outcome.clone().unwrap_or(Some(AFTER_ERROR)).map(|wait| Instant::now() + wait.min(pause));
         report(outcome.err());
+        shown = lookout
+            .pulse
+            .refusal()
+            .map(|refusal| shown.take().unwrap_or_else(|| context.cluster.show_problem(frozen(refusal))));
         seen = Some(now);
     }
+}
+
+fn frozen(refusal: &BackupError) -> Problem {
+    let text = format!(
+        "the backup target no longer replaces the object `heartbeat`. Backups go on, but releases before 0.1.5 cannot \
+         see that this cluster lives. {refusal}"
+    );
+    let remedy =
+        "Let old versions of that object expire, or lift its lock. Until then, restore with no older tool or node";
+    Problem::custom("backup_heartbeat_frozen", text, remedy)
 }
 
 impl Lookout<'_> {

@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use slimcluster::metrics::Table;
-use slimcluster::{Cluster, Message, Problem, Subscription};
+use slimcluster::{Cluster, Message, Problem, Subscription, WriteError};
 use tokio::time::{Instant, timeout};
 
+use crate::repository::Date;
 use crate::scheduling::Context;
 
 pub(super) const TOPIC: &str = "slimcluster/backup/log";
+const LATE_SINCE: &str = "slimcluster/backup/late-since";
 /// An election and a change of the shipper take less.
 const LATE_AFTER: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -21,14 +23,32 @@ pub(super) struct Delay(Arc<Mutex<Figures>>);
 pub(super) struct Figures {
     /// A restore has every write from before this time, unless that is the start of this node.
     safe_until: Instant,
+    /// The delay from before the start of this node. `None` once a shipper has reported to it.
+    inherited: Option<Duration>,
     pub reason: Option<String>,
     pub sent_bytes: u64,
     pub gaps: u64,
 }
 
+impl Figures {
+    fn delay(&self) -> Duration {
+        self.safe_until.elapsed() + self.inherited.unwrap_or_default()
+    }
+
+    pub fn is_late(&self) -> bool {
+        self.delay() > LATE_AFTER
+    }
+}
+
 impl Delay {
     pub fn new() -> Delay {
-        Delay(Arc::new(Mutex::new(Figures { safe_until: Instant::now(), reason: None, sent_bytes: 0, gaps: 0 })))
+        Delay(Arc::new(Mutex::new(Figures {
+            safe_until: Instant::now(),
+            inherited: Some(Duration::ZERO),
+            reason: None,
+            sent_bytes: 0,
+            gaps: 0,
+        })))
     }
 
     pub fn figures(&self) -> MutexGuard<'_, Figures> {
@@ -50,8 +70,8 @@ impl Delay {
             .counter("gaps", "How often this node had to skip entries that were freed before they were shipped.");
         let (delay, place) = (self.clone(), context.settings.address.to_string());
         let _table = context.cluster.show_table(table, move || {
-            let Figures { safe_until, sent_bytes, gaps, .. } = *delay.figures();
-            vec![(place.clone(), vec![safe_until.elapsed().as_secs(), sent_bytes, gaps])]
+            let figures = delay.figures();
+            vec![(place.clone(), vec![figures.delay().as_secs(), figures.sent_bytes, figures.gaps])]
         });
         let mut shown = (None, None);
         loop {
@@ -63,6 +83,8 @@ impl Delay {
                 }
                 _ => {}
             }
+            // The next look tries again.
+            let _ = timeout(LOOK_EVERY, self.carry_over(&context.cluster)).await;
             let problem = self.problem().filter(|_| context.works());
             if problem != shown.0 {
                 shown = (problem.clone(), problem.map(|problem| context.cluster.show_problem(problem)));
@@ -70,9 +92,32 @@ impl Delay {
         }
     }
 
+    /// A restart must not end an alert. So the leader keeps the beginning of a long delay in a key.
+    async fn carry_over(&self, cluster: &Cluster) -> Result<(), WriteError> {
+        let (kv, now) = (cluster.kv(), Date(cluster.wall_time().0).seconds());
+        let since: Option<u64> = kv.get_local(LATE_SINCE).and_then(|entry| entry.text().ok()?.parse().ok());
+        let (delay, is_known) = {
+            let mut figures = self.figures();
+            let own = figures.safe_until.elapsed();
+            if let Some(inherited) = &mut figures.inherited {
+                *inherited = Duration::from_secs(now.saturating_sub(since.unwrap_or(now))).saturating_sub(own);
+            }
+            (figures.delay(), figures.inherited.is_none())
+        };
+        match since {
+            _ if !cluster.is_leader() => Ok(()),
+            None if delay > LATE_AFTER => {
+                kv.put(LATE_SINCE, now.saturating_sub(delay.as_secs()).to_string()).await.map(drop)
+            }
+            Some(_) if is_known && delay < LATE_AFTER / 2 => kv.delete(LATE_SINCE).await.map(drop),
+            _ => Ok(()),
+        }
+    }
+
     fn advance(&self, safe_until: Instant) {
         let mut figures = self.figures();
         figures.safe_until = figures.safe_until.max(safe_until);
+        figures.inherited = None;
         figures.reason = None;
     }
 
@@ -83,6 +128,6 @@ impl Delay {
             .as_deref()
             .unwrap_or("the target is slow, or the log waits for its base, or for the silence of a former owner");
         let text = format!("the log in the backup target is more than {LATE_AFTER:?} behind: {reason}");
-        (figures.safe_until.elapsed() > LATE_AFTER).then(|| Problem::custom("backup_log_late", text, REMEDY))
+        figures.is_late().then(|| Problem::custom("backup_log_late", text, REMEDY))
     }
 }

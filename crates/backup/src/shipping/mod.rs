@@ -4,10 +4,12 @@
 //! shipping writes nothing to the log. No node keeps its log for that: if unshipped entries are freed, the shipper
 //! records a gap and asks for a base.
 //!
-//! Reading order: `tasks` (the loops), `shipper` (one turn), `coverage` (when a base is due), `delay` (health).
+//! Reading order: `tasks` (the loops), `shipper` (one turn), `coverage` (when a base is due), `delay` (health),
+//! `farewell` (a stop).
 
 mod coverage;
 mod delay;
+mod farewell;
 mod shipper;
 mod tasks;
 

@@ -16,7 +16,7 @@ const SHIP_EVERY: Duration = Duration::from_secs(1);
 /// The lock of the shipper alone causes entries, and S3 charges for each request.
 const IDLE_EVERY: Duration = Duration::from_secs(60);
 /// A restore has several parts in memory.
-const PART_BYTES: usize = 8 << 20;
+pub(super) const PART_BYTES: usize = 8 << 20;
 /// After this many parts, the shipper looks whether the earlier ones are still there.
 const PARTS_PER_AUDIT: u32 = 300;
 /// It also looks after this time, unless the cluster is idle.
@@ -36,6 +36,7 @@ pub(super) struct Shipper<'a> {
     uuid: u128,
     /// This node has ended its last turn there, with [`Stop::Lacks`].
     lacked: Option<u64>,
+    follows_outage: bool,
     coverage: RefCell<Coverage>,
     /// The number of parts since the last audit, and the last entry in them.
     unaudited: Cell<(u32, u64)>,
@@ -62,6 +63,7 @@ impl<'a> Shipper<'a> {
             delay,
             uuid: context.uuid()?,
             lacked,
+            follows_outage: delay.figures().is_late(),
             coverage,
             unaudited,
             has_unaudited_writes,
@@ -95,12 +97,11 @@ impl<'a> Shipper<'a> {
         Ok(tail)
     }
 
-    /// A stopping node ends the hold, and waits for the last part.
     async fn ship(&self, tail: &mut Tail, hold: &Hold) -> Result<(), Stop> {
         let cluster = &self.context.cluster;
         let mut shipped = Instant::now();
-        while self.context.has(Access::First) {
-            let (began, is_last) = (Instant::now(), !hold.is_held());
+        while self.context.has(Access::First) && hold.is_held() {
+            let began = Instant::now();
             let Some(log) = cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?
             else {
                 self.skip(tail)?;
@@ -110,15 +111,12 @@ impl<'a> Shipper<'a> {
                 return Err(BackupError::local("a state machine on disk has not applied the next entry").into());
             }
             let is_due = !log.is_idle || log.has_more || shipped.elapsed() >= IDLE_EVERY;
-            if is_due && let Some(part) = tail.append(self.repository, &log.runs).await? {
+            for part in tail.append(self.repository, if is_due { &log.runs } else { &[] }).await? {
                 shipped = began;
                 self.delay.figures().sent_bytes += part.bytes;
                 self.unaudited.update(|(count, _)| (count + 1, part.last));
                 self.has_unaudited_writes.update(|has| has || !log.is_idle);
                 self.coverage.borrow_mut().add(part);
-            }
-            if is_last {
-                break;
             }
             if !log.has_more {
                 drop(log);
@@ -150,13 +148,18 @@ impl<'a> Shipper<'a> {
     async fn watch(&self, reach: Duration) -> Result<()> {
         let (cluster, keys) = (&self.context.cluster, self.context.keys(Series::Bases));
         let mut audited = Instant::now();
+        let mut has_reminded = false;
         loop {
             let is_due = keys.local(&cluster.kv()).is_due();
             let suffices = |base: Made| {
                 let mut coverage = self.coverage.borrow_mut();
                 coverage.leads_from(&base) && !coverage.has_outgrown(&base, reach)
             };
-            if !self.base().is_some_and(suffices) && !is_due {
+            // After an outage, the nodes rest for up to 15 minutes. A further request ends that, once a part has
+            // arrived.
+            let reminds =
+                self.unaudited.get().0 > 0 && !std::mem::replace(&mut has_reminded, true) && self.follows_outage;
+            if !self.base().is_some_and(suffices) && (!is_due || reminds) {
                 // The next look tries again.
                 let _ = keys.request(&cluster.kv(), Cause::Schedule).await;
             }

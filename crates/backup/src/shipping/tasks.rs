@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use slimcluster::log;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::delay::{Delay, TOPIC};
+use super::farewell;
 use super::shipper::{Shipper, Stop};
 use crate::error::BackupError;
 use crate::repository::{Repository, Series};
@@ -22,11 +23,17 @@ const BASE_AFTER_START: Duration = Duration::from_secs(30);
 pub(crate) fn start(context: Context, reach: Duration) -> slimcluster::Result<()> {
     let repository = context.settings.open()?;
     let messages = context.cluster.subscribe(TOPIC).map_err(BackupError::local)?;
+    let last_read = context.cluster.last_read();
     Ok(thread::spawn(async move || {
         let delay = Delay::new();
         tokio::select! {
             _ = async { tokio::join!(take_turns(&context, &repository, &delay, reach), base_after_start(&context)) } => {}
             () = delay.show(&context, messages) => {}
+            _ = last_read.begun() => {}
+        }
+        if let Some(time) = last_read.begun().await {
+            // The report of a failure needs the rest of the time.
+            farewell::run(&context, &repository, Instant::now() + time.mul_f32(0.95)).await;
         }
     })?)
 }

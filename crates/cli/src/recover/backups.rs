@@ -2,18 +2,16 @@
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
 use slimcluster_backup::Restore;
-use slimcluster_wal::StdDisk;
-use slimcluster_wal::backup::Backup;
-use tempfile::NamedTempFile;
+use slimcluster_wal::backup::{Backup, BackupError};
+use slimcluster_wal::staging::{self, Staging};
 
 use super::places::Moment;
-use super::{NEXT_STEPS, cannot, continue_alone, folder_of, fresh_ids, listing, persist, places, progress, said};
+use super::{NEXT_STEPS, cannot, continue_alone, fresh_ids, listing, persist, places, progress, said, scratch};
 use crate::node::{Failure, Node, encode};
 use crate::text::printable;
 use crate::values;
@@ -67,6 +65,9 @@ pub struct RestoreOptions {
     /// Restores from a target although its cluster may live.
     #[arg(long)]
     force: bool,
+    /// Accepts a directory with the data of a stopped node. Its files move into a folder such as given-up-1 there.
+    #[arg(long)]
+    replace: bool,
 }
 
 pub fn backup(options: BackupOptions) -> Result<String, Failure> {
@@ -80,14 +81,17 @@ pub fn backup(options: BackupOptions) -> Result<String, Failure> {
     }
 }
 
-pub fn restore(RestoreOptions { file, directory, moment, copy, force }: RestoreOptions) -> Result<String, String> {
+pub fn restore(
+    RestoreOptions { file, directory, moment, copy, force, replace }: RestoreOptions,
+) -> Result<String, String> {
     if !places::is_place(&file) && !moment.is_given() && copy.is_none() {
-        return restore_file(&file, &directory);
+        return restore_file(&file, &directory, replace);
     }
     if !force && copy.is_none() {
         eprintln!("This first waits up to a minute for a heartbeat of the cluster. --force skips that.");
     }
     let restore = copy.iter().fold(Restore::to(&directory), Restore::cluster_id);
+    let restore = if replace { restore.replace() } else { restore };
     let reached = places::restore(&file, moment, if force { restore.force() } else { restore })?;
     let next_steps = match copy.filter(|name| *name != reached.cluster_id) {
         Some(name) => {
@@ -128,7 +132,7 @@ fn save(node: &Node, file: &Path) -> Result<String, Failure> {
         let remedy = "name a file. `slimcluster backup --now` lets the nodes write to their target";
         return Err(format!("cannot write {}: {remedy}", file.display()).into());
     }
-    let mut new = NamedTempFile::new_in(folder_of(file)).map_err(|error| cannot("write", file, error))?;
+    let mut new = scratch::file_beside(file).map_err(|error| cannot("write", file, error))?;
     let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
     let total = body.content_length().unwrap_or(0);
     let show = progress("received");
@@ -149,12 +153,19 @@ fn save(node: &Node, file: &Path) -> Result<String, Failure> {
     Ok(format!("{file} holds the state of {:?} after entry {index}, in {bytes} bytes\n", head.cluster_id))
 }
 
-fn restore_file(file: &Path, directory: &Path) -> Result<String, String> {
-    let backup = Backup::open_with(file, progress("read")).map_err(said)?;
-    let disk = StdDisk::open(directory).map_err(|error| cannot("open", directory, error))?;
-    let wal = backup.restore(Arc::new(disk), fresh_ids()?).map_err(said)?;
+fn restore_file(file: &Path, directory: &Path, replaces: bool) -> Result<String, String> {
+    if !staging::is_blank(directory).map_err(said)? && !replaces {
+        let error = BackupError::NotEmpty { directory: directory.display().to_string() };
+        return Err(format!("{error}. --replace sets its files aside"));
+    }
+    let was_begun = staging::mark(directory, true).map_err(said)?;
+    // A mistyped name is no restore.
+    let backup = Backup::open_with(file, progress("read")).inspect_err(|_| drop(staging::mark(directory, was_begun)));
+    let (backup, staging) = (backup.map_err(said)?, Staging::begin(directory).map_err(said)?);
+    let wal = backup.restore(staging.disk().map_err(said)?, fresh_ids()?).map_err(said)?;
     let directory = directory.display().to_string();
     let index = backup.head.baseline.last.index;
     let next_steps = continue_alone(wal, &[], &backup.head.name, &directory)?;
+    if replaces { staging.replace() } else { staging.commit() }.map_err(said)?;
     Ok(format!("{directory} holds the state of {:?} after entry {index}.\n{next_steps}", backup.head.cluster_id))
 }

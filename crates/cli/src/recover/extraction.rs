@@ -17,11 +17,11 @@ use slimcluster_pages::{
 };
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::NamedTempFile;
 
 use super::places::{self, Moment};
 use super::replay::for_each_command;
-use super::{cannot, folder_of, progress, said};
+use super::{cannot, folder_of, progress, said, scratch};
 use crate::values;
 
 const OTHER_SOURCE: &str = "Name the directory of another node, or a backup";
@@ -55,9 +55,9 @@ pub fn extract(
             return Err(format!("{} exists, and would spoil the new file: choose another name", other.display()));
         }
     }
-    let mut new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
+    let mut new = scratch::file_beside(file).map_err(unwritten)?;
     let (last, note) = if moment.is_given() || is_place(source) {
-        let scratch = scratch_beside(file).map_err(unwritten)?;
+        let scratch = scratch::folder_beside(file).map_err(unwritten)?;
         let reached = places::restore(source, moment, Restore::to(scratch.path()).force())?;
         let note = format!("That entry has the date {}.\n", places::date(reached.time));
         (from_directory(scratch.path(), source, machine, new.path())?, note)
@@ -79,10 +79,6 @@ fn is_place(path: &Path) -> bool {
         Ok(entries) => path.join("backups").is_dir() && !entries.flatten().any(is_of_node),
         Err(_) => !path.exists() && places::is_place(path),
     }
-}
-
-fn scratch_beside(file: &Path) -> std::io::Result<TempDir> {
-    tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(folder_of(file))
 }
 
 fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<Index, String> {
@@ -109,7 +105,7 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
     let states = history.states.as_ref()?;
     let names: Vec<&str> = states.iter().map(|state| state.name.as_str()).collect();
     let position = position_of(machine, &names, source);
-    let scratch = scratch_beside(new).map_err(unwritten)?;
+    let scratch = scratch::folder_beside(new).map_err(unwritten)?;
     let (store, is_ahead) = match position {
         Ok(at) => beginning(states[at].clone(), history.last, scratch.path())?,
         // A database that is younger than the backup has no files.

@@ -6,7 +6,9 @@ mod listing;
 mod places;
 mod progress;
 mod replay;
+mod scratch;
 mod survivors;
+mod times;
 
 use std::fmt::Display;
 use std::path::Path;

@@ -6,11 +6,9 @@ use std::time::SystemTime;
 use clap::Args;
 use slimcluster::settings;
 use slimcluster_backup::{Backups, Contents, Restore};
-use tempfile::NamedTempFile;
 
-use super::{cannot, folder_of, listing, persist, progress, said};
+use super::{cannot, listing, persist, progress, said, scratch, times};
 use crate::text::printable;
-use crate::values;
 
 // The moment that a restore takes from a target: the latest one by default.
 #[derive(Args)]
@@ -21,6 +19,9 @@ pub(super) struct Moment {
     /// A moment of the shipped log, with its zone: 2027-01-31T14:02:59Z, "2027-01-31 15:02:59 +01:00" or "10m ago".
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
+    /// The last entry of the log to take. The refusal of an ambiguous moment names the choices.
+    #[arg(long, value_name = "INDEX", requires = "name", conflicts_with = "at")]
+    entry: Option<u64>,
 }
 
 impl Moment {
@@ -36,6 +37,9 @@ pub(super) fn is_place(path: &Path) -> bool {
 
 /// Without `place`, this takes the one of the nodes.
 pub(super) fn open(place: Option<&Path>) -> Result<Backups, String> {
+    // The library logs outages of the target, and the progress of a verification.
+    let log = tracing_subscriber::fmt().with_env_filter("slimcluster_backup=info").with_writer(std::io::stderr);
+    let _ = log.without_time().with_level(false).with_target(false).log_internal_errors(false).try_init();
     let backups = Backups::from_variables(|name| match (name, place) {
         ("SLIMCLUSTER_BACKUP", Some(place)) => Some(place.display().to_string()),
         _ => settings::variable(name),
@@ -46,19 +50,24 @@ pub(super) fn open(place: Option<&Path>) -> Result<Backups, String> {
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn fetch(place: &Path, name: Option<&str>, file: &Path) -> Result<String, String> {
     let unwritten = |error| cannot("write", file, error);
-    let new = NamedTempFile::new_in(folder_of(file)).map_err(unwritten)?;
+    let new = scratch::file_beside(file).map_err(unwritten)?;
     let contents = open(Some(place))?.read(name, new.reopen().map_err(unwritten)?).await.map_err(said)?;
     persist(new, file)?;
     Ok(format!("{} holds {}. It is not encrypted.\n", file.display(), described(&contents)))
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(super) async fn restore(place: &Path, Moment { name, at }: Moment, restore: Restore) -> Result<Contents, String> {
+pub(super) async fn restore(
+    place: &Path,
+    Moment { name, at, entry }: Moment,
+    restore: Restore,
+) -> Result<Contents, String> {
     if place.is_file() {
         return Err(format!("{} is the file of one backup: this option needs a folder or a bucket", place.display()));
     }
     let backups = open(Some(place))?;
-    let restore = match at.as_deref().map(values::moment).transpose() {
+    let restore = entry.into_iter().fold(restore, Restore::entry);
+    let restore = match at.as_deref().map(times::parse).transpose() {
         Ok(at) => at.into_iter().fold(restore, Restore::at),
         Err(error) => {
             return Err(format!("{error}\n{}", listing::spans(&backups.list_log().await.unwrap_or_default())));

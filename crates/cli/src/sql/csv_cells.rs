@@ -92,11 +92,7 @@ impl Type {
             }
             (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
             // SQLite has no type for dates, and suggests `NUMERIC` for them.
-            _ if self == Type::Numeric
-                && text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok()) =>
-            {
-                Ok(Cell::Text(text.to_owned()))
-            }
+            _ if self == Type::Numeric && begins_with_date(text) => Ok(Cell::Text(text.to_owned())),
             _ if self == Type::Boolean => Err("write true or false, or import into a new table"),
             _ => Err("write numbers like -1234.5, or import into a new table"),
         }
@@ -106,6 +102,15 @@ impl Type {
 pub fn needs_quotes(text: &str) -> bool {
     let is_special = text.trim().is_empty() || text == NULL_ROW || blob(text).is_some();
     is_special || text.contains(SEPARATORS) || text.contains(['"', '\r', '\n'])
+}
+
+/// Numbers are Unix times or Julian days.
+pub fn is_odd_date(text: &str) -> bool {
+    !(text.is_empty() || begins_with_date(text) || text.parse::<f64>().is_ok())
+}
+
+fn begins_with_date(text: &str) -> bool {
+    text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok())
 }
 
 fn blob(text: &str) -> Option<&str> {

@@ -1,10 +1,12 @@
 //! Turns a CSV file into the steps that add its rows to a table.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 use slimcluster_script::{begins_with, quoted, words};
 
-use super::csv_cells::{NULL_ROW, Type, needs_quotes};
-use super::csv_rows::{Field, rows_of, separator_of};
+use super::csv_cells::{NULL_ROW, Type, is_odd_date, needs_quotes};
+use super::csv_rows::{Field, SEPARATORS, rows_of, separator_of};
 use super::import::{Content, Source};
 use super::remote::{Cell, Remote, add_step};
 use super::request::Request;
@@ -26,6 +28,8 @@ enum Role {
     Plain,
     /// An empty cell is an empty text.
     RequiredText,
+    /// SQLite takes any text there, but computes and sorts only with dates such as `2024-01-31`.
+    Date,
     Generated,
     /// pandas and R number their rows, in a first column without a name.
     Counter,
@@ -34,11 +38,12 @@ enum Role {
 /// `before` are the earlier items of the same request.
 pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: &[Item]) -> Result<(), Failure> {
     let Content::Csv { table, text } = &source.content else { return Ok(()) };
-    let separator = separator_of(text, source.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv")))?;
+    let known = columns_of_table(remote, table, request, before)?;
+    let is_tsv = source.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv"));
+    let separator = separator_of(text, is_tsv && !is_misnamed(text, &known))?;
     let mut rows = rows_of(text, separator);
     let (_, head) = rows.next().ok_or("it is empty: its first line must name the columns".to_owned())??;
     let quotes_all = head.iter().any(|name| name.is_quoted && !needs_quotes(&name.text));
-    let known = columns_of_table(remote, table, request, before)?;
     let columns = if source.is_by_position { by_position(&head, &known)? } else { by_name(&head, &known)? };
     let names: Vec<_> = columns.iter().filter(|it| it.is_stored()).map(|it| quoted(&it.name, '"')).collect();
     let table = quoted(table, '"');
@@ -52,6 +57,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     let file = (!before.is_empty()).then(|| source.path.display().to_string());
     let mut empty_rows = 0;
     let mut counter = None;
+    let mut warned = BTreeSet::new();
     for row in rows {
         let (line, mut fields) = row?;
         let filled = filled_length(&fields, quotes_all);
@@ -72,6 +78,13 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
         }
         let mut params = Vec::new();
         for (Column { name, kind, role }, field) in columns.iter().zip(&fields).filter(|(it, _)| it.is_stored()) {
+            if *role == Role::Date && is_odd_date(&field.text) && warned.insert(name) {
+                eprintln!(
+                    "warning: line {line} has {:?} in the date column {name:?}. It stays a text, which SQLite neither \
+                     sorts nor reads as a date: write dates like 2024-01-31",
+                    field.text
+                );
+            }
             let refuse = |remedy| format!("line {line} has {:?} in the numeric column {name:?}: {remedy}", field.text);
             params.push(match kind.read(field, quotes_all, separator).map_err(refuse)? {
                 Cell::Null if *role == Role::RequiredText => Cell::Text(String::new()),
@@ -101,9 +114,19 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     Ok(())
 }
 
+/// Whether a `.tsv` has another separator. Without a tab, it could also have one column, such as `Name, first name`.
+fn is_misnamed(text: &str, known: &[Column]) -> bool {
+    let head = text.lines().find(|line| !line.is_empty()).unwrap_or_default();
+    let names_one_column = match known {
+        [] => head.contains(' '),
+        _ => known.iter().any(|column| column.name.eq_ignore_ascii_case(head.trim())),
+    };
+    !head.contains('\t') && head.contains(SEPARATORS) && !names_one_column
+}
+
 impl Column {
     fn is_stored(&self) -> bool {
-        matches!(self.role, Role::Plain | Role::RequiredText)
+        matches!(self.role, Role::Plain | Role::RequiredText | Role::Date)
     }
 }
 
@@ -128,6 +151,7 @@ fn columns_of_table(
         let role = match role.as_str() {
             "generated" => Role::Generated,
             "required" if kind == Type::Text || declared.is_empty() => Role::RequiredText,
+            _ if ["DATE", "TIMESTAMP"].iter().any(|word| declared.to_uppercase().contains(word)) => Role::Date,
             _ => Role::Plain,
         };
         Column { name, kind, role }

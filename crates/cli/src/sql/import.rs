@@ -1,9 +1,10 @@
-//! Imports a SQLite file, one of its tables, a script or a CSV file, each in one transaction.
+//! Imports a SQLite file, some of its tables, a script or a CSV file, each in one transaction.
 
 use std::fs::File;
 use std::io::{Cursor, Read as _};
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use serde_json::json;
 use slimcluster_script::{Kind, decode, is_among};
 use ureq::SendBody;
@@ -32,6 +33,31 @@ pub enum Content {
     Script(Vec<Item>),
 }
 
+#[derive(Args, Default)]
+pub struct Tables {
+    /// The table for the rows of CSV; the name of the file by default. With a SQLite file: a table to import, which
+    /// gets the rows whose primary keys it lacks. Repeat it to import several in one transaction.
+    #[arg(long, value_name = "NAME", requires = "import")]
+    table: Vec<String>,
+    /// Copies that table of a SQLite file into a new table with this name.
+    #[arg(long, value_name = "NAME", requires = "table")]
+    into: Option<String>,
+    /// Fires no trigger for the rows from a SQLite file, because they have had their effects already.
+    #[arg(long, requires = "table")]
+    no_triggers: bool,
+}
+
+impl Tables {
+    pub fn first(&self) -> Option<&str> {
+        self.table.first().map(String::as_str)
+    }
+
+    /// Whether a node of release 0.1.4 would miss a part of the request.
+    fn needs_list(&self) -> bool {
+        self.table.len() > 1 || self.no_triggers
+    }
+}
+
 impl Source {
     /// A text is CSV if it has a table, or an ending such as `.csv`.
     pub fn open(path: &Path, table: Option<&str>, depth: usize) -> Result<Source, String> {
@@ -43,12 +69,12 @@ impl Source {
         matches!(self.content, Content::Csv { .. })
     }
 
-    /// Prints the result. `into` is a new name for the table of a SQLite file.
-    pub fn import(&self, remote: &mut Remote, into: Option<&str>) -> Result<(), Failure> {
+    /// Prints the result.
+    pub fn import(&self, remote: &mut Remote, tables: &Tables) -> Result<(), Failure> {
         if !remote.may_write {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
-        crate::print((self.send(remote, into).map_err(|failure| self.named(failure))? + "\n").as_bytes());
+        crate::print((self.send(remote, tables).map_err(|failure| self.named(failure))? + "\n").as_bytes());
         Ok(())
     }
 
@@ -56,12 +82,17 @@ impl Source {
         Failure { reason: format!("{}: {}", self.path.display(), failure.reason), ..failure }
     }
 
-    fn send(&self, remote: &mut Remote, into: Option<&str>) -> Result<String, Failure> {
+    fn send(&self, remote: &mut Remote, tables: &Tables) -> Result<String, Failure> {
         let file = || File::open(&self.path).map_err(|error| error.to_string());
         let mut request = Request::default();
         match &self.content {
-            Content::Database { table: Some(table) } => return one_table(remote, file()?, table, into),
-            _ if into.is_some() => return Err("only the table of a SQLite file takes a new name".to_owned().into()),
+            Content::Database { table: Some(table) } => return some_tables(remote, file()?, table, tables),
+            _ if tables.needs_list() => {
+                return Err("a second --table and --no-triggers need a SQLite file".to_owned().into());
+            }
+            _ if tables.into.is_some() => {
+                return Err("only the table of a SQLite file takes a new name".to_owned().into());
+            }
             Content::Database { table: None } => {
                 let hint = |it: Failure| Failure { reason: it.reason + ". --table takes only one table", ..it };
                 remote.send("fill", file()?, &mut |_| Ok(()))?.check().map_err(hint)?;
@@ -123,9 +154,11 @@ fn for_old_node(items: &[Item]) -> Result<Request, String> {
 }
 
 /// This program has no SQLite, so the node reads the file.
-fn one_table(remote: &Remote, file: File, table: &str, into: Option<&str>) -> Result<String, Failure> {
-    let head =
-        Cursor::new(line(&json!({ "table": table, "into": into, "shell": { "hold_writers": remote.holds_writers } })));
+fn some_tables(remote: &Remote, file: File, table: &str, tables: &Tables) -> Result<String, Failure> {
+    // An older node refuses a list, whereas it would ignore a new field.
+    let table = if tables.needs_list() { json!(tables.table) } else { json!(table) };
+    let shell = json!({ "hold_writers": remote.holds_writers, "no_triggers": tables.no_triggers });
+    let head = Cursor::new(line(&json!({ "table": table, "into": tables.into, "shell": shell })));
     let mut note = String::new();
     let added = remote.send("table", SendBody::from_owned_reader(head.chain(file)), &mut |part| {
         if let Part::Row(row) = part
@@ -138,7 +171,11 @@ fn one_table(remote: &Remote, file: File, table: &str, into: Option<&str>) -> Re
         }
         Ok(())
     })?;
-    Ok(format!("rows imported: {}{note}", describe(added.check()?.kept)))
+    let added = added.check().map_err(|failure| match failure.reason.contains("invalid type: sequence") {
+        true => "this node takes only one table, and fires its triggers: upgrade it".to_owned().into(),
+        false => failure,
+    })?;
+    Ok(format!("rows imported: {}{note}", describe(added.kept)))
 }
 
 /// Only the main file travels.

@@ -12,7 +12,7 @@ use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 use slimcluster_script::{decode, is_complete};
 
-use super::import::Source;
+use super::import::{Source, Tables};
 use super::output::Format;
 use super::remote::Remote;
 use super::shell::Shell;
@@ -41,13 +41,8 @@ pub struct Options {
     /// Imports a SQLite file into an empty database, or runs a script, or adds the rows of a CSV file.
     #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
     import: Option<PathBuf>,
-    /// The table for the rows of CSV; the name of the file by default. With a SQLite file: the only table to import.
-    /// It gets the rows whose primary keys it lacks.
-    #[arg(long, value_name = "NAME", requires = "import")]
-    table: Option<String>,
-    /// Copies that table of a SQLite file into a new table with this name.
-    #[arg(long, value_name = "NAME", requires = "table")]
-    into: Option<String>,
+    #[command(flatten)]
+    tables: Tables,
     #[command(flatten)]
     node: Node,
 }
@@ -55,7 +50,7 @@ pub struct Options {
 pub fn run(options: Options) -> Result<(), Failure> {
     let mut remote = Remote::open(options.node, options.database, options.write, options.hold_writers)?;
     if let Some(file) = &options.import {
-        return Source::open(file, options.table.as_deref(), 0)?.import(&mut remote, options.into.as_deref());
+        return Source::open(file, options.tables.first(), 0)?.import(&mut remote, &options.tables);
     }
     let mut shell = Shell::new(remote, options.format);
     let result = if options.sql.is_none() && io::stdin().is_terminal() {

@@ -6,6 +6,7 @@ use std::time::Instant;
 use slimcluster_script::{Kind, is_among, split};
 
 use super::dump::dump;
+use super::import::Tables;
 use super::output::{Format, Printer, describe};
 use super::remote::Remote;
 use super::request::{Request, is_temporary, writes};
@@ -102,7 +103,7 @@ impl Shell {
             _ if self.has_quit => return Ok(()),
             [Item::Quit] => self.has_quit = true,
             [Item::Display(change)] => self.printer.change(change.clone()).map_err(unprinted)?,
-            [Item::Import(source)] => source.import(&mut self.remote, None)?,
+            [Item::Import(source)] => source.import(&mut self.remote, &Tables::default())?,
             [Item::Dump(pattern)] => dump(&mut self.remote, pattern)?,
             _ => self.send(part)?,
         }

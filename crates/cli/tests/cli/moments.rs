@@ -198,6 +198,7 @@ async fn a_dead_place_shows_in_health_and_holds_no_log() {
     let is_late =
         || cluster.status().problems.iter().any(|it| it.name() == "backup_log_late" && it.text.contains("mount"));
     eventually(3 * PATIENCE, "the problem", async || is_late()).await;
+    eventually(PATIENCE, "its note", async || cluster.kv().get_local("slimcluster/backup/late-since").is_some()).await;
 
     fs::rename(&away, &place).unwrap();
     service.shipped(&backups).await;
@@ -230,4 +231,54 @@ async fn deleted_rows_come_back_while_the_cluster_runs() {
     assert_eq!(file.query_row("SELECT sum(id) FROM t", [], |row| row.get(0)), Ok(6));
     assert_eq!(cli(format!("sql late --write --import old.db --table t --url {url}")).unwrap(), "rows imported: 2\n");
     assert_eq!(db.query::<u64>("SELECT id FROM t", ()).await.unwrap(), [1, 2, 3, 20, 30]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_that_stop_together_ship_their_last_writes_and_a_restore_replaces_old_files() {
+    let (data, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new());
+    let backups = in_folder(data.path());
+    let start =
+        |at| Service::start(shop::node(&network, data.path(), at, Serialization::Protobuf).with(backups.clone()));
+    let nodes: [Service; 3] = tokio::join!(start(1), start(2), start(3)).into();
+    nodes[0].db.migrated().await.unwrap();
+    nodes[0].shipped(&backups).await;
+    for number in 1..=8 {
+        nodes[number as usize % 3].write(number).await;
+    }
+    JoinSet::from_iter(nodes.map(|it| async move { it.cluster.shutdown().await })).join_all().await;
+
+    let directory = data.path().join("n1");
+    assert_says(cli_with(KEY, data.path(), "restore place n1 --force").unwrap_err(), "--replace");
+    slimcluster::storage::StagedRestore::mark(&directory, true).unwrap();
+    assert_says(alone(data.path()).start().await.unwrap_err().to_string(), "has not finished");
+    cli_with(KEY, data.path(), "restore place n1 --force --replace").unwrap();
+    assert!(directory.join("given-up-1/identity").exists());
+    assert_eq!(Service::start(alone(data.path())).await.sums().await, sums_up_to(8));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_return_together_with_their_rowids_and_sequences_and_without_triggers() {
+    const SCHEMA: &str = "CREATE TABLE sale (id INTEGER PRIMARY KEY AUTOINCREMENT);
+        CREATE TABLE line (name TEXT PRIMARY KEY, sale REFERENCES sale); CREATE TABLE tag (name PRIMARY KEY) WITHOUT ROWID;
+        CREATE TABLE stock AS SELECT 9 AS count;
+        CREATE TRIGGER sold AFTER INSERT ON line BEGIN UPDATE stock SET count = count - 1; END;
+        INSERT INTO sale VALUES (1), (2); DELETE FROM sale WHERE id = 2; INSERT INTO tag VALUES ('new');
+        INSERT INTO line (rowid, name, sale) VALUES (1, 'tea', 1), (5, 'milk', 1);";
+    const MISTAKE: &str = "DELETE FROM line; INSERT INTO line VALUES ('salt', NULL); DROP TABLE sale; DROP TABLE tag";
+    let data = tempfile::tempdir().unwrap();
+    Connection::open(data.path().join("old.db")).unwrap().execute_batch(SCHEMA).unwrap();
+    let cluster = alone(data.path()).start().await.unwrap();
+    let db = Database::builder("shop").migration(1, SCHEMA).migration(2, MISTAKE).attach(&cluster).await.unwrap();
+    db.migrated().await.unwrap();
+    let url = cluster.serve_ops("127.0.0.1:0", cluster.admin_router()).await.unwrap();
+    let import = |rest| cli_with(KEY, data.path(), &format!("sql shop --write --url {url} --import {rest}"));
+    assert_eq!(import("old.db --table line --table sale --table tag --no-triggers").unwrap(), "rows imported: 4\n");
+    let lines: Vec<String> = db.query("SELECT rowid || name FROM line ORDER BY rowid", ()).await.unwrap();
+    assert_eq!(lines, ["1salt", "5milk", "6tea"]);
+    let counters = "SELECT count, seq FROM stock, sqlite_sequence WHERE name = 'sale'";
+    assert_eq!(db.query::<(u64, u64)>(counters, ()).await.unwrap(), [(6, 2)]);
+
+    fs::write(data.path().join("line.tsv"), "name,sale\nrice,1\n").unwrap();
+    import("line.tsv").unwrap();
+    assert_eq!(db.query::<(u64, u64)>(counters, ()).await.unwrap(), [(5, 2)]);
 }

@@ -248,6 +248,9 @@ impl<O: ApplyObserver> EventLoop<O> {
             self.network.close_all().await;
         }
         self.shared.inbox.close();
+        if let (Turn::Stopped, Some(workers), Some(raft)) = (end, &self.workers, self.node.raft()) {
+            self.shared.stop.offer_log(workers.reader(), raft.durable_index().min(raft.commit_index())).await;
+        }
         self.workers?.end()
     }
 }

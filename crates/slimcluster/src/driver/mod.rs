@@ -62,5 +62,5 @@ pub use net::rehearse;
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Attached, Note, Shared, View};
 pub(crate) use start::{random_u128, start};
-pub(crate) use stop::{OwnServer, StopPhase};
+pub(crate) use stop::{FinalLog, OwnServer, StopPhase};
 pub(crate) use timings::Timings;

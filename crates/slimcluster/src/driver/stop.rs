@@ -1,6 +1,6 @@
 //! The phases of a stop. A server beside the node must end first, because its requests need a living node.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
@@ -8,7 +8,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::inbox::Request;
 use super::shared::Shared;
-use crate::log;
+use crate::storage::StorageReader;
+use crate::{Index, log};
 
 /// A node passes these phases in order. It skips some if it has no server, leaves the cluster, or is aborted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +31,17 @@ pub(crate) struct Stop {
     phase: watch::Sender<StopPhase>,
     /// How many servers must end before the node.
     servers: watch::Sender<usize>,
+    began: OnceLock<Instant>,
+    /// Each receiver is a [`LastRead`](crate::LastRead).
+    pub final_log: watch::Sender<Option<FinalLog>>,
+}
+
+/// The log of a node whose core has stopped in order.
+#[derive(Clone)]
+pub(crate) struct FinalLog {
+    pub reader: Arc<dyn StorageReader>,
+    pub committed: Index,
+    pub until: Instant,
 }
 
 impl Stop {
@@ -44,8 +56,17 @@ impl Stop {
         async move { drop(current.wait_for(|current| *current >= phase).await) }
     }
 
+    /// Keeps the log open until its last readers are done, or their time is over.
+    pub(super) async fn offer_log(&self, reader: Arc<dyn StorageReader>, committed: Index) {
+        let until = *self.began.get_or_init(Instant::now) + LAST_READS_END_BY;
+        self.final_log.send_replace(Some(FinalLog { reader, committed, until }));
+        let _ = timeout_at(until, self.final_log.closed()).await;
+        self.final_log.send_replace(None);
+    }
+
     /// Several threads may stop a node at the same time, so an earlier phase is ignored.
     pub(super) fn advance_to(&self, phase: StopPhase) {
+        self.began.get_or_init(Instant::now);
         self.phase.send_if_modified(|current| std::mem::replace(current, phase.max(*current)) < phase);
     }
 }
@@ -103,6 +124,8 @@ pub(super) async fn stop_after_servers(shared: Arc<Shared>) {
     let _ = shared.inbox.push(Request::Shutdown);
 }
 
+/// The disks need the rest of the ten seconds.
+const LAST_READS_END_BY: Duration = Duration::from_secs(8);
 /// Leader tasks get 3 s to end, and the next leader an election timeout to catch up.
 const TRANSFER_MAX: Duration = Duration::from_secs(4);
 /// The stopping node answers the requests that still wait for a quorum after this time.

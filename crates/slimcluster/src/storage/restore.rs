@@ -36,6 +36,15 @@ impl StagedRestore {
         staging::is_blank(directory).map_err(io::Error::other)
     }
 
+    /// Notes in the directory that a restore has begun, or takes that back. No node starts there until a restore is
+    /// committed, so an interrupted one never leads to an empty cluster. Returns whether the mark was set before.
+    ///
+    /// # Errors
+    /// Like [`StagedRestore::is_blank`].
+    pub fn mark(directory: &Path, is_begun: bool) -> io::Result<bool> {
+        staging::mark(directory, is_begun).map_err(io::Error::other)
+    }
+
     /// Writes the state for the node `node_name`. A node without a cluster may run on the directory meanwhile.
     ///
     /// # Errors
@@ -91,6 +100,14 @@ impl StagedRestore {
     /// The uuid of the restored cluster. Each restore has a new one.
     pub fn uuid(&self) -> ClusterUuid {
         self.uuid
+    }
+
+    /// Like [`StagedRestore::commit`], but moves present data into a folder such as `given-up-1` of the directory.
+    ///
+    /// # Errors
+    /// Like [`StagedRestore::is_blank`].
+    pub fn replace(self) -> io::Result<()> {
+        self.staging.replace().map_err(io::Error::other)
     }
 
     /// Makes this state that of the directory.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use slimcluster_core::Durability;
 use slimcluster_wal::file_system::{Caveat, caveat};
+use slimcluster_wal::staging::unfinished;
 use slimcluster_wal::{Disk, FreshIds, Options, StdDisk};
 
 use super::{OpenOptions, Opened, Storage, StorageError};
@@ -42,6 +43,12 @@ impl Storage for Wal {
                 "the data directory {path} cannot be opened ({error}): name one that this user may write"
             ))
         })?;
+        if let Some(trace) = unfinished(&self.directory).map_err(|error| StorageError::Failed(error.to_string()))? {
+            return Err(StorageError::Failed(format!(
+                "a restore into {path} has not finished: run it again. To start without it, delete {}",
+                trace.display()
+            )));
+        }
         match caveat(&self.directory) {
             Some(caveat @ Caveat::LocalLock(_)) => log!(WARN, "the data directory {path}: {caveat}"),
             Some(caveat) => log!(INFO, "the data directory {path}: {caveat}"),

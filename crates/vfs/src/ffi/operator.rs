@@ -75,9 +75,17 @@ impl<'a> OperatorConnection<'a> {
 
     /// Unlike the pragma, this also works within a transaction.
     pub fn enforce_foreign_keys(&self, is_on: bool) -> Result<(), SqliteError> {
+        self.switch(SQLITE_DBCONFIG_ENABLE_FKEY, is_on)
+    }
+
+    pub fn fire_triggers(&self, is_on: bool) -> Result<(), SqliteError> {
+        self.switch(SQLITE_DBCONFIG_ENABLE_TRIGGER, is_on)
+    }
+
+    fn switch(&self, setting: c_int, is_on: bool) -> Result<(), SqliteError> {
         let no_answer = ptr::null_mut::<c_int>();
-        // SAFETY: the connection is open, and this setting takes these arguments.
-        self.0.check(unsafe { sqlite3_db_config(self.0.0, SQLITE_DBCONFIG_ENABLE_FKEY, c_int::from(is_on), no_answer) })
+        // SAFETY: the connection is open, and the settings of both callers take these arguments.
+        self.0.check(unsafe { sqlite3_db_config(self.0.0, setting, c_int::from(is_on), no_answer) })
     }
 
     /// Whether a deferred foreign key would fail a commit now.

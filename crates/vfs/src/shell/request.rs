@@ -105,6 +105,7 @@ fn run(shells: &Arc<Shells>, upload: Upload, answer: &mpsc::Sender<Vec<u8>>, tal
             let (wanted, handle, body) = table::plan(replica, head, file.path())?;
             let request = request(Mode::Write, wanted.shell.clone(), &body);
             request.run(&handle, tally).map_err(|stop| wanted.with_remedy(stop))?;
+            tally.kept.direct = tally.kept.direct.saturating_sub(wanted.sequences);
         }
         Upload::File(file) => fill(replica, file)?,
     }

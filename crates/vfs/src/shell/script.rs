@@ -46,7 +46,7 @@ pub(super) struct Request<'a> {
 
 impl Request<'_> {
     pub fn run(&self, handle: &Handle, tally: &mut Tally) -> Result<(), Stop> {
-        let Wishes { whole, hold_writers, .. } = self.wishes.clone().unwrap_or_default();
+        let Wishes { whole, hold_writers, no_triggers, .. } = self.wishes.clone().unwrap_or_default();
         let (step_began, is_stuck) = (Cell::new(None), Cell::new(false));
         let is_unwanted = || {
             // The size of a body does not foretell a slow statement.
@@ -56,6 +56,7 @@ impl Request<'_> {
         };
         let connection = OperatorConnection::new(handle, self.room.value_bytes_max(), &is_unwanted);
         connection.enforce_foreign_keys(true)?;
+        connection.fire_triggers(!no_triggers)?;
         let is_large = whole && !hold_writers && self.body.bytes >= LARGE_BYTES;
         if self.mode != Mode::Read {
             connection.take_turns(if hold_writers || is_large { TIME_MAX } else { Duration::ZERO });

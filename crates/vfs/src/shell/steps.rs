@@ -21,6 +21,7 @@ pub(super) struct Wishes {
     pub trial: bool,
     /// Other writers wait as long as it takes.
     pub hold_writers: bool,
+    pub no_triggers: bool,
 }
 
 #[derive(Deserialize)]

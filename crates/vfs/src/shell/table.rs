@@ -1,4 +1,4 @@
-//! Brings the rows of one table back from a SQLite file, in one transaction. It never changes a present row.
+//! Brings the rows of tables back from a SQLite file, in one transaction. It never changes a present row.
 
 use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt as _;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::json;
-use slimcluster_script::quoted;
+use slimcluster_script::{is_among, quoted, words};
 
 use super::connections;
 use super::script::Mode;
@@ -23,8 +23,33 @@ const ASIDE: &str = "--into NEW_TABLE copies the rows beside it, for your own SQ
 #[derive(Deserialize)]
 pub(super) struct Wanted {
     pub shell: Option<Wishes>,
-    table: String,
+    table: Names,
     into: Option<String>,
+    /// The plan changes this many rows of `sqlite_sequence`, which are no imported rows.
+    #[serde(skip)]
+    pub sequences: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Names {
+    One(String),
+    Several(Vec<String>),
+}
+
+/// The statements for all tables, in the order in which they run. So the tables may refer to each other.
+#[derive(Default)]
+struct Plan {
+    /// Each one counts the present rows of a table that differ from the file.
+    counts: Vec<String>,
+    definitions: Vec<String>,
+    /// The rows of dropped tables. They come before any trigger of a present table can look for them.
+    whole: Vec<String>,
+    /// The triggers of dropped tables have had their effects on those rows already.
+    triggers: Vec<String>,
+    lost: Vec<String>,
+    /// Each pair changes exactly one row.
+    sequences: Vec<[String; 2]>,
 }
 
 /// A connection with the file as the schema `file`.
@@ -32,7 +57,7 @@ struct Both(Handle);
 
 /// Returns a connection that has the file, and the steps for it.
 pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), Stop> {
-    let wanted: Wanted =
+    let mut wanted: Wanted =
         serde_json::from_slice(head).map_err(|it| Stop::new(format!("the first line is malformed: {it}")))?;
     let checked = transfer::checked_source(path).map(drop);
     transfer::remove_companions(path);
@@ -41,7 +66,18 @@ pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(
     let both = Both(connections::open(replica, Mode::Write)?);
     let escaped: String = path.as_os_str().as_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
     both.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs=unix' AS file"))?;
-    let steps: String = both.statements(&wanted)?.iter().map(|sql| format!("{}\n", json!({ "sql": sql }))).collect();
+    let mut plan = Plan::default();
+    match &wanted.table {
+        Names::One(table) => both.add(&mut plan, table, wanted.into.as_deref())?,
+        Names::Several(tables) if tables.len() > 1 && wanted.into.is_some() => {
+            return Err(Stop::new("--into takes only one table"));
+        }
+        Names::Several(tables) => {
+            tables.iter().try_for_each(|table| both.add(&mut plan, table, wanted.into.as_deref()))?
+        }
+    }
+    wanted.sequences = plan.sequences.len() as u64;
+    let steps: String = plan.into_statements().iter().map(|sql| format!("{}\n", json!({ "sql": sql }))).collect();
     let mut body = Journal::new(Arc::clone(replica));
     body.write(0, steps.as_bytes()).map_err(Stop::new)?;
     Ok((wanted, both.0, body))
@@ -53,8 +89,17 @@ impl Wanted {
     }
 }
 
+impl Plan {
+    fn into_statements(self) -> Vec<String> {
+        let Plan { counts, definitions, whole, triggers, lost, sequences } = self;
+        let count = counts.iter().fold("SELECT 0".to_owned(), |sum, count| format!("{sum} + ({count})"));
+        let begin = vec![count, "BEGIN IMMEDIATE".to_owned(), "PRAGMA defer_foreign_keys = ON".to_owned()];
+        [begin, definitions, whole, sequences.concat(), triggers, lost, vec!["COMMIT".to_owned()]].concat()
+    }
+}
+
 impl Both {
-    fn statements(&self, Wanted { table, into, .. }: &Wanted) -> Result<Vec<String>, Stop> {
+    fn add(&self, plan: &mut Plan, table: &str, into: Option<&str>) -> Result<(), Stop> {
         let (name, text) = (quoted(table, '"'), quoted(table, '\''));
         let schema = |of: &str, kinds: &str| {
             self.values(&format!(
@@ -73,20 +118,30 @@ impl Both {
         };
         let (all, keys) = (columns("1")?, columns("pk")?);
         let list = all.join(", ");
-        let select = format!("SELECT {list} FROM file.{name} AS old");
         // A table may say ON CONFLICT REPLACE. Only then is that overruled, because the clause also binds its triggers.
         let present_definition = schema("main", "'table'")?.pop();
         let resolves = present_definition.as_ref().is_some_and(|sql| sql.to_uppercase().contains("CONFLICT"));
         let verb = if resolves { "INSERT OR ABORT" } else { "INSERT" };
-        let insert = |target: &str| format!("{verb} INTO main.{target} ({list}) {select}");
-        let mut statements = Vec::new();
-        let changes = if let Some(into) = into.as_ref().map(|into| quoted(into, '"')) {
-            vec![format!("CREATE TABLE main.{into} AS {select} WHERE 0"), insert(&into)]
-        } else if definition.starts_with("CREATE VIRTUAL") {
+        let insert = |target: &str, list: &str| {
+            format!("{verb} INTO main.{target} ({list}) SELECT {list} FROM file.{name} AS old")
+        };
+        let rowid = self.hidden_rowid("file", table)?;
+        let with_rowid = rowid.map_or(list.clone(), |rowid| format!("{rowid}, {list}"));
+        if let Some(into) = into.map(|into| quoted(into, '"')) {
+            plan.definitions.push(format!("CREATE TABLE main.{into} AS SELECT {list} FROM file.{name} WHERE 0"));
+            plan.whole.push(insert(&into, &with_rowid));
+            return Ok(());
+        }
+        if words(present_definition.as_ref().unwrap_or(&definition)).any(|word| is_among(word, "autoincrement")) {
+            plan.sequences.extend(self.sequence(table)?);
+        }
+        if definition.starts_with("CREATE VIRTUAL") {
             return Err(Stop::new(format!("{table:?} is a virtual table. {ASIDE}")));
         } else if present_definition.is_none() {
-            // The triggers have had their effects already.
-            [vec![definition, insert(&name)], schema("file", "'index', 'trigger'")?].concat()
+            // A foreign key may need a unique index of its parent.
+            plan.definitions.extend([vec![definition], schema("file", "'index'")?].concat());
+            plan.whole.push(insert(&name, &with_rowid));
+            plan.triggers.extend(schema("file", "'trigger'")?);
         } else if keys.is_empty() {
             return Err(Stop::new(format!("{table:?} has no primary key, so its lost rows cannot be told. {ASIDE}")));
         } else {
@@ -94,11 +149,55 @@ impl Both {
                 let [new, old] = ["new", "old"].map(|of| format!("{of}.{}", columns.join(&format!(", {of}."))));
                 format!("EXISTS (SELECT 1 FROM main.{name} AS new WHERE ({new}) IS ({old}))")
             };
-            let differs = format!("{} AND NOT {}", present(&keys), present(&all));
-            statements.push(format!("SELECT count(*) FROM file.{name} AS old WHERE {differs}"));
-            vec![format!("{} WHERE NOT {}", insert(&name), present(&keys))]
-        };
-        Ok([statements, vec!["BEGIN IMMEDIATE".to_owned()], changes, vec!["COMMIT".to_owned()]].concat())
+            let has_key = present(&keys);
+            plan.counts
+                .push(format!("SELECT count(*) FROM file.{name} AS old WHERE {has_key} AND NOT {}", present(&all)));
+            // A row gets a new rowid only if another row has taken its old one.
+            if let Some(rowid) = rowid
+                && self.hidden_rowid("main", table)? == Some(rowid)
+            {
+                let is_taken = present(&[rowid.to_owned()]);
+                plan.lost.push(format!("{} WHERE NOT {has_key} AND NOT {is_taken}", insert(&name, &with_rowid)));
+            }
+            plan.lost.push(format!("{} WHERE NOT {has_key}", insert(&name, &list)));
+        }
+        Ok(())
+    }
+
+    /// A name for the rowid of a table, if it has one that is no column. A full-text index may refer to it.
+    fn hidden_rowid(&self, schema: &str, table: &str) -> Result<Option<&'static str>, Stop> {
+        let arguments = format!("({}, '{schema}')", quoted(table, '\''));
+        let has = |rows: String| self.value(&format!("SELECT EXISTS (SELECT 1 FROM {rows})")).map(|found| found == "1");
+        // A primary key without an index is the rowid.
+        if has(format!("pragma_table_info{arguments} WHERE pk"))?
+            && !has(format!("pragma_index_list{arguments} WHERE origin = 'pk'"))?
+        {
+            return Ok(None);
+        }
+        for rowid in ["rowid", "_rowid_", "oid"] {
+            if !has(format!("pragma_table_xinfo{arguments} WHERE name = '{rowid}' COLLATE NOCASE"))? {
+                // This fails for a table WITHOUT ROWID.
+                let probe = self.value(&format!("SELECT {rowid} FROM {schema}.{} LIMIT 0", quoted(table, '"')));
+                return Ok(probe.ok().and(Some(rowid)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Raises the counter of `AUTOINCREMENT` to that of the file, which also remembers the ids of deleted rows.
+    fn sequence(&self, table: &str) -> Result<Option<[String; 2]>, Stop> {
+        if self.value("SELECT name FROM file.sqlite_master WHERE name = 'sqlite_sequence'")?.is_empty() {
+            return Ok(None);
+        }
+        let is_own = format!("name = {} COLLATE NOCASE", quoted(table, '\''));
+        let old = format!("(SELECT coalesce(max(seq), 0) FROM file.sqlite_sequence WHERE {is_own})");
+        Ok(Some([
+            format!("UPDATE main.sqlite_sequence SET seq = max(seq, {old}) WHERE {is_own}"),
+            format!(
+                "INSERT INTO main.sqlite_sequence SELECT name, {old} FROM main.sqlite_master WHERE type = 'table' \
+                 AND {is_own} AND NOT EXISTS (SELECT 1 FROM main.sqlite_sequence WHERE {is_own})"
+            ),
+        ]))
     }
 
     fn value(&self, sql: &str) -> Result<String, Stop> {

@@ -41,11 +41,13 @@ async fn former_shippers_and_failed_writes_leave_every_moment_reachable() {
 }
 
 #[tokio::test]
-async fn a_restore_ends_before_the_first_later_date_even_if_dates_go_back() {
+async fn a_date_that_occurs_twice_is_refused_with_both_entries() {
     for count in 1..5 {
         let world = world(0, [11, 12, 12, 20, 12, 13, 21]).await;
         world.ship(&mut world.tail().await.unwrap(), count).await.unwrap();
-        for (time, index) in [(12, 4), (13, 4), (20, 7), (21, 8)] {
+        let error = world.reach(Some(13)).await.unwrap_err().to_string();
+        assert!(error.contains("--entry 4`") && error.contains("--entry 7`"), "{error}");
+        for (time, index) in [(11, 2), (21, 8)] {
             assert_eq!(world.reach(Some(time)).await, Ok((FOUNDED, index)), "{count} {time}");
         }
     }
@@ -114,7 +116,26 @@ async fn the_log_leads_past_a_base_that_is_incomplete_or_has_too_early_a_date() 
     world.attempt(Series::Bases, Some("b")).await.unwrap();
     world.commit_at(40);
     world.ship(&mut tail, 1).await.unwrap();
-    assert_eq!(world.reach(Some(25)).await, Ok((FOUNDED, 2)));
+    assert_eq!(world.reach(Some(12)).await, Ok((FOUNDED, 1)));
+    assert_eq!(world.reach(Some(35)).await, Ok((FOUNDED, 4)));
     world.objects().by_path.retain(|path, _| !path.starts_with("base-chunks"));
     assert_eq!(world.reach(None).await, Ok((FOUNDED, 5)));
+}
+
+#[tokio::test]
+async fn a_date_needs_only_a_short_piece_of_the_list() {
+    let mut world = world(0, []).await;
+    let mut tail = world.tail().await.unwrap();
+    for minute in 1..=400 {
+        world.commit_at(60 * minute);
+        world.ship(&mut tail, 1).await.unwrap();
+        if minute % 20 == 0 {
+            world.attempt(Series::Bases, Some("a")).await.unwrap();
+        }
+    }
+    for minute in [5, 205, 395] {
+        world.objects().parts_listed = 0;
+        assert_eq!(world.reach(Some(60 * minute)).await, Ok((FOUNDED, minute + 1)));
+        assert!(world.objects().parts_listed <= 40);
+    }
 }

@@ -190,3 +190,28 @@ async fn the_place_stops_growing() {
     assert_eq!(weeks[6], weeks[7]);
     assert_eq!(model.world.repository(false).parts(FOUNDED, 0).await, Ok(Vec::new()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn hours_with_a_wrong_date_make_retention_keep_neither_less_nor_more() {
+    let mut counts = Vec::new();
+    for error in [0, 400 * DAY as i64, -400 * DAY as i64] {
+        let mut model = Model::new(0).await;
+        for step in 0..7 * WEEK / STEP {
+            model.step().await;
+            let right = model.world.time;
+            for hour in (1..6).take_while(|_| step == 20) {
+                model.world.commit_at((right + hour * HOUR).saturating_add_signed(error));
+                model.world.ship(&mut model.tail, 1).await.unwrap();
+                model.world.back_up("e").await.unwrap();
+                model.make_base().await;
+            }
+            model.world.time = right;
+            // Those five count among the newest seven.
+            model.world.keep.newest = 1;
+            model.check(step).await;
+            model.world.keep = Keep::DEFAULT;
+        }
+        counts.push(model.world.objects().by_path.keys().filter(|path| !path.contains("chunks")).count());
+    }
+    assert_eq!(counts, [counts[0]; 3]);
+}

@@ -3,7 +3,7 @@
 use tokio::time::sleep;
 
 use super::world::{FOUNDED, PAUSE, World};
-use crate::repository::{Claim, Pulse, Standing};
+use crate::repository::{Claim, Pulse, Silence, Standing};
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_tells_a_cluster_on_copied_disks_from_one_late_heartbeat() {
@@ -50,5 +50,22 @@ async fn a_place_is_lost_if_it_lacks_the_recorded_backup_and_all_later_ones() {
     for content in [older, Default::default()] {
         world.objects().by_path = content;
         assert!(look(world.last()).await.1);
+    }
+}
+
+#[tokio::test]
+async fn heartbeats_go_on_while_the_store_replaces_no_object_and_return_to_the_old_one() {
+    let world = World::new(0, 1);
+    let (reader, mut pulse) = (world.repository(false), Pulse::new());
+    for is_locked in [false, true, true, true, true, false] {
+        world.objects().is_locked = is_locked;
+        let (silence, before) =
+            (Silence::begin(&reader).await.unwrap(), world.objects().by_path.get("heartbeat").cloned());
+        assert_eq!(silence.check(&reader).await, Ok(()));
+        assert_eq!(pulse.beat(&world.repository(false), FOUNDED, "n1", None, PAUSE).await, Ok(None));
+        silence.check(&reader).await.unwrap_err();
+        assert_eq!(pulse.refusal().is_some(), is_locked);
+        assert_eq!(world.objects().by_path.get("heartbeat") == before.as_ref(), is_locked);
+        assert!(world.count() <= 2);
     }
 }

@@ -14,7 +14,7 @@ use slimcluster::{Index, Term, WallTime};
 use tokio::time::sleep;
 
 use crate::error::{BackupError, Result};
-use crate::place::{Object, Place};
+use crate::place::{Between, Object, Place};
 use crate::repository::*;
 
 pub const HOUR: u64 = 3_600;
@@ -29,6 +29,8 @@ pub struct Objects {
     pub count_max: usize,
     pub garbles: Option<&'static str>,
     pub chunks_read: usize,
+    pub parts_listed: usize,
+    pub is_locked: bool,
 }
 
 struct Simulated {
@@ -65,6 +67,13 @@ impl Place for Simulated {
         })
     }
 
+    fn replace<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<Option<BackupError>>> {
+        let is_locked = self.objects.lock().unwrap().is_locked;
+        Box::pin(async move {
+            if is_locked { Ok(Some(BackupError::local("locked"))) } else { self.put(path, bytes).await.map(|()| None) }
+        })
+    }
+
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
         self.call(move |objects| {
             objects.chunks_read += usize::from(path.starts_with("chunks"));
@@ -75,13 +84,16 @@ impl Place for Simulated {
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        after: &'a str,
+        names: &'a Between,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>> {
         self.call(move |objects| {
-            let inside =
-                objects.by_path.range(folder.max(after).to_owned()..).take_while(|it| it.0.starts_with(folder));
-            inside.for_each(|(path, it)| visit(Object { path: path.clone(), bytes: it.0.len() as u64, version: it.1 }));
+            let folder = format!("{folder}/");
+            let inside = objects.by_path.range(folder.clone()..).take_while(|it| it.0.starts_with(&folder));
+            for (path, (bytes, version)) in inside.filter(|it| names.contains(&it.0[folder.len()..])) {
+                objects.parts_listed += usize::from(folder.starts_with("log/"));
+                visit(Object { path: path.clone(), bytes: bytes.len() as u64, version: *version });
+            }
             Ok(())
         })
     }
@@ -132,9 +144,11 @@ impl Source for Holder<'_> {
         if self.world.holder.get() == self.token { Ok(()) } else { Err(BackupError::local("lost")) }
     }
 
-    async fn export(&self) -> Result<(u64, Date, Vec<Section>)> {
+    async fn export(&self) -> Result<Exported> {
         let chunks: Vec<_> = self.state.bytes().map(|letter| Ok(vec![letter])).collect();
-        Ok((self.world.log.len() as u64, Date::of_seconds(self.world.time), vec![stream::iter(chunks).boxed_local()]))
+        let World { log, time, .. } = self.world;
+        let (chain, sections) = (log.last().map_or(0, Run::chain_end), vec![stream::iter(chunks).boxed_local()]);
+        Ok(Exported { index: log.len() as u64, date: Date::of_seconds(*time), chain, sections })
     }
 
     async fn record(&self, made: &Made) -> Result<()> {
@@ -145,7 +159,15 @@ impl Source for Holder<'_> {
 impl World {
     pub fn new(seed: u64, keep: usize) -> World {
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let objects = Objects { by_path: BTreeMap::new(), rng, count_max: usize::MAX, garbles: None, chunks_read: 0 };
+        let objects = Objects {
+            by_path: BTreeMap::new(),
+            rng,
+            count_max: usize::MAX,
+            garbles: None,
+            chunks_read: 0,
+            parts_listed: 0,
+            is_locked: false,
+        };
         let objects = Arc::new(Mutex::new(objects));
         World {
             objects,
@@ -259,7 +281,7 @@ impl World {
     /// The history and the entry that a restore reaches.
     pub async fn reach(&self, time: Option<u64>) -> Result<(u128, u64)> {
         let repository = self.repository(false);
-        let route = repository.route(None, time.map(Date::of_seconds)).await?;
+        let route = repository.route(None, time.map(Date::of_seconds).map(Until::Date)).await?;
         repository.download(&route.manifest).try_concat().await?;
         Ok((route.manifest.origin.uuid, repository.follow(&route, async |_, _| Ok(())).await?.index))
     }

@@ -1,0 +1,25 @@
+//! Logs how far a long verification has come.
+
+use std::time::Duration;
+
+use slimcluster::log;
+use tokio::time::Instant;
+
+const SHOW_EVERY: Duration = Duration::from_secs(5);
+
+pub(crate) struct Meter {
+    shown: Instant,
+}
+
+impl Meter {
+    pub fn new() -> Meter {
+        Meter { shown: Instant::now() }
+    }
+
+    pub fn show(&mut self, done: usize, all: usize, units: &str) {
+        if self.shown.elapsed() >= SHOW_EVERY {
+            self.shown = Instant::now();
+            log!(INFO, "read {done} of {all} {units}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Ships the rest of the log when a node stops in order.
+//!
+//! Each node does this for itself, after it has answered its last command. It cannot leave that to the holder of the
+//! lock: if all nodes stop together, that one may go first, and no majority is left to choose another. Parts may
+//! overlap, so no lock is needed.
+
+use std::cell::Cell;
+
+use slimcluster::storage::Run;
+use slimcluster::{Index, log};
+use tokio::time::{Instant, timeout_at};
+
+use super::shipper::PART_BYTES;
+use crate::error::{BackupError, Result};
+use crate::repository::{Part, Repository, Series, Tail, whole_after};
+use crate::scheduling::{Access, Context};
+
+pub(super) async fn run(context: &Context, repository: &Repository, deadline: Instant) {
+    let shipped = Cell::new(None);
+    let late = |_| Err(BackupError::local("the time for a stop is over"));
+    let Err(reason) = timeout_at(deadline, ship_rest(context, repository, &shipped)).await.unwrap_or_else(late) else {
+        return;
+    };
+    let last = context.cluster.status().commit_index;
+    let missing = match shipped.get() {
+        Some(shipped) => format!("lacks the entries {} to {last}", shipped + 1),
+        None => format!("may lack the newest entries, up to {last}"),
+    };
+    log!(
+        ERROR,
+        node = context.cluster.node_name(),
+        "the backup target {missing}, unless another node ships them: {reason}. Keep the data directories, because a \
+         restore would lose these writes"
+    );
+}
+
+async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Option<u64>>) -> Result<()> {
+    let uuid = context.uuid()?;
+    if !context.has(Access::First) {
+        return Err(BackupError::local("this node does not know the target as its own"));
+    }
+    let index_of = |series| Some(context.last(series).filter(|made| made.is_of(uuid))?.index);
+    let [base, backup] = [Series::Bases, Series::Backups].map(index_of);
+    let start = base.max(backup).ok_or_else(|| BackupError::local("the first backup is not finished"))?;
+    let (.., parts) = tokio::try_join!(
+        context.check_not_lost(repository),
+        repository.check_owner(uuid),
+        repository.parts(uuid, base.unwrap_or(start).saturating_sub(1))
+    )?;
+    if whole_after(&parts) > Some(start) {
+        return Err(BackupError::local("the log has a gap, and no base after it"));
+    }
+    let mut tail = Tail::find(repository, uuid, start, &parts).await?;
+    loop {
+        shipped.set(Some(tail.last));
+        let log = context.cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?;
+        if log.is_none() && tail.last < start {
+            tail.skip_to(start);
+            continue;
+        }
+        let log = log.ok_or_else(|| BackupError::local("this node has freed them"))?;
+        if log.runs.is_empty() && !log.has_more {
+            shipped.set(None);
+            return check_descent(context, repository, &parts).await;
+        }
+        tail.append(repository, &log.runs).await?;
+    }
+}
+
+/// A target that is ahead of this node has got those entries from another node, or before a rollback of all disks.
+async fn check_descent(context: &Context, repository: &Repository, parts: &[Part]) -> Result<()> {
+    let last = context.cluster.status().applied_index;
+    let Some(part) = parts.iter().find(|part| (part.first..=part.last).contains(&last.0)) else { return Ok(()) };
+    let own = context.cluster.committed_log(last.prev(), 0).await.map_err(BackupError::local)?;
+    let chain = |runs: &[Run]| runs.iter().find_map(|run| run.chain_at(last));
+    match own.and_then(|log| chain(&log.runs)) {
+        Some(own) if Some(own) != chain(&repository.runs_of(context.uuid()?, part).await?) => {
+            Err(repository.has_other_log())
+        }
+        _ => Ok(()),
+    }
+}
