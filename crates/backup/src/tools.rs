@@ -169,7 +169,7 @@ impl Backups {
     /// time and the index of the last restored entry.
     ///
     /// If the cluster has written a heartbeat in the last ten minutes, the call first waits up to a minute for another.
-    /// If the call fails or is interrupted after that check, no node starts on the directory until a restore succeeds.
+    /// If the call is interrupted, or fails after that check, no node starts on the directory until a restore succeeds.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the directory has data, the cluster may live, or the target lacks that moment.
@@ -184,7 +184,7 @@ impl Backups {
             let repository = self.open_with(Patience::of_tools())?;
             thread::run(async move || {
                 let find_route = async || repository.route(name.as_deref(), until).await;
-                let mut route = find_route().await?;
+                let is_new = !directory.exists();
                 if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? && !replaces {
                     let remedy = "move it aside with --replace, or name an empty directory";
                     return Err(BackupError::Refused(format!(
@@ -194,18 +194,21 @@ impl Backups {
                 }
                 let mark = |is_begun| StagedRestore::mark(&directory, is_begun).map_err(BackupError::local);
                 let was_begun = mark(true)?;
-                let cluster_id = cluster_id.filter(|id| *id != route.manifest.origin.cluster_id);
-                let mut silence = None;
-                if !is_forced && cluster_id.is_none() {
-                    let confirmed = confirm_loss(&repository, &route.manifest).await;
-                    if let Err(BackupError::Refused(_)) = confirmed {
-                        // A node on this directory may join the living cluster.
-                        mark(was_begun)?;
+                let prepared = async {
+                    let route = find_route().await?;
+                    if is_forced || cluster_id.as_ref().is_some_and(|id| *id != route.manifest.origin.cluster_id) {
+                        return Ok((route, None));
                     }
-                    silence = Some(confirmed?);
+                    let silence = confirm_loss(&repository, &route.manifest).await?;
                     // A stopping cluster may have shipped more.
-                    route = find_route().await?;
-                }
+                    Ok((find_route().await?, Some(silence)))
+                };
+                // A refused call leaves everything as it was. A node on this directory may join the living cluster.
+                let (route, silence) = prepared.await.inspect_err(|error| {
+                    if !matches!(error, BackupError::Place(_)) && mark(was_begun).is_ok() && is_new {
+                        let _ = std::fs::remove_dir(&directory);
+                    }
+                })?;
                 let node = &route.manifest.origin.node;
                 let target = Target { directory, node: node.clone(), cluster_id };
                 let (staged, reached) = restoring::stage(&repository, &route, target, &**progress.0).await?;

@@ -21,18 +21,21 @@ pub(crate) struct Leap {
 impl Leap {
     /// The leap that is still in doubt for a new backup at `time`, after the `earlier` ones.
     pub(super) fn before(time: u64, earlier: &[Facts]) -> Option<Leap> {
-        let previous = earlier.iter().filter(|it| it.time <= time).max_by_key(|it| it.time)?;
-        if time - previous.time > LEAP_MIN {
-            return Some(Leap { from: previous.time, to: time });
-        }
-        previous.details?.leap.filter(|leap| time.saturating_sub(leap.to) < GRACE)
+        let previous = earlier.iter().rfind(|it| it.time <= time)?;
+        let own = Leap { from: previous.time, to: time };
+        let doubted = previous.details.and_then(|it| it.leap).filter(|leap| time.saturating_sub(leap.to) < GRACE);
+        doubted.into_iter().chain([own]).filter(|leap| leap.seconds() > LEAP_MIN).max_by_key(|leap| leap.seconds())
+    }
+
+    fn seconds(self) -> u64 {
+        self.to.saturating_sub(self.from)
     }
 }
 
 /// The time from which ages count. It is that of the backup before the newest one, so one date alone makes nothing old.
 pub(super) fn now(all: &[Facts]) -> Option<u64> {
     let [.., previous, new] = all else { return None };
-    let doubted = new.details.and_then(|details| details.leap).map_or(0, |leap| leap.to.saturating_sub(leap.from));
+    let doubted = new.details.and_then(|details| details.leap).map_or(0, Leap::seconds);
     Some(previous.time.min(new.time.saturating_sub(doubted)))
 }
 

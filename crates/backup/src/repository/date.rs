@@ -27,8 +27,15 @@ pub(super) enum Step {
 const PAUSE_MICROS: u64 = 120 * MICROS;
 /// The clocks of two leaders may differ by this much.
 pub(super) const SKEW_MICROS: u64 = MICROS;
+/// The lock of the shipper alone causes two entries per second.
+const SKIP_MICROS: u64 = 3 * MICROS;
 
 impl Date {
+    /// Whether two adjacent entries are further apart than in a running cluster.
+    pub(super) fn skips_to(self, next: Date) -> bool {
+        next.0.saturating_sub(self.0) > SKIP_MICROS
+    }
+
     pub(super) fn step_to(self, next: Date) -> Step {
         if next.0.saturating_sub(self.0) > PAUSE_MICROS {
             Step::Pause

@@ -129,8 +129,9 @@ impl Tail {
         while let Some(first) = runs.first().map(Date::of) {
             let mut latest = first;
             let is_steady = |run: &&Run| {
+                let skips = latest.skips_to(Date::of(run));
                 latest = latest.max(Date::of(run));
-                [first, latest].iter().all(|date| date.step_to(Date::of(run)) == Step::Steady)
+                !skips && [first, latest].iter().all(|date| date.step_to(Date::of(run)) == Step::Steady)
             };
             let steady;
             (steady, runs) = runs.split_at(runs.iter().take_while(is_steady).count());

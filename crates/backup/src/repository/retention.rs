@@ -121,10 +121,11 @@ impl Facts {
         self.uuid == uuid || ClusterUuid(self.uuid).succeeds(ClusterUuid(uuid))
     }
 
-    /// Whether the disks of the cluster went back to a time before an `earlier` backup.
+    /// Whether the disks of the cluster went back to a time before an `earlier` backup. One that the cluster has
+    /// never recorded looks the same.
     fn has_forgotten(&self, earlier: &Facts) -> bool {
         let parent = |it: &Facts| Some(it.details?.descent?.parent);
-        self.index < earlier.index || parent(self).is_some_and(|own| Some(own) < parent(earlier))
+        self.index < earlier.index || parent(self).is_some_and(|own| Some(own) <= parent(earlier))
     }
 
     /// Version 1 did not say, so its backups count like those of the present schedule.

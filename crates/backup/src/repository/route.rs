@@ -14,7 +14,7 @@ use super::lines::{Line, Start};
 use super::log::Part;
 use super::manifest::{Contents, Manifest, Name, Series};
 use super::objects::Repository;
-use super::timeline::{Location, Stretch, Timeline, future};
+use super::timeline::{Location, Stretch, Timeline};
 use crate::error::{BackupError, Result};
 
 /// Where a restore ends.
@@ -112,12 +112,12 @@ impl Repository {
                 let (near, before) = if is_thorough || repeats { (history, None) } else { around(history, at) };
                 lines.extend(self.lines(near, before, false).await?);
             }
-            let mut witnesses = vec![future()];
+            let (mut witnesses, mut noted) = (Vec::new(), Vec::new());
             if !is_thorough {
                 witnesses.extend(starts.iter().map(|start| (start.date, start.date)));
-                witnesses.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
+                noted.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
             }
-            match Timeline::new(&lines, witnesses).locate(at) {
+            match Timeline::new(&lines, witnesses, noted).locate(at) {
                 Location::In(stretch) => {
                     return self.route_on(stretch.line, self.position(stretch, at).await?.entry).await;
                 }
@@ -268,7 +268,7 @@ fn ambiguous(moment: &str, choices: &[Position<'_>]) -> BackupError {
     };
     BackupError::Refused(format!(
         "{moment} is ambiguous, because a clock was wrong or disks were rolled back or copied. Give {}. \
-         `slimcluster extract` shows the rows of a choice",
+         `slimcluster extract` shows the rows of a choice, and takes any later entry too",
         choices.iter().map(text).collect::<Vec<_>>().join(", or ")
     ))
 }

@@ -9,7 +9,7 @@ use super::lines::{Line, Start, flaw};
 use super::manifest::Series;
 use super::objects::Repository;
 use super::route::latest;
-use super::timeline::{Timeline, future};
+use super::timeline::Timeline;
 use crate::error::{BackupError, Result};
 
 /// An error names at most this many of the newest spans.
@@ -77,7 +77,10 @@ impl Repository {
             base: line.first.name.to_string(),
             bytes: line.parts.iter().filter(|part| part.from <= to && part.to >= from).map(|part| part.bytes).sum(),
         };
-        Ok(StoredLog { spans: Timeline::new(&lines, vec![future()]).spans().into_iter().map(span).collect(), flaws })
+        Ok(StoredLog {
+            spans: Timeline::new(&lines, Vec::new(), Vec::new()).spans().into_iter().map(span).collect(),
+            flaws,
+        })
     }
 
     /// A sentence for an error.

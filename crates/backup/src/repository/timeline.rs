@@ -10,6 +10,7 @@
 //! date" would lose an hour. 12:00:30 is in two stretches, and only a person can choose. 10:00:30 is in none.
 
 use std::ops::Range;
+use std::time::SystemTime;
 
 use super::date::{Date, Step};
 use super::lines::Line;
@@ -33,15 +34,22 @@ pub(super) enum Location<'a> {
 
 pub(super) struct Timeline<'a> {
     stretches: Vec<Stretch<'a>>,
-    /// The cluster was not simply down in a pause that touches one of these ranges.
+    /// The cluster was not simply down in a pause that touches one of these ranges. One of them is the future.
     witnesses: Vec<(Date, Date)>,
+    setbacks: Vec<(Date, Date)>,
+    /// The dates within stretches that a clock has jumped over, as a small setback shows.
+    skips: Vec<(Date, Date)>,
 }
 
 impl<'a> Timeline<'a> {
-    /// `witnesses` are the dates that are known from outside these lines.
-    pub fn new(lines: &'a [Line], witnesses: Vec<(Date, Date)>) -> Timeline<'a> {
-        let mut timeline = Timeline { stretches: Vec::new(), witnesses };
+    /// The other arguments are known from outside these lines.
+    pub fn new(lines: &'a [Line], witnesses: Vec<(Date, Date)>, setbacks: Vec<(Date, Date)>) -> Timeline<'a> {
+        let mut timeline = Timeline { stretches: Vec::new(), witnesses, setbacks, skips: Vec::new() };
         lines.iter().for_each(|line| timeline.add(line));
+        let Timeline { witnesses, setbacks, skips, .. } = &mut timeline;
+        witnesses.extend(setbacks.iter().chain(&[(SystemTime::now().into(), Date(u64::MAX))]));
+        setbacks.retain(|(from, to)| from.step_to(*to) == Step::Steady);
+        skips.retain(|skip| touches(setbacks, *skip));
         timeline
     }
 
@@ -51,10 +59,10 @@ impl<'a> Timeline<'a> {
         let mut found: Vec<_> = self.stretches.iter().filter(|it| (it.from..=it.to).contains(&at)).collect();
         let best = found.iter().copied().map(rank).min();
         found.retain(|stretch| Some(rank(stretch)) == best);
-        let is_jump = |pause: &Stretch<'_>| self.witnesses.iter().any(|&(from, to)| from < pause.to && to > pause.from);
+        let is_jump = |stretch: &Stretch<'_>| stretch.is_pause && touches(&self.witnesses, (stretch.from, stretch.to));
         match found[..] {
             [] => Location::Nowhere,
-            [only] if !(only.is_pause && is_jump(only)) => Location::In(only),
+            [only] if !is_jump(only) && !touches(&self.skips, (at, at)) => Location::In(only),
             _ => Location::Doubtful(found),
         }
     }
@@ -63,6 +71,7 @@ impl<'a> Timeline<'a> {
     pub fn spans(&self) -> Vec<(&Line, Date, Date)> {
         // The answer can change only at these dates.
         let ends = self.stretches.iter().flat_map(|stretch| [stretch.from, stretch.to]);
+        let ends = ends.chain(self.skips.iter().flat_map(|&(from, to)| [from, to]));
         let mut borders: Vec<Date> = ends.flat_map(|date| [date, Date(date.0.saturating_add(1))]).collect();
         borders.sort_unstable();
         borders.dedup();
@@ -85,6 +94,9 @@ impl<'a> Timeline<'a> {
         for (at, part) in line.parts.iter().enumerate() {
             // The first date of a part that overlaps the one before it lies behind us.
             let overlaps = part.first <= line.after(at).0;
+            if !overlaps && steady.to.skips_to(part.from) && steady.to.step_to(part.from) == Step::Steady {
+                self.skips.push((steady.to, part.from));
+            }
             for date in [part.from, part.to].into_iter().skip(overlaps.into()) {
                 let step = steady.to.step_to(date);
                 match step {
@@ -98,7 +110,7 @@ impl<'a> Timeline<'a> {
                             is_pause: true,
                         });
                     }
-                    Step::Setback => self.witnesses.push((date, steady.to)),
+                    Step::Setback => self.setbacks.push((date, steady.to)),
                 }
                 if step != Step::Steady {
                     self.close(std::mem::replace(&mut steady, begin(date, at)));
@@ -115,7 +127,6 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// A witness against each pause that ends in the future.
-pub(super) fn future() -> (Date, Date) {
-    (std::time::SystemTime::now().into(), Date(u64::MAX))
+fn touches(ranges: &[(Date, Date)], (from, to): (Date, Date)) -> bool {
+    ranges.iter().any(|range| range.0 < to && range.1 > from)
 }

@@ -60,6 +60,9 @@ async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Op
         }
         let log = log.ok_or_else(|| BackupError::local("this node has freed them"))?;
         if log.runs.is_empty() && !log.has_more {
+            if tail.last < context.cluster.status().commit_index.0 {
+                return Err(BackupError::local("they have not reached the disk of this node"));
+            }
             shipped.set(None);
             return check_descent(context, repository, &parts).await;
         }

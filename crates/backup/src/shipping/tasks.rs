@@ -55,6 +55,10 @@ async fn take_turns(context: &Context, repository: &Repository, delay: &Delay, r
                 drop(guard);
                 if delay.figures().reason.replace(error.to_string()).is_none() {
                     log!(WARN, node = cluster.node_name(), "the log cannot be shipped: {error}");
+                    if error == repository.has_other_log() {
+                        // Until the next base, the abandoned log is the latest moment. `base_after_start` asks too.
+                        let _ = context.keys(Series::Bases).request(&cluster.kv(), Cause::Schedule).await;
+                    }
                 }
                 sleep(AFTER_ERROR).await;
             }

@@ -154,13 +154,18 @@ fn save(node: &Node, file: &Path) -> Result<String, Failure> {
 }
 
 fn restore_file(file: &Path, directory: &Path, replaces: bool) -> Result<String, String> {
+    let is_new = !directory.exists();
     if !staging::is_blank(directory).map_err(said)? && !replaces {
         let error = BackupError::NotEmpty { directory: directory.display().to_string() };
         return Err(format!("{error}. --replace sets its files aside"));
     }
     let was_begun = staging::mark(directory, true).map_err(said)?;
-    // A mistyped name is no restore.
-    let backup = Backup::open_with(file, progress("read")).inspect_err(|_| drop(staging::mark(directory, was_begun)));
+    // A refused file leaves everything as it was.
+    let backup = Backup::open_with(file, progress("read")).inspect_err(|_| {
+        if staging::mark(directory, was_begun).is_ok() && is_new {
+            let _ = std::fs::remove_dir(directory);
+        }
+    });
     let (backup, staging) = (backup.map_err(said)?, Staging::begin(directory).map_err(said)?);
     let wal = backup.restore(staging.disk().map_err(said)?, fresh_ids()?).map_err(said)?;
     let directory = directory.display().to_string();

@@ -60,7 +60,9 @@ pub fn extract(
         let scratch = scratch::folder_beside(file).map_err(unwritten)?;
         let reached = places::restore(source, moment, Restore::to(scratch.path()).force())?;
         let note = format!("That entry has the date {}.\n", places::date(reached.time));
-        (from_directory(scratch.path(), source, machine, new.path())?, note)
+        from_directory(scratch.path(), source, machine, new.path())?;
+        // The restore has added an entry of its own.
+        (Index(reached.index), note)
     } else if source.is_dir() {
         let note = "Other nodes may have later entries, and the last ones here may not have been committed.\n";
         (from_directory(source, source, machine, new.path())?, note.to_owned())

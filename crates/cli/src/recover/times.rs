@@ -64,8 +64,8 @@ fn unix(text: &str) -> Option<Timestamp> {
 
 /// Takes the zone out, wherever it stands, and reads the rest as a local time.
 fn in_words(text: &str) -> Result<Timestamp, &'static str> {
-    // Go adds its monotonic clock, and JavaScript the long name of the zone.
-    let text = text.split(" m=").next().unwrap_or(text);
+    // Go adds its monotonic clock, systemd the age, and JavaScript the long name of the zone.
+    let text = [" m=", "; "].iter().find_map(|mark| text.split_once(mark)).map_or(text, |(time, _)| time);
     let text = text.split_once(" (").filter(|(time, _)| time.contains(" GMT")).map_or(text, |(time, _)| time);
     let words = text.split_whitespace().map(|word| word.trim_matches([',', '(', ')']));
     let (zones, rest): (Vec<&str>, Vec<&str>) = words.partition(|word| is_zone(word));
@@ -123,7 +123,7 @@ mod tests {
             "Sun  3 Jan 14:02:00 GMT 2027",
             "Sun, 03 Jan 2027 15:02:00 +0100",
             "Sun Jan 3 15:02:00 2027 +0100",
-            "Sun 2027-01-03 14:02:00 UTC",
+            "Sun 2027-01-03 14:02:00 UTC; 2h ago",
             "[03/Jan/2027:15:02:00 +0100]",
             "2027/01/03 14:02:00 UTC",
             "2027-01-03 22:02:00.000 +0800 CST m=+0.000012",

@@ -104,9 +104,14 @@ pub fn needs_quotes(text: &str) -> bool {
     is_special || text.contains(SEPARATORS) || text.contains(['"', '\r', '\n'])
 }
 
-/// Numbers are Unix times or Julian days.
+/// Whether the date functions of SQLite would not read this. Numbers may be Julian days or Unix times.
 pub fn is_odd_date(text: &str) -> bool {
-    !(text.is_empty() || begins_with_date(text) || text.parse::<f64>().is_ok())
+    if let Ok(number) = text.parse::<f64>() {
+        return !(2e6..3e6).contains(&number) && number < 1e8;
+    }
+    let has_short_offset = || text[10..].split_once(['+', '-']).is_some_and(|(_, offset)| !offset.contains(':'));
+    let is_iso = begins_with_date(text) && text.trim_end_matches('Z').parse::<jiff::civil::DateTime>().is_ok();
+    !text.is_empty() && (!is_iso || has_short_offset())
 }
 
 fn begins_with_date(text: &str) -> bool {

@@ -80,8 +80,8 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
         for (Column { name, kind, role }, field) in columns.iter().zip(&fields).filter(|(it, _)| it.is_stored()) {
             if *role == Role::Date && is_odd_date(&field.text) && warned.insert(name) {
                 eprintln!(
-                    "warning: line {line} has {:?} in the date column {name:?}. It stays a text, which SQLite neither \
-                     sorts nor reads as a date: write dates like 2024-01-31",
+                    "warning: line {line} has {:?} in the date column {name:?}. SQLite stores that, but does not \
+                     read it as this date: write dates like 2024-01-31",
                     field.text
                 );
             }

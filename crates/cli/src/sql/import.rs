@@ -165,7 +165,8 @@ fn some_tables(remote: &Remote, file: File, table: &str, tables: &Tables) -> Res
             && let [Cell::Integer(count @ 1..)] = row[..]
         {
             note = format!(
-                "\nrows left alone, because their keys now have other values: {}. To compare them, add --into NEW_TABLE",
+                "\nrows left alone, because their keys now have other values: {}. To compare them, add --into NEW_TABLE. \
+                 If a trigger has just written them, delete them, and import with --no-triggers",
                 number(count.unsigned_abs())
             );
         }

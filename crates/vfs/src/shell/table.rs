@@ -40,8 +40,6 @@ enum Names {
 /// The statements for all tables, in the order in which they run. So the tables may refer to each other.
 #[derive(Default)]
 struct Plan {
-    /// Each one counts the present rows of a table that differ from the file.
-    counts: Vec<String>,
     definitions: Vec<String>,
     /// The rows of dropped tables. They come before any trigger of a present table can look for them.
     whole: Vec<String>,
@@ -50,6 +48,8 @@ struct Plan {
     lost: Vec<String>,
     /// Each pair changes exactly one row.
     sequences: Vec<[String; 2]>,
+    /// Each one counts the present rows of a table that differ from the file. A trigger may just have added one.
+    counts: Vec<String>,
 }
 
 /// A connection with the file as the schema `file`.
@@ -93,8 +93,8 @@ impl Plan {
     fn into_statements(self) -> Vec<String> {
         let Plan { counts, definitions, whole, triggers, lost, sequences } = self;
         let count = counts.iter().fold("SELECT 0".to_owned(), |sum, count| format!("{sum} + ({count})"));
-        let begin = vec![count, "BEGIN IMMEDIATE".to_owned(), "PRAGMA defer_foreign_keys = ON".to_owned()];
-        [begin, definitions, whole, sequences.concat(), triggers, lost, vec!["COMMIT".to_owned()]].concat()
+        let begin = vec!["BEGIN IMMEDIATE".to_owned(), "PRAGMA defer_foreign_keys = ON".to_owned()];
+        [begin, definitions, whole, sequences.concat(), triggers, lost, vec![count, "COMMIT".to_owned()]].concat()
     }
 }
 

@@ -103,8 +103,10 @@ async fn only_a_restored_cluster_continues_the_backups_and_the_last_one_before_i
     world.uuid = RESTORED;
     world.back_up_all("c d e").await;
     assert_eq!(world.states().await, "a b c d e");
-    world.time += 40 * DAY;
-    world.back_up_all("d e").await;
+    for _ in 0..40 {
+        world.time += DAY;
+        world.back_up_all("d e").await;
+    }
     world.uuid = FOUNDED;
     assert!(world.back_up("f").await.unwrap_err().to_string().contains("of a restored copy"));
     assert_eq!(world.states().await, "b d e");
@@ -145,4 +147,14 @@ async fn silent_damage_of_a_shared_chunk_ends_with_the_next_request_or_the_next_
         world.back_up_all("a").await;
         assert_eq!(world.states().await, "! a");
     }
+}
+
+#[tokio::test]
+async fn the_last_backup_before_a_rollback_stays() {
+    let world = World::new(0, 1);
+    world.back_up_all("a").await;
+    let image = world.clone();
+    world.back_up_all("b").await;
+    image.back_up_all("c d e").await;
+    assert_eq!(world.states().await, "b e");
 }

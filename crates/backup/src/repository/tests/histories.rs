@@ -61,7 +61,7 @@ impl Model {
     }
 
     fn commit(&mut self) {
-        self.now += 2 + self.draw(50);
+        self.now += 2 + self.draw(2) * self.draw(50);
         self.world.commit_at(self.now.saturating_add_signed(self.clock_error));
         let (date, index) = (self.world.time, self.world.log.len() as u64);
         self.commits.push(Commit { time: self.now, date, index, state: self.state() });

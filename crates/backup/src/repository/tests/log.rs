@@ -116,8 +116,10 @@ async fn the_log_leads_past_a_base_that_is_incomplete_or_has_too_early_a_date() 
     world.attempt(Series::Bases, Some("b")).await.unwrap();
     world.commit_at(40);
     world.ship(&mut tail, 1).await.unwrap();
-    assert_eq!(world.reach(Some(12)).await, Ok((FOUNDED, 1)));
-    assert_eq!(world.reach(Some(35)).await, Ok((FOUNDED, 4)));
+    for doubtful in [12, 25] {
+        assert!(world.reach(Some(doubtful)).await.unwrap_err().to_string().contains("ambiguous"));
+    }
+    assert_eq!(world.reach(Some(40)).await, Ok((FOUNDED, 5)));
     world.objects().by_path.retain(|path, _| !path.starts_with("base-chunks"));
     assert_eq!(world.reach(None).await, Ok((FOUNDED, 5)));
 }
@@ -136,6 +138,6 @@ async fn a_date_needs_only_a_short_piece_of_the_list() {
     for minute in [5, 205, 395] {
         world.objects().parts_listed = 0;
         assert_eq!(world.reach(Some(60 * minute)).await, Ok((FOUNDED, minute + 1)));
-        assert!(world.objects().parts_listed <= 40);
+        assert!(world.objects().parts_listed <= 2 * 20 + 1);
     }
 }

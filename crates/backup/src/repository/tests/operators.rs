@@ -193,7 +193,7 @@ async fn the_place_stops_growing() {
 
 #[tokio::test(start_paused = true)]
 async fn hours_with_a_wrong_date_make_retention_keep_neither_less_nor_more() {
-    let mut counts = Vec::new();
+    let mut kept = Vec::new();
     for error in [0, 400 * DAY as i64, -400 * DAY as i64] {
         let mut model = Model::new(0).await;
         for step in 0..7 * WEEK / STEP {
@@ -211,7 +211,9 @@ async fn hours_with_a_wrong_date_make_retention_keep_neither_less_nor_more() {
             model.check(step).await;
             model.world.keep = Keep::DEFAULT;
         }
-        counts.push(model.world.objects().by_path.keys().filter(|path| !path.contains("chunks")).count());
+        kept.push(Vec::from_iter(
+            model.world.objects().by_path.keys().filter(|path| !path.contains("chunks")).cloned(),
+        ));
     }
-    assert_eq!(counts, [counts[0]; 3]);
+    assert!(kept.iter().all(|paths| paths.len() == kept[0].len()), "{kept:#?}");
 }
