@@ -265,7 +265,7 @@ impl Context {
         if let Some((sender, _)) = &received {
             self.members.on_peer_message(self.now, sender.id);
             if sender.uuid.is_some() && sender.uuid == self.uuid() {
-                self.members.maybe_look_for(self.now, sender.id, &self.links, &mut self.outbox);
+                self.members.maybe_look_for(self.now, sender.id, &mut self.links, &mut self.outbox);
             }
         }
         received

@@ -177,7 +177,7 @@ impl Options {
     }
 
     /// The value of an option, by the name of its environment variable.
-    fn variable(&self, name: &str) -> Option<String> {
+    fn variable(&self, name: &'static str) -> Option<String> {
         match name {
             "SLIMCLUSTER_NAME" => Some(self.name.clone()),
             "SLIMCLUSTER_CLUSTER" => Some(self.cluster.clone()),
@@ -198,6 +198,7 @@ impl Options {
             "SLIMCLUSTER_EPHEMERAL" => Some(self.ephemeral.to_string()),
             "SLIMCLUSTER_NO_VOTE" => Some(self.no_vote.to_string()),
             "SLIMCLUSTER_REPLACE_AFTER" => self.replace_after.map(|seconds| seconds.to_string()),
+            "SLIMCLUSTER_ADVERTISE_HTTP" | "SLIMCLUSTER_STOP_DELAY" => settings::variable(name),
             _ => None,
         }
     }

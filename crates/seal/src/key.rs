@@ -13,6 +13,7 @@ pub struct Key {
     pub(crate) datagrams: [u8; 32],
     pub(crate) streams: [u8; 32],
     admin: [u8; 32],
+    claims: [u8; 32],
 }
 
 /// The name of a key, which is no secret: 8 hexadecimal digits of its hash.
@@ -51,11 +52,18 @@ impl Key {
             datagrams: derive("slimcluster datagrams"),
             streams: derive("slimcluster streams"),
             admin: derive("slimcluster admin"),
+            claims: derive("slimcluster claims"),
         }
     }
 
     pub fn name(&self) -> KeyName {
         self.name
+    }
+
+    /// Proves that a member has made this statement.
+    pub fn sign(&self, statement: &[u8]) -> u128 {
+        let mac = Blake2sMac256::new((&self.claims).into()).chain_update(statement).finalize().into_bytes();
+        u128::from_le_bytes(std::array::from_fn(|at| mac[at]))
     }
 
     /// The token that allows administrative requests. It does not reveal the key.

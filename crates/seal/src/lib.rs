@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! datagram:  head 12 (magic, version, kind 3, 1, 0, name of the key) | nonce 24 | ciphertext | tag 16
-//! stream:    dialler   head 10 (magic, version, use, name of the key) | handshake 48
+//! stream:    dialler   head 10 (magic, version, purpose, name of the key) | handshake 48
 //!            acceptor  handshake 48
 //!            both      (length 2 | ciphertext | tag 16) ...
 //! ```
@@ -30,7 +30,7 @@ mod stream;
 pub use datagram::{DATAGRAM_OVERHEAD, DatagramOpener, DatagramSealer};
 pub use heard::Heard;
 pub use key::{Key, KeyError, KeyName, Keyring};
-pub use stream::{ANSWER_BYTES, Accepted, Dialling, OPENING_BYTES, Opener, Sealer, Session, accept};
+pub use stream::{ANSWER_BYTES, Accepted, Dialling, OPENING_BYTES, Opener, Purpose, Sealer, Session, accept};
 
 /// Why something from another sender was not opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,8 +13,7 @@ use crate::{Key, KeyName, Keyring, Refused};
 
 /// The first bytes of a sealed stream. A plain one never begins like this, because its fourth byte is 0.
 const MAGIC: [u8; 4] = *b"SEAL";
-/// The version, and the use: 1 for links between nodes.
-const USE: [u8; 2] = [1, 1];
+const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 10;
 const HANDSHAKE_BYTES: usize = 48;
 /// The length of the dialler's first message.
@@ -26,25 +25,33 @@ const TAG_BYTES: usize = 16;
 /// The longest record, with its tag, is as long as its length can say.
 const RECORD_BYTES_MAX: usize = u16::MAX as usize;
 
+/// What a stream carries. The handshake covers it, so nobody can turn one kind into the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Link = 1,
+    /// Forwarded requests. Releases before 0.1.5 refuse such a stream.
+    Http = 2,
+}
+
 /// The handshake of the node that dials.
-pub struct Dialling(HandshakeState);
+pub struct Dialling(HandshakeState, Purpose);
 
 impl Dialling {
     /// Returns the message with which the stream begins. `ephemeral` must be random and new for each connection.
-    pub fn new(key: &Key, ephemeral: [u8; 32]) -> Result<(Self, [u8; OPENING_BYTES]), Refused> {
+    pub fn new(key: &Key, purpose: Purpose, ephemeral: [u8; 32]) -> Result<(Self, [u8; OPENING_BYTES]), Refused> {
         let mut opening = [0; OPENING_BYTES];
         opening[..4].copy_from_slice(&MAGIC);
-        opening[4..6].copy_from_slice(&USE);
+        opening[4..6].copy_from_slice(&[VERSION, purpose as u8]);
         opening[6..HEAD_BYTES].copy_from_slice(&key.name().0);
         let (head, handshake) = opening.split_at_mut(HEAD_BYTES);
         let mut state = builder(key, head, ephemeral).and_then(Builder::build_initiator).map_err(failed)?;
         state.write_message(&[], handshake).map_err(failed)?;
-        Ok((Dialling(state), opening))
+        Ok((Dialling(state, purpose), opening))
     }
 
     pub fn finish(mut self, answer: &[u8; ANSWER_BYTES]) -> Result<Session, Refused> {
         self.0.read_message(answer, &mut []).map_err(failed)?;
-        Session::new(self.0)
+        Session::new(self.0, self.1)
     }
 }
 
@@ -73,16 +80,15 @@ pub fn accept(ring: &Keyring, opening: &[u8], ephemeral: [u8; 32]) -> Result<Acc
     }
     let Some((opening, _)) = opening.split_first_chunk::<OPENING_BYTES>() else { return Ok(Accepted::NotYet) };
     let (head, handshake) = opening.split_at(HEAD_BYTES);
-    if head[4..6] != USE {
-        return Err(Refused::Forged);
-    }
+    let is_named = |purpose: &Purpose| head[4..6] == [VERSION, *purpose as u8];
+    let purpose = [Purpose::Link, Purpose::Http].into_iter().find(is_named).ok_or(Refused::Forged)?;
     let name = KeyName([head[6], head[7], head[8], head[9]]);
     let key = ring.find(name).ok_or(Refused::UnknownKey(name))?;
     let mut state = builder(key, head, ephemeral).and_then(Builder::build_responder).map_err(failed)?;
     state.read_message(handshake, &mut []).map_err(failed)?;
     let mut answer = [0; ANSWER_BYTES];
     state.write_message(&[], &mut answer).map_err(failed)?;
-    Ok(Accepted::Sealed(Session::new(state)?, answer, name))
+    Ok(Accepted::Sealed(Session::new(state, purpose)?, answer, name))
 }
 
 fn builder<'a>(key: &'a Key, head: &'a [u8], ephemeral: [u8; 32]) -> Result<Builder<'a>, snow::Error> {
@@ -128,15 +134,16 @@ impl Random for Ephemeral {
 
 /// The two directions of a stream after the handshake.
 pub struct Session {
+    pub purpose: Purpose,
     pub sealer: Sealer,
     pub opener: Opener,
 }
 
 impl Session {
-    fn new(state: HandshakeState) -> Result<Self, Refused> {
+    fn new(state: HandshakeState, purpose: Purpose) -> Result<Self, Refused> {
         let state = Arc::new(state.into_stateless_transport_mode().map_err(failed)?);
         let sealer = Sealer { state: Arc::clone(&state), records: 0 };
-        Ok(Session { sealer, opener: Opener { state, records: 0 } })
+        Ok(Session { purpose, sealer, opener: Opener { state, records: 0 } })
     }
 }
 
@@ -205,7 +212,7 @@ mod tests {
     }
 
     fn connected() -> (Session, Session) {
-        let (dialling, opening) = Dialling::new(&key(1), [2; 32]).unwrap();
+        let (dialling, opening) = Dialling::new(&key(1), Purpose::Link, [2; 32]).unwrap();
         let Ok(Accepted::Sealed(accepted, answer, name)) = accept(&key(1).into(), &opening, [3; 32]) else { panic!() };
         assert_eq!(name, key(1).name());
         (dialling.finish(&answer).unwrap(), accepted)
@@ -222,7 +229,7 @@ mod tests {
     #[test]
     fn the_format_is_pinned() {
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let (_, opening) = Dialling::new(&key(1), [2; 32]).unwrap();
+        let (_, opening) = Dialling::new(&key(1), Purpose::Link, [2; 32]).unwrap();
         let (mut dialler, mut acceptor) = connected();
         assert_eq!(
             hex(&opening),
@@ -235,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_handshake_ends_at_each_changed_byte_and_waits_for_missing_ones() {
-        let (_, opening) = Dialling::new(&key(1), [2; 32]).unwrap();
+        let (_, opening) = Dialling::new(&key(1), Purpose::Link, [2; 32]).unwrap();
         let ring = key(1).into();
         for length in 0..OPENING_BYTES {
             assert_eq!(verdict(&ring, &opening[..length]), Ok("not yet"), "{length}");
@@ -247,7 +254,7 @@ mod tests {
         }
         let Ok(Accepted::Sealed(_, answer, _)) = accept(&ring, &opening, [3; 32]) else { panic!() };
         for at in 0..ANSWER_BYTES {
-            let (dialling, _) = Dialling::new(&key(1), [2; 32]).unwrap();
+            let (dialling, _) = Dialling::new(&key(1), Purpose::Link, [2; 32]).unwrap();
             let mut changed = answer;
             changed[at] ^= 1;
             assert!(dialling.finish(&changed).is_err(), "{at}");
@@ -303,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_recorded_opening_gives_its_sender_no_voice() {
-        let (_, opening) = Dialling::new(&key(1), [2; 32]).unwrap();
+        let (_, opening) = Dialling::new(&key(1), Purpose::Link, [2; 32]).unwrap();
         let recorded = connected().0.sealer.seal(b"hello").unwrap();
         let Ok(Accepted::Sealed(mut again, ..)) = accept(&key(1).into(), &opening, [4; 32]) else { panic!() };
         let (mut sealed, mut plain) = (recorded, BytesMut::new());

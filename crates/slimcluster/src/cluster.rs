@@ -17,11 +17,11 @@ use crate::driver::{Attached, Request, Shared, StopPhase, Traced, View, Wakers};
 use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
 use crate::events::Events;
 #[cfg(feature = "http")]
-use crate::http::Tokens;
+use crate::http::{Proofs, Tokens};
 use crate::replicated::{Attachment, CommandCodec, Replicated};
 use crate::services::Services;
 use crate::settings::builder::check_http;
-use crate::status::{Leader, Member, MemberState, Status};
+use crate::status::{HttpServer, Leader, Member, MemberState, SERVER_TAG, Status, announce_http};
 use crate::time::{Time, until};
 use crate::{StateMachine, log};
 
@@ -54,6 +54,8 @@ struct Handle {
     services: Arc<Services>,
     #[cfg(feature = "http")]
     tokens: Arc<Tokens>,
+    #[cfg(feature = "http")]
+    proofs: Arc<Proofs>,
     /// Whether the node runs as long as this handle.
     is_owner: bool,
 }
@@ -72,6 +74,8 @@ impl Cluster {
         let handle = Handle {
             #[cfg(feature = "http")]
             tokens: Arc::new(Tokens::new(&shared.settings.ring)),
+            #[cfg(feature = "http")]
+            proofs: Arc::default(),
             shared,
             services,
             is_owner: true,
@@ -90,6 +94,8 @@ impl Cluster {
             services: Arc::clone(&self.handle.services),
             #[cfg(feature = "http")]
             tokens: Arc::clone(&self.handle.tokens),
+            #[cfg(feature = "http")]
+            proofs: Arc::clone(&self.handle.proofs),
             is_owner: false,
         };
         Cluster { handle: Arc::new(handle) }
@@ -102,6 +108,11 @@ impl Cluster {
     #[cfg(feature = "http")]
     pub(crate) fn tokens(&self) -> &Tokens {
         &self.handle.tokens
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn proofs(&self) -> &Proofs {
+        &self.handle.proofs
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -282,7 +293,11 @@ impl Cluster {
         if let Some(Err(error)) = address.as_deref().map(check_http) {
             return log!(WARN, node = self.node_name(), "{error}");
         }
-        self.shared().advertise(|meta| meta.http = address);
+        self.shared().advertise(|meta| {
+            if std::mem::replace(&mut meta.http, address) != meta.http {
+                announce_http(meta, HttpServer::Custom);
+            }
+        });
     }
 
     /// Adds or changes a [tag](crate::ClusterBuilder::tag) of this node until it stops. An empty value removes the
@@ -291,7 +306,14 @@ impl Cluster {
     /// # Errors
     /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
     pub fn tag(&self, name: &str, value: &str) -> Result<(), TagError> {
-        self.shared().advertise(|meta| meta.tags.set(name, value))
+        self.shared().advertise(|meta| {
+            let server = HttpServer::of(meta);
+            let result = meta.tags.set(SERVER_TAG, "").and_then(|()| meta.tags.set(name, value));
+            if let Some(server) = server {
+                announce_http(meta, server);
+            }
+            result
+        })
     }
 
     /// Stops the node and waits for its end, at most ten seconds. A leader gives up its leadership first. The other

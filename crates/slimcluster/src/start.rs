@@ -33,6 +33,8 @@ impl Cluster {
     /// | `SLIMCLUSTER_TRANSPORT` | `tcp`. For `quic`, call `slimcluster_quic::from_env` instead of this function |
     /// | `SLIMCLUSTER_ADVERTISE` | the host at which others reach this node, if it is not the bound address |
     /// | `SLIMCLUSTER_HTTP` | the address of the HTTP server. [`Cluster::serve_app`] listens there |
+    /// | `SLIMCLUSTER_ADVERTISE_HTTP` | the `HOST:PORT` at which others reach that server, if the host maps its ports |
+    /// | `SLIMCLUSTER_STOP_DELAY` | such as `2s`: at a stop, `/readyz` fails for this long before the port closes |
     /// | `SLIMCLUSTER_KEY`, `SLIMCLUSTER_KEY_FILE` | the secret key of the cluster, or a file with it |
     /// | `SLIMCLUSTER_REQUIRE_TOKEN` | `true`: HTTP clients on this host need the token, too. Set it behind a proxy |
     /// | `SLIMCLUSTER_SERIALIZATION` | `protobuf`, or the readable `json` |

@@ -44,6 +44,8 @@ pub struct Member {
     pub joined_at: SystemTime,
     /// When the member was last known to answer.
     pub last_seen: SystemTime,
+    /// `None` for a release before 0.1.5.
+    pub(crate) server: Option<HttpServer>,
 }
 
 impl Member {
@@ -54,6 +56,7 @@ impl Member {
             joined_at: at(member.joined_at),
             last_seen: at(member.last_seen),
             ops: tag_of(&member.meta, OPS_TAG),
+            server: HttpServer::of(&member.meta),
             build: build_of(&member.meta),
             tags: tags_of(&member.meta),
             id: member.id,
@@ -82,10 +85,37 @@ pub(crate) const BUILD_TAG: &str = "slimcluster.build";
 pub(crate) const OPS_TAG: &str = "slimcluster.ops";
 /// A node has this tag while its memory is full.
 pub(crate) const MEMORY_TAG: &str = "slimcluster.memory";
+pub(crate) const SERVER_TAG: &str = "slimcluster.http";
+
+/// The kind of server at the advertised HTTP address of a member. The numbers travel in [`SERVER_TAG`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum HttpServer {
+    /// A server of the program, or none yet.
+    Custom = 1,
+    /// That of `Cluster::serve`, which names its node when it is probed.
+    Plain = 2,
+    /// The same, and it also takes sealed streams through the node port.
+    Sealed = 3,
+}
+
+impl HttpServer {
+    pub fn of(meta: &io::Meta) -> Option<HttpServer> {
+        let number: u8 = tag_of(meta, SERVER_TAG)?.parse().ok()?;
+        [HttpServer::Custom, HttpServer::Plain, HttpServer::Sealed].into_iter().find(|kind| *kind as u8 == number)
+    }
+}
+
+/// The tags of the application come first. Without room beside them, this node looks like an older release.
+pub(crate) fn announce_http(meta: &mut io::Meta, server: HttpServer) {
+    let value = if meta.http.is_some() { (server as u8).to_string() } else { String::new() };
+    if let Err(error) = meta.tags.set(SERVER_TAG, &value) {
+        crate::log!(WARN, "other nodes forward requests to this one unchecked, and in plain HTTP: {error}");
+    }
+}
 
 /// The tags of the application.
 pub(crate) fn tags_of(meta: &io::Meta) -> BTreeMap<String, String> {
-    let tags = meta.tags.iter().filter(|(name, _)| ![BUILD_TAG, MEMORY_TAG, OPS_TAG].contains(name));
+    let tags = meta.tags.iter().filter(|(name, _)| ![BUILD_TAG, MEMORY_TAG, OPS_TAG, SERVER_TAG].contains(name));
     tags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 

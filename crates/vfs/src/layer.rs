@@ -1,7 +1,6 @@
 //! The tower layer for the routes that use a database. The method of a request decides only where it runs.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -52,7 +51,7 @@ impl DatabaseFile {
     ///
     /// With a handle from [`per_request`](DatabaseFile::per_request), the layer also
     /// [forwards](Cluster::delegate_to_leader) each request to the leader, unless its method is safe, like `GET`. Any
-    /// request may read and write.
+    /// request may read and write. The forwarding is [transparent](DelegateToLeader::transparent).
     ///
     /// The layer answers 503 with `slimcluster-outcome: not-applied` if the handler has not run, and 504 with
     /// `slimcluster-outcome: unknown` if the answer of the handler may be false.
@@ -78,7 +77,7 @@ fn forwarding(replica: &Replica) -> DelegateToLeader {
     }
     replica.requests.are_forwarded.send_replace(true);
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);
-    replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional()
+    replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional().transparent()
 }
 
 fn leader_takes_writes(cluster: &Cluster) -> bool {
@@ -86,15 +85,9 @@ fn leader_takes_writes(cluster: &Cluster) -> bool {
     let own = cluster.self_node();
     // Another build may have other routes.
     let takes_them =
-        |member: &Member| member.id == leader.id && member.build == own.build && is_reachable(member, &own);
-    leader.is_self || cluster.members_with(TAG.0, TAG.1).iter().any(takes_them)
-}
-
-/// A server behind a proxy on its own host often listens only on loopback.
-fn is_reachable(member: &Member, from: &Member) -> bool {
-    let is_loopback = |http: &str| http.parse::<SocketAddr>().is_ok_and(|http| http.ip().is_loopback());
-    let host = member.address.ip();
-    member.http.as_ref().is_some_and(|http| !is_loopback(http) || host.is_loopback() || host == from.address.ip())
+        |member: &Member| member.id == leader.id && member.build == own.build && member.tags.contains_key(TAG.0);
+    // The state of the member does not count, because it also fails if only datagrams are lost.
+    leader.is_self || cluster.members().iter().any(takes_them)
 }
 
 impl<S> Layer<S> for Confirm {
@@ -143,19 +136,23 @@ where
     }
 }
 
+/// Anybody may read the answer, so only the log has the details.
+///
 /// A client of gRPC would turn a 504 into `UNAVAILABLE`, and repeat a call that may have committed.
 fn refusal(failure: &Failure, is_grpc: bool) -> Response {
-    let (status, grpc_code, outcome) = match failure.cause() {
-        Cause::Unknown => (StatusCode::GATEWAY_TIMEOUT, "2", "unknown"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "14", "not-applied"),
+    let (status, grpc_code, outcome, text) = match failure.cause() {
+        Cause::Unknown => {
+            (StatusCode::GATEWAY_TIMEOUT, "2", "unknown", "the outcome is unknown: the request may have taken effect")
+        }
+        _ => {
+            (StatusCode::SERVICE_UNAVAILABLE, "14", "not-applied", "not applied: the service is unavailable, try again")
+        }
     };
     let outcome = ("slimcluster-outcome", outcome);
     if is_grpc {
-        let message = failure.cause().to_string();
-        return [outcome, ("content-type", GRPC), ("grpc-status", grpc_code), ("grpc-message", &message)]
-            .into_response();
+        return [outcome, ("content-type", GRPC), ("grpc-status", grpc_code), ("grpc-message", text)].into_response();
     }
-    (status, [outcome], format!("{failure}\n")).into_response()
+    (status, [outcome], format!("{text}\n")).into_response()
 }
 
 impl fmt::Debug for Confirm {

@@ -1,7 +1,7 @@
 //! Targets for what arrives at a node with a key, before anything is opened. Nothing opens that was not sealed.
 
 use bytes::{Bytes, BytesMut};
-use slimcluster_seal::{Accepted, DatagramOpener, DatagramSealer, Dialling, Key, Keyring, accept};
+use slimcluster_seal::{Accepted, DatagramOpener, DatagramSealer, Dialling, Key, Keyring, Purpose, accept};
 
 use crate::draw::Draw;
 
@@ -40,7 +40,7 @@ pub fn datagram(bytes: &[u8]) {
 pub fn stream(bytes: &[u8]) {
     let mut draw = Draw::new(bytes);
     let ring: Keyring = key().into();
-    let Ok((dialling, opening)) = Dialling::new(&key(), [3; 32]) else { panic!("no handshake") };
+    let Ok((dialling, opening)) = Dialling::new(&key(), Purpose::Link, [3; 32]) else { panic!("no handshake") };
     let begins = forged(&mut draw, &opening);
     let is_accepted = matches!(accept(&ring, &begins, [4; 32]), Ok(Accepted::Sealed(..)));
     assert_eq!(is_accepted, begins.starts_with(&opening));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::flaps::Flaps;
 use super::missing::{Missing, Step};
 use super::removed::Removed;
-use super::roster::Roster;
+use super::roster::{Roster, greeted};
 use crate::io::{Event, Member, MemberState, Meta, Output};
 use crate::options::{Membership, NodeOptions};
 use crate::outbox::Outbox;
@@ -29,6 +29,8 @@ pub(crate) struct Members {
     missing: Missing,
     /// This node has said goodbye, and no member has acknowledged that yet.
     awaits_goodbye: bool,
+    /// The metadata has changed since this node has greeted on its links.
+    is_greeting_outdated: bool,
 }
 
 enum Protocol {
@@ -46,6 +48,7 @@ impl Members {
             flaps: Flaps::default(),
             missing: Missing::default(),
             awaits_goodbye: false,
+            is_greeting_outdated: false,
         }
     }
 
@@ -96,6 +99,11 @@ impl Members {
     /// A member as gossip describes it. `None` with a static list.
     pub(crate) fn gossiped(&self, id: NodeId) -> Option<Member> {
         self.swim()?.member(id)
+    }
+
+    /// A peer as its greeting describes it, if SWIM misses it although it has a link.
+    pub(crate) fn only_linked(&self, peer: NodeId, links: &Links) -> Option<Member> {
+        if self.swim()?.misses(peer) { Some(greeted(links.proven(peer)?, Instant::ZERO)) } else { None }
     }
 
     /// The members of a static list that this node has met.
@@ -211,7 +219,7 @@ impl Members {
     }
 
     /// Looks for a node of this cluster that has sent a message on its link, if SWIM misses it.
-    pub(crate) fn maybe_look_for(&mut self, now: Instant, peer: NodeId, links: &Links, outbox: &mut Outbox) {
+    pub(crate) fn maybe_look_for(&mut self, now: Instant, peer: NodeId, links: &mut Links, outbox: &mut Outbox) {
         let Protocol::Swim(swim) = &mut self.protocol else { return };
         if !swim.misses(peer) {
             return self.missing.on_found(peer);
@@ -227,6 +235,10 @@ impl Members {
                 address.port()
             );
             outbox.warn_of(now, Subject::Refused, text);
+            // No gossip reaches that peer, so it needs a new greeting.
+            if std::mem::take(&mut self.is_greeting_outdated) {
+                links.restart(now);
+            }
         }
     }
 
@@ -236,7 +248,10 @@ impl Members {
 
     pub(crate) fn advertise(&mut self, now: Instant, meta: &Meta, links: &mut Links) {
         match &mut self.protocol {
-            Protocol::Swim(swim) => swim.handle(now, swim::Input::SetMeta(meta.clone())),
+            Protocol::Swim(swim) => {
+                self.is_greeting_outdated |= meta.http.is_some();
+                swim.handle(now, swim::Input::SetMeta(meta.clone()));
+            }
             // Without gossip, only the greeting on a new link carries the metadata.
             Protocol::Roster(_) => links.restart(now),
         }

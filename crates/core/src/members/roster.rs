@@ -23,6 +23,20 @@ pub(super) struct Roster {
     is_isolated: bool,
 }
 
+pub(super) fn greeted(hello: &Hello, now: Instant) -> Member {
+    Member {
+        id: hello.from,
+        name: hello.name.clone(),
+        address: hello.address,
+        generation: hello.generation,
+        meta: hello.meta.clone(),
+        state: MemberState::Alive,
+        restarting: false,
+        joined_at: now,
+        last_seen: now,
+    }
+}
+
 impl Roster {
     /// Up to `strangers_max` nodes have a link in each direction. The rest of the room is for the configuration.
     pub(super) fn new(strangers_max: usize) -> Self {
@@ -37,17 +51,7 @@ impl Roster {
         {
             return;
         }
-        let member = Member {
-            id: hello.from,
-            name: hello.name.clone(),
-            address: hello.address,
-            generation: hello.generation,
-            meta: hello.meta.clone(),
-            state: MemberState::Alive,
-            restarting: false,
-            joined_at: now,
-            last_seen: now,
-        };
+        let member = greeted(hello, now);
         if std::mem::take(&mut self.is_isolated) {
             self.events.push(Event::Reconnected);
         }

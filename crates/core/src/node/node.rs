@@ -230,6 +230,11 @@ impl Node {
         self.cx.members()
     }
 
+    /// A peer whose datagrams do not arrive, as it has described itself on its link.
+    pub fn only_linked(&self, peer: NodeId) -> Option<Member> {
+        self.cx.membership().only_linked(peer, self.cx.links())
+    }
+
     pub fn status(&self) -> Status {
         let stage = match self.cx.bootstrap() {
             _ if self.group.has_failed() => None,

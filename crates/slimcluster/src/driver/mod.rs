@@ -58,6 +58,8 @@ pub(crate) use group::{Availability, DiskThread, Traced, Wakers};
 pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 pub use net::rehearse;
+#[cfg(feature = "http")]
+pub(crate) use net::{Carrier, SideDoor, SideStream};
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Attached, Note, Shared, View};

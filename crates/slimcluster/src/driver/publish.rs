@@ -179,7 +179,9 @@ impl Publisher {
             io::Event::Reconnected => EventKind::Reconnected,
             io::Event::LeaderChanged(leader) => {
                 let members = make_members(node, &self.shared);
-                EventKind::LeaderChanged(leader.map(|leader| make_leader(node, &self.shared, &members, leader, None)))
+                EventKind::LeaderChanged(
+                    leader.map(|leader| make_leader(node, &self.shared, members.iter(), leader, None)),
+                )
             }
             io::Event::Formed(uuid) => EventKind::Formed(uuid),
             io::Event::Damaged(text) => EventKind::Damaged(text),
@@ -254,6 +256,8 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
         names.sort_unstable();
         names
     };
+    let only_linked = configuration.nodes().iter().filter_map(|peer| node.only_linked(peer.id));
+    let only_linked: Vec<Member> = only_linked.map(|peer| Member::new(peer, own, shared.started())).collect();
     let voters = names(&mut configuration.voters());
     let learners = names(&mut configuration.learners());
     let elected = status.leader_age.and_then(|(at, age)| (shared.started() + at.since(Instant::ZERO)).checked_sub(age));
@@ -269,7 +273,9 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
             stage: status.stage,
             role: status.role,
             term: status.term,
-            leader: status.leader.map(|leader| make_leader(node, shared, &members, leader, elected)),
+            leader: status
+                .leader
+                .map(|leader| make_leader(node, shared, only_linked.iter().chain(&members), leader, elected)),
             uuid: status.uuid,
             voters,
             learners,
@@ -291,6 +297,7 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
         },
         self_node: self_node.unwrap_or_else(|| shared.view.load().self_node.clone()),
         members: members.into(),
+        only_linked,
         dropped: Arc::default(),
         configuration,
         links: status.links,
@@ -305,14 +312,14 @@ fn make_members(node: &Node, shared: &Shared) -> Vec<Member> {
     members
 }
 
-fn make_leader(
+fn make_leader<'a>(
     node: &Node,
     shared: &Shared,
-    members: &[Member],
+    mut members: impl Iterator<Item = &'a Member>,
     leader: io::LeaderInfo,
     elected: Option<SystemTime>,
 ) -> Leader {
-    let member = members.iter().find(|member| member.id == leader.id);
+    let member = members.find(|member| member.id == leader.id);
     let before = shared.view.load();
     let known = before.status.leader.as_ref().filter(|known| (known.id, known.term) == (leader.id, leader.term));
     Leader {

@@ -55,6 +55,8 @@ pub(crate) struct Shared {
     /// Why the storage or consensus has failed, if it has.
     pub failed: watch::Sender<Option<Arc<str>>>,
     pub stop: Stop,
+    #[cfg(feature = "http")]
+    pub side_door: super::SideDoor,
     /// The current commit index. `view` may have an older index, because it is not replaced after every command.
     pub commit_index: AtomicU64,
     /// Of the latest leadership, and of the one before. The event loop publishes them before the outputs that follow.
@@ -103,11 +105,21 @@ pub(crate) struct View {
     pub own: NodeId,
     pub status: Status,
     pub members: Arc<[Member]>,
+    /// The voters and learners that have a link, although gossip misses them.
+    pub only_linked: Vec<Member>,
     pub self_node: Member,
     pub dropped: Arc<[(String, u64)]>,
     pub configuration: Configuration,
     /// The peers whose links have had trouble.
     pub links: Arc<[(NodeId, slimcluster_core::io::LinkHealth)]>,
+}
+
+#[cfg(feature = "http")]
+impl View {
+    /// The newest description of a node, also if no datagram passes.
+    pub fn peer(&self, node: NodeId) -> Option<&Member> {
+        self.only_linked.iter().chain(&*self.members).find(|member| member.id == node)
+    }
 }
 
 impl Shared {
@@ -120,6 +132,7 @@ impl Shared {
             address,
             http: settings.meta.http.clone(),
             ops: None,
+            server: None,
             build: build_of(&settings.meta),
             tags: tags_of(&settings.meta),
             state: MemberState::Alive,
@@ -132,7 +145,16 @@ impl Shared {
         let status = Status { key: settings.key_name(), build: self_node.build.clone(), ..Status::in_stage(stage) };
         let members = Arc::new([self_node.clone()]);
         let (dropped, configuration) = Default::default();
-        let view = View { own, status, members, self_node, dropped, configuration, links: Arc::default() };
+        let view = View {
+            own,
+            status,
+            members,
+            only_linked: Vec::new(),
+            self_node,
+            dropped,
+            configuration,
+            links: Arc::default(),
+        };
         Shared {
             meta: Mutex::new(settings.meta.clone()),
             settings,
@@ -155,6 +177,8 @@ impl Shared {
             stop: Stop::default(),
             commit_index: AtomicU64::new(0),
             stored: Mutex::default(),
+            #[cfg(feature = "http")]
+            side_door: Default::default(),
             drained: watch::Sender::new(false),
             commits: Timings::default(),
             syncs: Timings::default(),
@@ -195,7 +219,9 @@ impl Shared {
             status.condition.add_reported(&status.problems);
         }
         // Other threads set these two, and must see their effect before the next turn.
-        status.condition.0.add_if(self.stop.has_reached(StopPhase::ServersEnd), Cause::Stopping);
+        let unready_from =
+            if self.settings.stop_delay.is_zero() { StopPhase::ServersEnd } else { StopPhase::HandsOver };
+        status.condition.0.add_if(self.stop.has_reached(unready_from), Cause::Stopping);
         status.condition.0.add_if(*self.drained.borrow(), Cause::Drained);
         status
     }

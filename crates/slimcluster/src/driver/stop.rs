@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::inbox::Request;
 use super::shared::Shared;
@@ -111,6 +111,8 @@ pub(super) async fn stop_after_servers(shared: Arc<Shared>) {
     if shared.inbox.push(Request::TransferLeadership { answer }).is_ok() {
         let _ = timeout(TRANSFER_MAX, transferred).await;
     }
+    // A load balancer keeps sending requests until it has asked `/readyz` again.
+    sleep_until(begin + shared.settings.stop_delay).await;
     shared.stop.advance_to(StopPhase::ServersEnd);
     let deadline = (Instant::now() + REQUESTS_MAX).min(begin + REQUESTS_END_BY);
     if timeout_at(deadline, shared.stop.servers.subscribe().wait_for(|count| *count == 0)).await.is_err() {

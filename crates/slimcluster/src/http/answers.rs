@@ -47,11 +47,8 @@ pub(super) fn unknown_command(id: CommandId, reason: impl Display) -> Response {
     response
 }
 
-pub(super) fn from_a_stranger(authority: &str, role: &str, status: StatusCode) -> Response {
-    let reason = format_args!(
-        "the answer from {authority} is not from the {role} that was asked; the outcome is unknown. \
-         Its status is {status}. That route may lack the layer there, or an outer layer has answered"
-    );
+/// 502: the answer is not from the layer that was asked.
+pub(super) fn from_a_stranger(reason: String) -> Response {
     with_outcome(text(StatusCode::BAD_GATEWAY, reason), "unknown")
 }
 

@@ -1,4 +1,4 @@
-//! Connections to the HTTP servers of other nodes. A layer keeps them for its next requests.
+//! Connections to the HTTP servers of other nodes. A node keeps them for its next requests.
 //!
 //! A connection carries one request at a time, also with HTTP/2. So a stream that stalls never uses up the window of
 //! another client, and the other server's limit of streams does not matter.
@@ -8,8 +8,10 @@
 //! client does not repeat the request.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use std::{fmt, io};
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
@@ -22,10 +24,23 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::http2;
-use crate::descriptors;
+use super::sealed::{Sealed, agree_on};
+use crate::driver::{Carrier, SideStream};
 use crate::spawn::boxed;
+use crate::transport::Stream;
+use crate::{Cluster, NodeId, descriptors};
 
-#[derive(Default)]
+/// The way to a server.
+#[derive(Clone)]
+pub(super) enum Route {
+    /// To `HOST:PORT`, unencrypted.
+    Plain(String),
+    /// From this node through the node port of another one.
+    Sealed { from: Cluster, to: NodeId, address: SocketAddr },
+}
+
+/// Clones share their idle connections.
+#[derive(Clone, Default)]
 pub(super) struct Client {
     pool: Arc<Pool>,
 }
@@ -44,7 +59,7 @@ pub(super) enum Protocol {
 /// Dropping this value closes the connection.
 pub(super) struct Connection {
     sender: Sender,
-    /// `HOST:PORT`.
+    /// The text of its [`Route`].
     authority: Box<str>,
     /// Whether the server has refused HTTP/2. This holds as long as the connection, because the server is the same.
     is_fallback: bool,
@@ -68,24 +83,20 @@ impl Client {
     /// Returns an idle connection or a new one. The error is a sentence with the reason.
     ///
     /// `replacements` counts the dead links to that host. Connections from before the last one are probably dead, too.
-    pub async fn connection(
-        &self,
-        authority: &str,
-        protocol: Protocol,
-        replacements: u64,
-    ) -> Result<Connection, String> {
+    pub async fn connection(&self, route: &Route, protocol: Protocol, replacements: u64) -> Result<Connection, String> {
+        let authority = &*route.to_string();
         if let Some(idle) = self.take_idle(authority, protocol, replacements) {
             return Ok(idle);
         }
         let http2 = match protocol {
             Protocol::Http1 => None,
-            Protocol::Http2 | Protocol::Http2IfSpoken => http2::greet(connect(authority).await?).await,
+            Protocol::Http2 | Protocol::Http2IfSpoken => http2::greet(route.connect().await?).await,
         };
         let sender = match (http2, protocol) {
             (Some(sender), _) => Sender::Http2(sender),
             (None, Protocol::Http2) => return Err(format!("{authority} does not answer in HTTP/2, which gRPC needs")),
             (None, _) => {
-                let handshake = http1::handshake(TokioIo::new(connect(authority).await?)).await;
+                let handshake = http1::handshake(TokioIo::new(route.connect().await?)).await;
                 let (sender, connection) = handshake.map_err(|error| describe(authority, error))?;
                 // The task that waits for the answer also gets the error.
                 tokio::spawn(boxed(async move { drop(connection.with_upgrades().await) }));
@@ -169,17 +180,45 @@ fn without_stale(pool: &Pool) -> MutexGuard<'_, VecDeque<Connection>> {
     pool
 }
 
-async fn connect(authority: &str) -> Result<TcpStream, String> {
-    let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(authority)).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Err(describe(authority, error)),
-        Err(_) => return Err(format!("{authority} cannot be reached")),
+impl Route {
+    async fn connect(&self) -> Result<Box<dyn Stream>, String> {
+        let connected = match self {
+            Route::Plain(authority) => {
+                timeout(CONNECT_TIMEOUT, async { adopt(TcpStream::connect(authority).await?) }).await
+            }
+            Route::Sealed { from, to, address } => timeout(SEALED_TIMEOUT, connect_sealed(from, *to, *address)).await,
+        };
+        connected.map_err(|_| format!("{self} cannot be reached"))?.map_err(|error| describe(&self.to_string(), error))
+    }
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Route::Plain(authority) => f.write_str(authority),
+            Route::Sealed { address, .. } => write!(f, "the server behind {address}"),
+        }
+    }
+}
+
+async fn connect_sealed(from: &Cluster, to: NodeId, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
+    let SideStream { carrier, session, .. } = from.shared().side_door.dial(address).await?;
+    let mut stream = match carrier {
+        Carrier::Tcp(stream) => Sealed::new(adopt(TcpStream::from_std(stream)?)?, session, None),
+        Carrier::Other(stream, room) => {
+            Sealed::new(stream.into_inner().unwrap_or_else(PoisonError::into_inner), session, Some(room))
+        }
     };
+    agree_on(to, &mut stream).await?;
+    Ok(Box::new(stream))
+}
+
+fn adopt(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     if !descriptors::nodes_may_keep(&stream) {
-        return Err(format!("no file descriptor is left for a connection to {authority}"));
+        return Err(io::Error::other("no file descriptor is left for a connection"));
     }
     tune(&stream, KEEPALIVE_TIME);
-    Ok(stream)
+    Ok(Box::new(stream))
 }
 
 /// Sends small writes at once, and asks for the other host after it was silent for `silence`.
@@ -198,7 +237,8 @@ pub(super) async fn ask(
 ) -> Result<Response<Bytes>, SendError> {
     let deadline = Instant::now() + within;
     let late = || format!("{authority} has not answered in time");
-    let connected = timeout_at(deadline, Client::default().connection(authority, Protocol::Http1, 0)).await;
+    let route = Route::Plain(authority.to_owned());
+    let connected = timeout_at(deadline, Client::default().connection(&route, Protocol::Http1, 0)).await;
     let mut connection = connected.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::NotSent { reason })?;
     let answer = async {
         let (head, body) = connection.send(request).await?.into_parts();
@@ -220,6 +260,8 @@ fn describe(authority: &str, error: impl std::error::Error) -> String {
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// A live node accepts within a millisecond. A dead one is about to be replaced.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// This includes the wait for other handshakes, and for a busy application.
+const SEALED_TIMEOUT: Duration = Duration::from_secs(4);
 /// A busy node delegates about this many requests at the same time.
 const IDLE_MAX: usize = 256;
 /// Shorter than the idle timeout of servers, because a request that meets a closing connection has an unknown outcome.

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use http::Version;
 use http::header::{self, DATE, Entry, HeaderMap, HeaderName, HeaderValue};
+use http::request::Parts;
 use http::uri::Authority;
 use slimcluster_core::{ClusterUuid, NodeId, Term};
 use xxhash_rust::xxh3::xxh3_64;
@@ -15,6 +16,12 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) static TO: HeaderName = HeaderName::from_static("slimcluster-to");
 /// On the answer to a delegated request: the node that gave it, in the same form without `CLUSTER/`.
 pub(super) const FROM: HeaderName = HeaderName::from_static("slimcluster-from");
+/// On a delegated request: the address of the client, and a signature.
+pub(super) static CLIENT: HeaderName = HeaderName::from_static("slimcluster-client");
+/// On a request that only asks who serves here. On its answer: the id of that node.
+pub(super) static PROBE: HeaderName = HeaderName::from_static("slimcluster-probe");
+/// On the answer to a probe: this server takes sealed streams.
+pub(super) static SEALED: HeaderName = HeaderName::from_static("slimcluster-sealed");
 /// On an answer: the id of a command whose outcome is unknown.
 pub(super) static COMMAND: HeaderName = HeaderName::from_static("slimcluster-command");
 /// On an answer: what happened to the request.
@@ -23,6 +30,20 @@ pub(super) static OUTCOME: HeaderName = HeaderName::from_static("slimcluster-out
 static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
+
+/// The most headers of a client over HTTP/1.1. This is also the default of hyper.
+pub(super) const COUNT_MAX: usize = 100;
+/// Forwarding adds at most this many.
+pub(super) const ADDED_MAX: usize = 8;
+
+/// Makes this response the answer of `node` to a probe.
+pub(super) fn note_node(headers: &mut HeaderMap, node: NodeId) {
+    headers.insert(&PROBE, plain(node.to_string()));
+}
+
+pub(super) fn expects_continue(parts: &Parts) -> bool {
+    parts.version == Version::HTTP_11 && lists(&parts.headers, &header::EXPECT, "100-continue")
+}
 
 pub(super) fn addressee(cluster: ClusterUuid, node: NodeId, term: Term) -> HeaderValue {
     plain(format!("{cluster}/{node}/{term}"))
@@ -50,6 +71,7 @@ pub(super) fn is_exactly(headers: &HeaderMap, name: &HeaderName, value: &HeaderV
 pub(super) fn strip_own(headers: &mut HeaderMap) {
     headers.remove(&TO);
     headers.remove(&FROM);
+    headers.remove(&CLIENT);
 }
 
 /// Removes the headers that concern only one connection (RFC 9110, 7.6.1), and those of this crate.
@@ -96,6 +118,15 @@ pub(super) fn note_origin(headers: &mut HeaderMap, client: Option<IpAddr>, asked
             let _ = write!(element, ";host=\"{asked}\"");
         }
         append_to_list(headers, &header::FORWARDED, &element);
+    }
+}
+
+/// Like [`note_origin`], but the headers of a proxy stay as they came.
+pub(super) fn note_missing_origin(headers: &mut HeaderMap, client: Option<IpAddr>, asked: Option<&str>) {
+    let mut own = HeaderMap::new();
+    note_origin(&mut own, client, asked);
+    for (name, value) in &own {
+        headers.entry(name).or_insert_with(|| value.clone());
     }
 }
 

@@ -9,14 +9,13 @@ use axum::body::Body;
 use hyper::rt::Executor;
 use hyper::{client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::{AsyncRead, ReadBuf, ReadHalf};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::client::CONNECT_TIMEOUT;
 use crate::spawn::boxed;
+use crate::transport::Stream;
 
 /// The first bytes of every client.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -49,10 +48,10 @@ pub(super) fn server() -> (server::conn::http2::Builder<Tasks>, Scope) {
 }
 
 /// Returns `None` unless the server answers in HTTP/2. No request is sent before, so another protocol may be tried.
-pub(super) async fn greet(stream: TcpStream) -> Option<Sender> {
+pub(super) async fn greet(stream: Box<dyn Stream>) -> Option<Sender> {
     let (tasks, scope) = scoped();
     let (tell, verdict) = oneshot::channel();
-    let (reader, writer) = stream.into_split();
+    let (reader, writer) = tokio::io::split(stream);
     let stream = tokio::io::join(Greeting { reader, first: Vec::new(), tell: Some(tell) }, writer);
     let mut builder = client::conn::http2::Builder::new(tasks.clone());
     builder
@@ -92,7 +91,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Tasks {
 
 /// Tells whether a server begins with a SETTINGS frame (RFC 9113, 3.4). Another server sends text, or closes.
 struct Greeting {
-    reader: OwnedReadHalf,
+    reader: ReadHalf<Box<dyn Stream>>,
     first: Vec<u8>,
     tell: Option<oneshot::Sender<bool>>,
 }

@@ -16,6 +16,8 @@
 //! Raft says which node leads. That node advertises its HTTP address, and gossip spreads it. There is only one hop: a
 //! node that does not lead refuses the request, and the asking node looks for the leader again.
 //!
+//! With a key, the request travels encrypted through the port of the node, if `Cluster::serve` runs the server there.
+//!
 //! A request for the owner of a key goes the same way. The asked node accepts it only while it holds the key's shard.
 //!
 //! # What the status code says
@@ -30,7 +32,7 @@
 //! # Deliberately absent
 //!
 //! Redirects (a client may be unable to reach the leader), a second hop, retries of requests that may have had an
-//! effect, TLS between nodes, and `CONNECT`, which includes WebSockets over HTTP/2.
+//! effect, and `CONNECT`, which includes WebSockets over HTTP/2.
 
 // This folder only translates: it calls `Cluster` and the services, and builds no command and no request of the driver.
 //
@@ -40,6 +42,7 @@
 // These parts share the other files:
 //
 // * `client` has the connections to other nodes, and `http2` the limits of HTTP/2 on both sides.
+// * `sealed` encrypts the connections through the node port.
 // * `headers`, `body` and `input` read requests. `answers` and `errors` create responses, and `grpc` translates them.
 
 mod answers;
@@ -53,10 +56,12 @@ mod http2;
 pub mod input;
 mod limit;
 mod routes;
+mod sealed;
 mod server;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use forwarding::proofs::Proofs;
 pub use forwarding::to_leader::{DelegateToLeader, DelegateToLeaderService};
 pub use forwarding::to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
 pub use limit::{LimitRequests, LimitRequestsService};

@@ -23,6 +23,7 @@ use crate::error::StartError;
 use crate::extension::{Extension, Extensions};
 use crate::serialization::Serialization;
 use crate::status::BUILD_TAG;
+use crate::status::{HttpServer, announce_http};
 use crate::storage::Storage;
 use crate::transport::Transport;
 
@@ -341,6 +342,7 @@ impl ClusterBuilder {
         if let Some((origin, name)) = self.build.or_else(|| Some((BUILD, environment::build()?))) {
             add_build(&mut settings.meta.tags, &name).map_err(|problem| StartError::option(origin, name, problem))?;
         }
+        announce_http(&mut settings.meta, HttpServer::Custom);
         let key = self.key.map_or_else(KeySource::from_environment, |key| Ok(Some(key)))?;
         settings.ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
         settings.requires_token =

@@ -1,6 +1,7 @@
 //! Guards the variables that protect data against other variables, and against later calls of the builder.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{Access, access};
 use slimcluster_core::Durability;
@@ -18,6 +19,8 @@ pub(super) struct Deployment {
     pub cluster: String,
     pub data: Option<PathBuf>,
     pub http: Option<String>,
+    pub is_http_mapped: bool,
+    pub stop_delay: Duration,
     pub is_ephemeral: bool,
     pub joins: bool,
     pub never_votes: bool,
@@ -30,6 +33,8 @@ impl Deployment {
     pub fn enforce(self, settings: &mut Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
         settings.tidy_cluster_id = Some(self.cluster).filter(|tidy| *tidy != settings.cluster_id);
         settings.http = self.http;
+        settings.is_http_mapped = self.is_http_mapped;
+        settings.stop_delay = self.stop_delay;
         // A program may replace `Raft` for its timing. The node must not found a second cluster because of that.
         if let Some(raft) = &mut settings.consensus {
             raft.may_found &= !self.joins && !self.never_votes;

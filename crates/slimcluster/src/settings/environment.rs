@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 
-use super::builder::ClusterBuilder;
+use super::builder::{ClusterBuilder, check_http};
 use super::claims::BACKUP;
 use super::consensus::Raft;
 use super::deployment::Deployment;
@@ -56,6 +57,8 @@ fn describe(
     let tidy = variables.get("SLIMCLUSTER_CLUSTER").unwrap_or_default();
     let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
     let is_ephemeral = variables.flag("SLIMCLUSTER_EPHEMERAL")?;
+    let is_http_mapped = variables.get(ADVERTISE_HTTP).is_some();
+    let stop_delay = variables.read("SLIMCLUSTER_STOP_DELAY", stop_delay)?.unwrap_or_default();
     let is_development = development_data.is_some();
     require([
         ("SLIMCLUSTER_NODES", nodes.is_some(), "give the number of nodes that form the cluster"),
@@ -110,8 +113,18 @@ fn describe(
         builder = builder.serialization(Serialization::Json);
     }
     let http = variables.get("SLIMCLUSTER_HTTP");
-    let deployment =
-        Deployment { cluster: tidy, data, http, is_ephemeral, joins, never_votes, wants_backups, is_development };
+    let deployment = Deployment {
+        cluster: tidy,
+        data,
+        http,
+        is_http_mapped,
+        stop_delay,
+        is_ephemeral,
+        joins,
+        never_votes,
+        wants_backups,
+        is_development,
+    };
     Ok(variables.advertised(builder)?.of_variables(deployment, asked.take()))
 }
 
@@ -187,8 +200,15 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
 
     /// Advertises the host at which other nodes reach this one, if it is not the bound address.
     fn advertised(&self, builder: ClusterBuilder) -> Result<ClusterBuilder, StartError> {
-        let Some(host) = self.get("SLIMCLUSTER_ADVERTISE") else { return Ok(builder) };
-        let builder = builder.advertise(&host);
+        let host = self.get("SLIMCLUSTER_ADVERTISE");
+        let builder = host.iter().fold(builder, ClusterBuilder::advertise);
+        if let Some(http) = self.get(ADVERTISE_HTTP) {
+            let http = http.strip_prefix("http://").unwrap_or(&http).trim_end_matches('/');
+            let remedy = "give the HOST:PORT at which other nodes reach this HTTP server, without TLS";
+            check_http(http).map_err(|_| StartError::option(ADVERTISE_HTTP, http, remedy))?;
+            return Ok(builder.advertise_http(http));
+        }
+        let Some(host) = host else { return Ok(builder) };
         let http = self.read("SLIMCLUSTER_HTTP", values::address)?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
         let advertised = with_port(&host, http.port());
@@ -197,6 +217,15 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
             return Err(StartError::option("SLIMCLUSTER_HTTP", http, remedy));
         }
         Ok(builder.advertise_http(advertised))
+    }
+}
+
+fn stop_delay(text: &str) -> Result<Duration, String> {
+    match values::duration(text)? {
+        delay if delay <= STOP_DELAY_MAX => Ok(delay),
+        _ => Err(format!(
+            "give at most {STOP_DELAY_MAX:?}. For a slower balancer, run `slimcluster drain` before the stop"
+        )),
     }
 }
 
@@ -239,6 +268,9 @@ fn multicast(text: &str) -> Result<SocketAddr, StartError> {
 
 pub(super) const BUILD: &str = "SLIMCLUSTER_BUILD";
 pub(super) const REQUIRE_TOKEN: &str = "SLIMCLUSTER_REQUIRE_TOKEN";
+const ADVERTISE_HTTP: &str = "SLIMCLUSTER_ADVERTISE_HTTP";
+/// The requests under way need the rest of the five seconds that a server has for its stop.
+const STOP_DELAY_MAX: Duration = Duration::from_secs(4);
 const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.

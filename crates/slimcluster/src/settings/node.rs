@@ -1,6 +1,7 @@
 //! The settings of one node, with their defaults. [`ClusterBuilder`](crate::ClusterBuilder) explains each of them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use slimcluster_core::swim::Meta;
 use slimcluster_seal::Keyring;
@@ -26,6 +27,10 @@ pub(crate) struct Settings {
     pub meta: Meta,
     /// The value of `SLIMCLUSTER_HTTP`.
     pub http: Option<String>,
+    /// An operator has said that the advertised HTTP address leads to that server, although its port may differ.
+    pub is_http_mapped: bool,
+    /// For this long after the begin of a stop, the node is not ready, but its servers take requests.
+    pub stop_delay: Duration,
     /// A variable asks for backups, and no extension has claimed it.
     pub lacks_backups: bool,
     pub ring: Keyring,
@@ -64,6 +69,8 @@ impl Settings {
             lacks_backups: false,
             ring: Keyring::plaintext(),
             requires_token: None,
+            is_http_mapped: false,
+            stop_delay: Duration::ZERO,
             allow_insecure: false,
             serialization: Serialization::default(),
             membership: Membership::Swim(Swim::lan()),

@@ -1,5 +1,6 @@
 //! The traits of a transport.
 
+use std::any::Any;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -100,6 +101,6 @@ pub trait MulticastSocket: Send + Sync {
 }
 
 /// A connected stream of bytes, reliable and in order until it ends.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+pub trait Stream: Any + AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}

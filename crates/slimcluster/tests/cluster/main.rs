@@ -17,6 +17,7 @@ mod http_cluster;
 mod http_common;
 #[cfg(feature = "http")]
 mod http_owners;
+mod http_sealed;
 #[cfg(feature = "http")]
 mod http_serve;
 mod ip_network;

@@ -8,7 +8,9 @@ use bytes::{Bytes, BytesMut};
 use slimcluster_core::io::{Input, LinkId};
 use slimcluster_core::random::Random;
 use slimcluster_core::situations::{Situation, sometimes};
-use slimcluster_seal::{Accepted, DatagramOpener, DatagramSealer, Dialling, Keyring, Opener, Refused, Sealer, accept};
+use slimcluster_seal::{
+    Accepted, DatagramOpener, DatagramSealer, Dialling, Keyring, Opener, Purpose, Refused, Sealer, accept,
+};
 
 use crate::checkers::{Verdict, Violation};
 use crate::run::trace::digest;
@@ -96,7 +98,7 @@ impl Gate {
             }
             Input::Connected(link) => {
                 let Some(key) = self.ring.sealing() else { return Ok(vec![Passage::In(input)]) };
-                let (dialling, opening) = Dialling::new(key, bytes(&mut self.rng))?;
+                let (dialling, opening) = Dialling::new(key, Purpose::Link, bytes(&mut self.rng))?;
                 self.begun.insert(link, Begun::Dialled(Box::new(dialling)));
                 Ok(vec![Passage::Out(link, Bytes::copy_from_slice(&opening))])
             }

@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use slimcluster_seal::{
-    ANSWER_BYTES, Accepted, DatagramOpener, DatagramSealer, Dialling, Heard, KeyName, Keyring, OPENING_BYTES, Refused,
-    Session, accept,
+    ANSWER_BYTES, Accepted, DatagramOpener, DatagramSealer, Dialling, Heard, KeyName, Keyring, OPENING_BYTES, Purpose,
+    Refused, Session, accept,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -75,11 +75,11 @@ impl Gate {
     }
 
     /// Begins a stream that this node has dialled.
-    pub async fn greet(&self, mut stream: Box<dyn Stream>, to: SocketAddr) -> io::Result<Entered> {
+    pub async fn greet(&self, mut stream: Box<dyn Stream>, to: SocketAddr, purpose: Purpose) -> io::Result<Entered> {
         let Some(key) = self.ring.sealing() else {
             return Ok(Entered { stream, session: None, early: BytesMut::new(), from: to, key: None });
         };
-        let (dialling, opening) = Dialling::new(key, random()?).map_err(|reason| self.refuse(to, reason))?;
+        let (dialling, opening) = Dialling::new(key, purpose, random()?).map_err(|reason| self.refuse(to, reason))?;
         stream.write_all(&opening).await?;
         stream.flush().await?;
         let mut answer = [0; ANSWER_BYTES];

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use slimcluster_core::io::{Input, Lane, LinkId};
 use slimcluster_core::wire::{FRAME_BYTES_MAX, LENGTH_BYTES, put_frame, take_frame};
-use slimcluster_seal::{Opener, Refused, Sealer};
+use slimcluster_seal::{Opener, Purpose, Refused, Sealer};
 use tokio::io::{AsyncReadExt, AsyncWrite as _, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -65,7 +65,7 @@ impl Links {
             let lanes = Rc::clone(&lanes);
             let gate = Rc::clone(&self.gate);
             async move {
-                let begin = async { gate.greet(dial.await?, to).await };
+                let begin = async { gate.greet(dial.await?, to, Purpose::Link).await };
                 let begun = timeout(CONNECT_TIMEOUT, begin).await;
                 let is_refused = matches!(&begun, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
                 let reason = match begun {
@@ -94,6 +94,11 @@ impl Links {
             async move {
                 // The core closes the link if the dialler does not prove itself in time.
                 let reason = match gate.admit(stream, from).await {
+                    Ok(entered) if entered.session.as_ref().is_some_and(|session| session.purpose == Purpose::Http) => {
+                        #[cfg(feature = "http")]
+                        arrivals.shared().side_door.let_in(entered, from).await;
+                        "it carries forwarded requests".to_owned()
+                    }
                     Ok(entered) => {
                         lanes.connected.set(true);
                         if entered.session.is_some() {

@@ -3,6 +3,7 @@
 //! * `network` is the one value that the event loop uses.
 //! * `gate` seals and opens everything that passes the node port.
 //! * `links` are the streams to peers; `datagrams` receives datagrams.
+//! * `side_door` hands the streams for forwarded requests to other threads.
 //! * `resolve` asks the discovery sources; `address` finds the address that this node advertises.
 //! * `guess` chooses among the addresses of the host; `late_address` notices that the choice came too early.
 //! * `rehearsal` tries the sockets of a start without a node, and `warnings` collects its log.
@@ -16,9 +17,13 @@ mod links;
 mod network;
 mod rehearsal;
 mod resolve;
+#[cfg(feature = "http")]
+mod side_door;
 mod warnings;
 
 pub(super) use address::advertised;
 pub(super) use gate::{Gate, key_name};
 pub(super) use network::Network;
 pub use rehearsal::rehearse;
+#[cfg(feature = "http")]
+pub(crate) use side_door::{Carrier, SideDoor, SideStream};

@@ -41,6 +41,8 @@ impl Network {
         spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
         spawn_local(late_address::watch(Arc::clone(arrivals.shared()), address, sources.clone()));
         let sources = Sources::new(sources, Arc::clone(&streams), arrivals.clone());
+        #[cfg(feature = "http")]
+        arrivals.shared().side_door.start(Arc::clone(&streams), Rc::clone(&gate));
         let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
         Network { gate, links, datagrams, multicast, sources }
     }

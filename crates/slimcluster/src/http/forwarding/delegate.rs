@@ -2,22 +2,27 @@
 //!
 //! A router may have several layers. The outermost layer that selects a request decides where it is handled.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use http::HeaderValue;
+use slimcluster_seal::Keyring;
 use tokio::sync::Semaphore;
 use tower::Service;
 
 use super::forward::{self, Routed};
 use super::locator::{Locator, Pass, Place, Verdict};
 use super::optional::Optional;
+use super::origin::Origin;
+use super::orphans::Guarded;
+use super::payload::Payload;
 use crate::http::client::Client;
 use crate::http::server::streams;
 use crate::http::{answers, grpc, headers};
+use crate::{Cluster, log};
 
 #[derive(Clone)]
 pub(super) struct Delegate {
@@ -26,9 +31,11 @@ pub(super) struct Delegate {
     pub wait: Duration,
     pub answer_timeout: Duration,
     pub optional: Option<Arc<Optional>>,
+    pub is_transparent: bool,
 }
 
 pub(super) struct Shared {
+    pub cluster: Option<Cluster>,
     pub locator: Box<dyn Locator>,
     key_of: Box<KeyOf>,
     pub client: Client,
@@ -38,6 +45,10 @@ pub(super) struct Shared {
     pub retries: Arc<Semaphore>,
     /// One permit for each WebSocket and each request of HTTP/2, because the server's connections do not limit those.
     pub streams: Arc<Semaphore>,
+    /// One permit for each handler that goes on without its connection.
+    pub orphans: Arc<Semaphore>,
+    /// When the reason of an error was last logged.
+    logged: Mutex<Option<Instant>>,
 }
 
 /// Returns `None` for a request that the layer does not select.
@@ -56,11 +67,19 @@ enum Step {
 }
 
 impl Delegate {
-    pub fn new(locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
-        let [slots, retries] = [(); 2].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
+    pub fn new(cluster: Option<Cluster>, locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
+        let [slots, retries, orphans] = [(); 3].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
-        let shared = Shared { locator, key_of, client: Client::default(), slots, retries, streams };
-        Delegate { shared: Arc::new(shared), wait, answer_timeout: ANSWER_TIMEOUT, optional: None }
+        let client = cluster.as_ref().map(|cluster| cluster.proofs().client.clone()).unwrap_or_default();
+        let shared =
+            Shared { cluster, locator, key_of, client, slots, retries, streams, orphans, logged: Mutex::default() };
+        Delegate {
+            shared: Arc::new(shared),
+            wait,
+            answer_timeout: ANSWER_TIMEOUT,
+            optional: None,
+            is_transparent: false,
+        }
     }
 
     pub fn call<S>(&self, request: Request, inner: &mut S) -> BoxFuture<'static, Result<Response, S::Error>>
@@ -72,14 +91,14 @@ impl Delegate {
         let layer = self.clone();
         let clone = inner.clone();
         // Use `inner` now, because `poll_ready` was called on it and not on the clone.
-        let mut inner = std::mem::replace(inner, clone);
+        let inner = std::mem::replace(inner, clone);
         Box::pin(async move {
             match layer.decide(request).await {
                 Step::Answer(response) => Ok(response),
-                Step::PassOn(request) => inner.call(request).await.map(IntoResponse::into_response),
+                Step::PassOn(request) => layer.handle(request, inner).await,
                 Step::Handle(mut request, Pass { extensions, guard }, echo) => {
                     request.extensions_mut().extend(extensions);
-                    let mut response = inner.call(request).await?.into_response();
+                    let mut response = layer.handle(request, inner).await?;
                     drop(guard);
                     headers::strip_own(response.headers_mut());
                     if let Some(echo) = echo {
@@ -89,6 +108,44 @@ impl Delegate {
                 }
             }
         })
+    }
+
+    pub fn ring(&self) -> Option<&Keyring> {
+        Some(&self.cluster()?.shared().settings.ring)
+    }
+
+    pub fn cluster(&self) -> Option<&Cluster> {
+        self.shared.cluster.as_ref()
+    }
+
+    /// The text of an error for the client.
+    pub fn explain(&self, reason: String, for_public: &str) -> String {
+        if !self.is_transparent {
+            return reason;
+        }
+        let mut logged = self.shared.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            *logged = Some(Instant::now());
+            log!(WARN, "a forwarded request fails: {reason}");
+        }
+        for_public.to_owned()
+    }
+
+    /// An outer layer may have received the request for this one.
+    async fn handle<S>(self, mut request: Request, mut inner: S) -> Result<Response, S::Error>
+    where
+        S: Service<Request, Response: IntoResponse, Future: Send> + 'static,
+    {
+        let origin = if self.is_transparent { request.extensions_mut().remove::<Origin>() } else { None };
+        let Some(origin) = origin else { return inner.call(request).await.map(IntoResponse::into_response) };
+        origin.present(&mut request);
+        let (parts, body) = request.into_parts();
+        let body = match Box::pin(Payload::of(body, &parts)).await {
+            Ok(body) => body,
+            Err(refusal) => return Ok(refusal),
+        };
+        let handler = Box::pin(inner.call(Request::from_parts(parts, body.last())));
+        Guarded { handler: Some(handler), body, layer: self }.await.map(IntoResponse::into_response)
     }
 
     async fn decide(&self, mut request: Request) -> Step {
@@ -126,6 +183,8 @@ impl Delegate {
         let is_named_once = headers::is_exactly(request.headers(), &headers::TO, addressee);
         match locator.judge(addressee, key.as_deref()) {
             Verdict::Accepted { pass, echo } if is_named_once => {
+                let origin = Origin::of(&request, self.ring(), addressee);
+                request.extensions_mut().insert(origin);
                 headers::strip_own(request.headers_mut());
                 if key.is_some() {
                     request.extensions_mut().insert(Placed);
@@ -138,6 +197,7 @@ impl Delegate {
     }
 }
 
+const LOG_EVERY: Duration = Duration::from_secs(1);
 /// Longer than a command may take by default, so that the handler's own 504 with the id of its command comes first.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// The limit of one layer. Further requests are refused, not queued. Requests that wait for their clients do not count.

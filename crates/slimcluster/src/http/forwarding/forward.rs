@@ -19,10 +19,11 @@ use tokio::time::{Instant, timeout};
 use super::delegate::Delegate;
 use super::download::{Download, Kind};
 use super::locator::{Pass, Place, Target, end_of_stream, has_vanished, lasting, next_change};
-use super::payload::{Payload, PayloadError};
+use super::payload::Payload;
+use super::proofs::{Proof, is_out_of_reach};
 use super::{outgoing, tunnel};
 use crate::http::body::AnswerTimer;
-use crate::http::client::{Connection, Protocol, SendError};
+use crate::http::client::{Connection, Protocol, Route, SendError};
 use crate::http::server::streams;
 use crate::http::server::streams::SocketSlot;
 use crate::http::{answers, grpc, headers};
@@ -61,8 +62,10 @@ type Room = (Option<OwnedSemaphorePermit>, Option<SocketSlot>);
 enum Failure {
     /// Certainly not handled.
     NotAccepted(String),
-    /// Not sent, because this node is at a limit.
-    NoRoom(String),
+    /// Not sent, because the target has not proven itself yet.
+    Unproven(String),
+    /// Not sent, and waiting would not help: this node is at a limit, or the target does not work.
+    Hopeless(String),
     /// Perhaps handled.
     Unknown(String),
     /// Another node or server answered.
@@ -87,13 +90,10 @@ impl<'a> Forward<'a> {
             Version::HTTP_2 => Protocol::Http2IfSpoken,
             _ => Protocol::Http1,
         };
-        let payload = Payload::of(body, parts.version).await.map_err(|error| match error {
-            PayloadError::Broken(reason) => answers::broken_request(reason),
-            PayloadError::TimedOut => answers::slow_request(),
-        })?;
-        let slot = Arc::clone(&shared.slots).try_acquire_owned();
-        let slot =
-            slot.map_err(|_| answers::not_applied(format_args!("not applied: {}", too_many("requests", role))))?;
+        let payload = Payload::of(body, &parts).await?;
+        let slot = Arc::clone(&shared.slots)
+            .try_acquire_owned()
+            .map_err(|_| not_applied(layer, too_many("requests", role)))?;
         // The client of a gRPC stream may have nothing to say for hours.
         let timer = Arc::new(AnswerTimer::new(layer.answer_timeout, protocol == Protocol::Http2, slot));
         Ok(Forward { layer, key, parts, payload, timer, protocol, upgrade })
@@ -110,17 +110,26 @@ impl<'a> Forward<'a> {
             let mut changes = locator.changes();
             let refusal = match locator.locate(&self.key) {
                 Place::Here(pass) => return self.here(pass),
-                Place::There(target) if optional.is_some_and(|it| it.avoids(&target)) => {
+                Place::There(target)
+                    if optional.is_some_and(|it| it.avoids(&target) || !outgoing::has_room(&self.parts)) =>
+                {
                     return self.here(Pass::default());
                 }
                 Place::Never => break "this node has stopped".to_owned(),
                 Place::NotYet(reason) => reason,
                 Place::There(target) => match self.ask(&target).await {
                     Ok(answer) => return Routed::Answered(self.answer(answer, target)),
-                    Err(Failure::NoRoom(reason)) => break reason,
+                    Err(Failure::Hopeless(reason)) => break reason,
                     Err(Failure::Stranger(status)) => {
-                        return Routed::Failed(answers::from_a_stranger(&target.authority, locator.role(), status));
+                        let reason = format!(
+                            "the answer from {} is not from the {} that was asked; the outcome is unknown. Its status is \
+                             {status}. That route may lack the layer there, or an outer layer has answered",
+                            target.authority,
+                            locator.role()
+                        );
+                        return Routed::Failed(answers::from_a_stranger(self.layer.explain(reason, PERHAPS_APPLIED)));
                     }
+                    Err(Failure::Unproven(reason)) => reason,
                     Err(Failure::NotAccepted(reason)) => {
                         optional.inspect(|optional| optional.on_refusal(&target, &reason));
                         reason
@@ -147,9 +156,11 @@ impl<'a> Forward<'a> {
             let _ = timeout(RETRY_PAUSE, next_change(&mut changes)).await;
         };
         Routed::Failed(match unknown {
-            Some(reason) => answers::unknown(format_args!("the outcome is unknown: {reason}")),
+            Some(reason) => {
+                answers::unknown(self.layer.explain(format!("the outcome is unknown: {reason}"), PERHAPS_APPLIED))
+            }
             None if optional.is_some() && self.payload.rewind() => return self.here(Pass::default()),
-            None => answers::not_applied(format_args!("not applied: {refusal}")),
+            None => not_applied(self.layer, refusal),
         })
     }
 
@@ -159,18 +170,43 @@ impl<'a> Forward<'a> {
 
     /// Returns the head of the answer, if it comes from the handler on `target`.
     async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection, Room), Failure> {
-        let room = self.room().map_err(Failure::NoRoom)?;
-        let (response, connection) = self.send(target).await?;
+        let room = self.room().map_err(Failure::Hopeless)?;
+        let proof = self.proof(target).await?;
+        let route = proof.as_ref().map_or_else(|| Route::Plain(target.authority.clone()), |proof| proof.route.clone());
+        let (response, connection) = self.send(target, &route).await?;
         let authority = &target.authority;
         let role = self.layer.shared.locator.role();
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger(response.status())),
-            _ if is_echoed => Ok((response, connection, room)),
+            _ if is_echoed => {
+                proof.inspect(|proof| proof.note_answer());
+                Ok((response, connection, room))
+            }
             // A 421 without the expected header means that no handler saw the request (RFC 9110, 15.5.20).
             StatusCode::MISDIRECTED_REQUEST => Err(Failure::NotAccepted(format!("{authority} is not the {role}"))),
             status => Err(Failure::Stranger(status)),
         }
+    }
+
+    /// Fails unless the target may get requests. A node of an older release needs no proof.
+    async fn proof(&self, target: &Target) -> Result<Option<Arc<Proof>>, Failure> {
+        let Some(cluster) = self.layer.cluster() else { return Ok(None) };
+        let Some(proof) = Proof::of(cluster, target.node) else {
+            let stays = self.layer.optional.is_some() && is_out_of_reach(cluster, target.node, &target.authority);
+            return if stays {
+                Err(Failure::Hopeless(format!("{} is on another host", target.authority)))
+            } else {
+                Ok(None)
+            };
+        };
+        let Err(doubt) = proof.check().await else { return Ok(Some(proof)) };
+        let reason = format!("the {} takes no requests: {}", self.layer.shared.locator.role(), doubt.reason);
+        Err(if doubt.outlasts(self.layer.wait, cluster, target.node) {
+            Failure::Hopeless(reason)
+        } else {
+            Failure::Unproven(reason)
+        })
     }
 
     fn room(&self) -> Result<Room, String> {
@@ -182,7 +218,7 @@ impl<'a> Forward<'a> {
         Ok((permit, is_web_socket.then(SocketSlot::take).transpose()?))
     }
 
-    async fn send(&self, target: &Target) -> Result<(Response<Incoming>, Connection), Failure> {
+    async fn send(&self, target: &Target, route: &Route) -> Result<(Response<Incoming>, Connection), Failure> {
         let client = &self.layer.shared.client;
         let locator = &*self.layer.shared.locator;
         let authority = &target.authority;
@@ -192,9 +228,9 @@ impl<'a> Forward<'a> {
             let is_dead =
                 || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
             let mut connection =
-                client.connection(authority, self.protocol, replacements).await.map_err(Failure::NotAccepted)?;
+                client.connection(route, self.protocol, replacements).await.map_err(Failure::NotAccepted)?;
             let body = self.payload.next(&self.timer);
-            let Some(request) = outgoing::request(&self.parts, body, target, connection.version()) else {
+            let Some(request) = outgoing::request(self.layer, &self.parts, body, target, connection.version()) else {
                 return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));
             };
             self.timer.restart();
@@ -255,6 +291,13 @@ impl<'a> Forward<'a> {
     }
 }
 
+fn not_applied(layer: &Delegate, reason: String) -> Response {
+    answers::not_applied(format_args!(
+        "not applied: {}",
+        layer.explain(reason, "the service is unavailable, try again")
+    ))
+}
+
 fn fallen_silent(target: &Target) -> String {
     format!("the connection to {} has fallen silent", target.authority)
 }
@@ -272,6 +315,7 @@ fn with_head(from: Response<Incoming>, body: impl FnOnce(Incoming) -> Body) -> R
     response
 }
 
+const PERHAPS_APPLIED: &str = "the outcome is unknown: the request may have taken effect";
 /// The pause before the next attempt, unless the target changes earlier.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A gRPC call with one answer looks like a stream. At a stop, it gets this time to finish.

@@ -27,6 +27,10 @@ pub(crate) trait LeaderSource: Send + Sync + 'static {
     /// Returns a receiver whose value changes after every change of the view.
     fn changes(&self) -> watch::Receiver<u64>;
     fn stopping(&self) -> BoxFuture<'static, ()>;
+    /// `None` for the scripted nodes of tests, which have neither a key nor members.
+    fn cluster(&self) -> Option<Cluster> {
+        None
+    }
 }
 
 /// Finds the leader for every key.
@@ -87,6 +91,10 @@ impl<S: LeaderSource> Locator for Leaders<S> {
 }
 
 impl LeaderSource for Cluster {
+    fn cluster(&self) -> Option<Cluster> {
+        Some(self.unowned())
+    }
+
     fn leader_view(&self) -> LeaderView {
         let view = self.shared().view.load();
         let Status { uuid, leader, .. } = &view.status;
@@ -96,7 +104,7 @@ impl LeaderSource for Cluster {
 
     fn is_present(&self, node: NodeId) -> bool {
         let view = self.shared().view.load();
-        let member = view.members.iter().find(|member| member.id == node);
+        let member = view.peer(node);
         member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect))
     }
 

@@ -6,12 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
+use axum::response::Response;
 use bytes::Bytes;
 use http::Version;
+use http::request::Parts;
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::timeout;
 
 use crate::http::body::{AnswerTimer, CLIENT_TIMEOUT};
+use crate::http::{answers, headers};
 
 pub(super) enum Payload {
     Whole(Bytes),
@@ -19,18 +22,17 @@ pub(super) enum Payload {
     Stream(Arc<Mutex<Tape>>),
 }
 
-pub(super) enum PayloadError {
-    Broken(String),
-    TimedOut,
-}
-
 impl Payload {
-    pub async fn of(body: Body, version: Version) -> Result<Self, PayloadError> {
+    pub async fn of(body: Body, head: &Parts) -> Result<Self, Response> {
         if body.is_end_stream() {
             return Ok(Payload::Whole(Bytes::new()));
         }
-        // In HTTP/2, a body of known length may have trailers, too.
-        if version == Version::HTTP_2 || body.size_hint().exact().is_none_or(|bytes| bytes > KEPT_BYTES_MAX as u64) {
+        // In HTTP/2, a body of known length may have trailers, too. A client that expects `100 Continue` must get that
+        // only when the handler reads.
+        if head.version == Version::HTTP_2
+            || headers::expects_continue(head)
+            || body.size_hint().exact().is_none_or(|bytes| bytes > KEPT_BYTES_MAX as u64)
+        {
             let again = VecDeque::new();
             let kept = Some(Vec::new());
             let tape = Tape { length: body.size_hint().exact(), rest: Some(body), again, kept, bytes: 0, attempt: 0 };
@@ -38,8 +40,8 @@ impl Payload {
         }
         match timeout(CLIENT_TIMEOUT, axum::body::to_bytes(body, KEPT_BYTES_MAX)).await {
             Ok(Ok(bytes)) => Ok(Payload::Whole(bytes)),
-            Ok(Err(error)) => Err(PayloadError::Broken(error.to_string())),
-            Err(_) => Err(PayloadError::TimedOut),
+            Ok(Err(error)) => Err(answers::broken_request(error)),
+            Err(_) => Err(answers::slow_request()),
         }
     }
 
@@ -49,7 +51,7 @@ impl Payload {
     }
 
     /// The body for a handler on this node.
-    pub fn last(self) -> Body {
+    pub fn last(&self) -> Body {
         self.forget();
         self.reader(None)
     }
@@ -70,6 +72,12 @@ impl Payload {
         if let Payload::Stream(tape) = self {
             lock(tape).kept = None;
         }
+    }
+
+    pub fn has_arrived(&self) -> bool {
+        let Payload::Stream(tape) = self else { return true };
+        let tape = lock(tape);
+        tape.length.map_or(tape.rest.is_none(), |length| tape.bytes == length)
     }
 
     pub fn is_whole(&self) -> bool {

@@ -3,16 +3,20 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use tokio::runtime::Handle;
 use tower::{Layer, Service};
 
 use super::delegate::Delegate;
 use super::leader_view::{LeaderSource, Leaders};
+use super::proofs::follow_leader;
 use crate::Cluster;
+use crate::spawn::boxed;
 
 impl Cluster {
     /// Returns a tower layer that forwards a request to the leader if `selects` returns true for it. It forwards
@@ -33,7 +37,16 @@ impl Cluster {
     /// ```
     pub fn delegate_to_leader(&self, selects: impl Fn(&Request) -> bool + Send + Sync + 'static) -> DelegateToLeader {
         // A layer must not keep the node running.
-        DelegateToLeader::new(self.unowned(), selects)
+        let layer = DelegateToLeader::new(self.unowned(), selects);
+        self.probe_leader_for(&layer);
+        layer
+    }
+
+    /// Outside of a runtime, the first request begins the probes.
+    fn probe_leader_for(&self, layer: &DelegateToLeader) {
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(boxed(follow_leader(self.unowned(), Arc::downgrade(&layer.0.shared))));
+        }
     }
 }
 
@@ -63,7 +76,7 @@ pub struct DelegateToLeader(Delegate);
 impl DelegateToLeader {
     pub(crate) fn new(source: impl LeaderSource, selects: impl Fn(&Request) -> bool + Send + Sync + 'static) -> Self {
         let key_of = move |request: &Request| selects(request).then(String::new);
-        DelegateToLeader(Delegate::new(Box::new(Leaders(source)), Box::new(key_of), LEADER_WAIT))
+        DelegateToLeader(Delegate::new(source.cluster(), Box::new(Leaders(source)), Box::new(key_of), LEADER_WAIT))
     }
 
     /// How long a request waits for a leader that accepts it. Default: 3 s.
@@ -85,6 +98,18 @@ impl DelegateToLeader {
     #[must_use]
     pub fn optional(mut self) -> Self {
         self.0.optional = Some(Default::default());
+        self
+    }
+
+    /// Hides the forwarding from handlers and clients that were not written for it:
+    ///
+    /// * `ConnectInfo<SocketAddr>` names the client. That needs a key; without one, it is `0.0.0.0:0`.
+    /// * `X-Forwarded-For` and `Forwarded` stay as they came.
+    /// * A handler that has its whole request goes on if its connection breaks, for up to the answer timeout.
+    /// * The errors of this layer name no node. Their reasons go to the log.
+    #[must_use]
+    pub fn transparent(mut self) -> Self {
+        self.0.is_transparent = true;
         self
     }
 }

@@ -51,7 +51,12 @@ impl Shards {
         key_of: impl Fn(&Request) -> Option<String> + Send + Sync + 'static,
     ) -> DelegateToOwner {
         // A layer must not keep the node running.
-        DelegateToOwner(Delegate::new(Box::new(Owners(self.unowned())), Box::new(key_of), OWNER_WAIT))
+        DelegateToOwner(Delegate::new(
+            Some(self.cluster().unowned()),
+            Box::new(Owners(self.unowned())),
+            Box::new(key_of),
+            OWNER_WAIT,
+        ))
     }
 }
 
@@ -191,7 +196,7 @@ impl Locator for Owners {
             let waiting = view.status.waiting().map(|waiting| format!(": {waiting}")).unwrap_or_default();
             return Place::NotYet(format!("the key's shard of {name:?} has no owner{waiting}"));
         };
-        let member = view.members.iter().find(|member| member.id == owner.node);
+        let member = view.peer(owner.node);
         let Some(authority) = member.and_then(|member| member.http.clone()) else {
             return Place::NotYet(format!("the owner, {}, advertises no HTTP address", owner.node_name));
         };

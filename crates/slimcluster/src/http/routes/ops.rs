@@ -6,13 +6,13 @@ use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use http::StatusCode;
 use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 use slimcluster_core::machine::CommandStatus;
 
 use super::page;
-use crate::http::answers;
+use crate::http::{answers, headers};
 use crate::metrics::{Metrics, Table};
 use crate::services::tasks::Progress;
 use crate::status::state_name;
@@ -52,7 +52,7 @@ impl Cluster {
         let cluster = self.clone();
         let living = self.clone();
         Router::new()
-            .route("/livez", get(move || async move { livez(&living) }))
+            .route("/livez", get(move |asked: HeaderMap| async move { livez(&living, &asked) }))
             .route("/readyz", get(move || async move { readyz(&cluster) }))
     }
 
@@ -99,10 +99,14 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
     }
 }
 
-fn livez(cluster: &Cluster) -> Response {
-    // `slimcluster doctor` reads the date here, also from a server of the application.
+/// On a server of the program, this route also answers the probes of nodes that forward.
+fn livez(cluster: &Cluster, asked: &HeaderMap) -> Response {
     let mut answer = ok_unless(cluster.why_not_alive());
-    crate::http::headers::add_date(answer.headers_mut());
+    // `slimcluster doctor` reads the date here, also from a server of the application.
+    headers::add_date(answer.headers_mut());
+    if asked.contains_key(&headers::PROBE) {
+        headers::note_node(answer.headers_mut(), cluster.node_id());
+    }
     answer
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::ConnectInfo;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use http::header::{HOST, HeaderValue};
 use http::{Request, Version};
@@ -17,28 +17,41 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use slimcluster_seal::Session;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
 use super::connections::{Connections, Socket};
 use super::streams::{Closing, SocketSlot};
 use super::turn::Turn;
+use crate::driver::{Carrier, SideStream};
 use crate::http::http2;
+use crate::http::sealed::agree_on;
 use crate::http::{answers, headers};
-use crate::{descriptors, log};
+use crate::status::HttpServer;
+use crate::{Cluster, descriptors, log};
 
 /// Dropping the server closes its connections.
 pub(super) struct Server {
     app: Router,
     pub connections: Connections,
     stopping: watch::Sender<bool>,
+    /// The node for which this server answers probes.
+    pub node: Option<Cluster>,
+    pub sealed: Option<mpsc::Receiver<SideStream>>,
 }
 
 impl Server {
     pub fn new(app: Router) -> Self {
-        Server { app, connections: Connections::default(), stopping: watch::Sender::new(false) }
+        Server {
+            app,
+            connections: Connections::default(),
+            stopping: watch::Sender::new(false),
+            node: None,
+            sealed: None,
+        }
     }
 
     /// Serves new clients, and never returns.
@@ -56,6 +69,7 @@ impl Server {
     pub async fn drain(&mut self, listener: TcpListener) {
         // This ends the streams first, because the last clients may need their room.
         self.stopping.send_replace(true);
+        self.sealed = None;
         if let Err(error) = self.accept_waiting(listener).await {
             log!(DEBUG, "the last connections could not be accepted: {error}");
         }
@@ -70,18 +84,22 @@ impl Server {
             }
             accepted = listener.accept() => {
                 let (stream, peer) = accepted?;
-                self.admit(stream, peer).await?;
+                self.admit(Carrier::Tcp(stream.into_std()?), None, peer).await?;
+            }
+            Some(SideStream { carrier, session, peer }) = async { self.sealed.as_mut()?.recv().await } => {
+                self.admit(carrier, Some(session), peer).await?;
             }
         }
         Ok(())
     }
 
-    async fn admit(&mut self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
-        let socket = self.connections.admit(stream).await?;
+    async fn admit(&mut self, carrier: Carrier, session: Option<Session>, peer: SocketAddr) -> io::Result<()> {
+        let (is_sealed, node) = (session.is_some(), self.node.clone());
+        let socket = self.connections.admit(carrier, session).await?;
         let turn = Arc::clone(&socket.turn);
         let stopping = self.stopping.subscribe();
-        let client = Client { app: self.app.clone(), peer, turn: Arc::clone(&turn), stopping };
-        self.connections.spawn(turn, client.serve(socket));
+        let client = Client { app: self.app.clone(), peer, turn: Arc::clone(&turn), stopping, node };
+        self.connections.spawn(turn, client.serve(socket, is_sealed));
         Ok(())
     }
 
@@ -91,7 +109,7 @@ impl Server {
         let listener = listener.into_std()?;
         while let Ok((stream, peer)) = listener.accept() {
             stream.set_nonblocking(true)?;
-            self.admit(TcpStream::from_std(stream)?, peer).await?;
+            self.admit(Carrier::Tcp(stream), None, peer).await?;
         }
         Ok(())
     }
@@ -103,10 +121,17 @@ struct Client {
     peer: SocketAddr,
     turn: Arc<Turn>,
     stopping: watch::Receiver<bool>,
+    node: Option<Cluster>,
 }
 
 impl Client {
-    async fn serve(self, mut socket: Socket) {
+    async fn serve(self, mut socket: Socket, is_sealed: bool) {
+        if is_sealed
+            && let Some(node) = &self.node
+            && !matches!(timeout(AGREED_WITHIN, agree_on(node.node_id(), &mut socket)).await, Ok(Ok(())))
+        {
+            return;
+        }
         let mut stop = pin!(self.stop());
         let is_http2 = tokio::select! {
             // First read what has arrived. Otherwise, a connection without any request yet would be closed.
@@ -124,6 +149,7 @@ impl Client {
     async fn serve_http1(&self, socket: Socket, stop: impl Future<Output = ()>) {
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX).max_buf_size(BUFFER_BYTES_MAX);
+        builder.max_headers(headers::COUNT_MAX + headers::ADDED_MAX);
         let service = service_fn(|request| self.handle(request));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
         tokio::select! {
@@ -164,22 +190,43 @@ impl Client {
         request.extensions_mut().insert(ConnectInfo(self.peer));
         request.extensions_mut().insert(Closing(Some(self.stopping.clone())));
         let slot = headers::wants_web_socket(request.headers()).then(SocketSlot::take).transpose();
+        let own_answer = self.own_answer(&request);
         let app = self.app.clone();
         let turn = Arc::clone(&self.turn);
         async move {
-            let mut answer = match slot {
-                Ok(slot) => {
+            let mut answer = match (own_answer, slot) {
+                (Some(answer), _) => answer,
+                (None, Ok(slot)) => {
                     let answer = app.oneshot(request).await?;
                     if let Some(slot) = slot.filter(|_| answer.status() == StatusCode::SWITCHING_PROTOCOLS) {
                         turn.upgraded.get_or_init(|| slot);
                     }
                     answer
                 }
-                Err(reason) => answers::not_applied(format_args!("not applied: {reason}")),
+                (None, Err(reason)) => answers::not_applied(format_args!("not applied: {reason}")),
             };
             headers::add_date(answer.headers_mut());
             Ok(exchange.answer(answer))
         }
+    }
+
+    /// A probe passes no layer of the application. It only needs a free thread of its runtime.
+    fn own_answer<B>(&self, request: &Request<B>) -> Option<Response> {
+        let asked = request.headers();
+        if asked.len() > headers::COUNT_MAX && request.version() != Version::HTTP_2 && !asked.contains_key(&headers::TO)
+        {
+            return Some(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response());
+        }
+        if request.uri() != "/livez" || !asked.contains_key(&headers::PROBE) {
+            return None;
+        }
+        let node = self.node.as_ref()?;
+        let mut answer = StatusCode::NO_CONTENT.into_response();
+        headers::note_node(answer.headers_mut(), node.node_id());
+        if node.shared().advertise(|meta| HttpServer::of(meta)) == Some(HttpServer::Sealed) {
+            answer.headers_mut().insert(&headers::SEALED, HeaderValue::from_static("?1"));
+        }
+        Some(answer)
     }
 
     async fn stop(&self) {
@@ -195,6 +242,7 @@ impl Client {
     }
 }
 
+const AGREED_WITHIN: Duration = Duration::from_secs(5);
 /// Requests that are on their way when the server stops get this time to arrive.
 const LAST_REQUESTS: Duration = Duration::from_millis(20);
 /// A client of HTTP/2 without requests gets this time to confirm GOAWAY.

@@ -10,11 +10,12 @@
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use slimcluster_seal::Session;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -22,8 +23,11 @@ use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use super::turn::{PATIENCE, Turn};
+use crate::driver::Carrier;
 use crate::http::client;
+use crate::http::sealed::Sealed;
 use crate::spawn::boxed;
+use crate::transport::Stream;
 use crate::{descriptors, log};
 
 #[derive(Default)]
@@ -39,8 +43,19 @@ pub(super) struct Connections {
 
 impl Connections {
     /// Waits until there is room for the connection.
-    pub async fn admit(&mut self, stream: TcpStream) -> io::Result<Socket> {
-        let mut stream = stream.into_std()?;
+    pub async fn admit(&mut self, carrier: Carrier, session: Option<Session>) -> io::Result<Socket> {
+        let (mut stream, room): (Box<dyn Stream>, _) = match carrier {
+            Carrier::Tcp(stream) => (Box::new(self.find_room(stream).await?), None),
+            Carrier::Other(stream, room) => (stream.into_inner().unwrap_or_else(PoisonError::into_inner), Some(room)),
+        };
+        if let Some(session) = session {
+            stream = Box::new(Sealed::new(stream, session, room));
+        }
+        let turn = Arc::new(Turn::new(Arc::clone(&self.crowded)));
+        Ok(Socket { stream, unread: Vec::new(), turn, _open: self.sockets.subscribe() })
+    }
+
+    async fn find_room(&mut self, mut stream: std::net::TcpStream) -> io::Result<TcpStream> {
         while self.tasks.len() >= CONNECTIONS_MAX || !descriptors::clients_may_keep(&stream) {
             if !self.make_room().await && !self.end_a_stream().await {
                 self.warn();
@@ -51,8 +66,7 @@ impl Connections {
         self.crowded.store(false, Ordering::Relaxed);
         let stream = TcpStream::from_std(stream)?;
         client::tune(&stream, KEEPALIVE_TIME);
-        let turn = Arc::new(Turn::new(Arc::clone(&self.crowded)));
-        Ok(Socket { stream, unread: Vec::new(), turn, _open: self.sockets.subscribe() })
+        Ok(stream)
     }
 
     pub fn spawn(&mut self, turn: Arc<Turn>, task: impl Future<Output = ()> + Send + 'static) {
@@ -122,7 +136,7 @@ impl Connections {
 }
 
 pub(super) struct Socket {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     /// The first bytes of the client, which were read to tell its protocol.
     unread: Vec<u8>,
     pub turn: Arc<Turn>,

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::accept::Server;
 use crate::boxed::SyncBoxFuture;
+use crate::status::{HttpServer, announce_http};
 use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing, all_absent};
 use crate::transport::ip::bindable;
 use crate::{Cluster, Result, log, settings};
@@ -69,11 +70,12 @@ impl Cluster {
 
     fn serve_on_boxed(&self, listener: TcpListener, app: Router) -> SyncBoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            if let Err(error) = self.advertise_listener(&listener) {
+            let mut server = Server::new(app);
+            server.node = Some(self.unowned());
+            if let Err(error) = self.advertise_listener(&listener, &mut server) {
                 self.shutdown().await;
                 return Err(error.into());
             }
-            let mut server = Server::new(app);
             let served = self.serve_with(async {
                 accept(&mut server, &listener, self.stopping()).await;
                 server.drain(listener).await;
@@ -86,19 +88,32 @@ impl Cluster {
         })
     }
 
-    fn advertise_listener(&self, listener: &TcpListener) -> io::Result<()> {
+    fn advertise_listener(&self, listener: &TcpListener, server: &mut Server) -> io::Result<()> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
         self.warn_of_proxies(bound.ip());
         self.warn_of_proxies(own.address.ip());
-        let advertised = own.http.unwrap_or_else(|| {
+        let as_bound = || {
             let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
             if bound.is_ipv4() && ip.is_ipv6() {
                 log!(WARN, "other nodes cannot reach the HTTP server, which has only IPv4: serve on [::] instead");
             }
-            let authority = SocketAddr::new(ip, bound.port()).to_string();
-            self.advertise_http(Some(authority.clone()));
-            authority
+            SocketAddr::new(ip, bound.port()).to_string()
+        };
+        let settings = &self.shared().settings;
+        let has_port = |address: &String| address.ends_with(&format!(":{}", bound.port()));
+        let advertised = self.shared().advertise(|meta| {
+            let advertised = meta.http.get_or_insert_with(as_bound).clone();
+            // A program may advertise another one of its servers.
+            let is_mapped =
+                settings.is_http_mapped && meta.http == settings.meta.http && settings.http.iter().all(has_port);
+            if (has_port(&advertised) || is_mapped) && matches!(HttpServer::of(meta), None | Some(HttpServer::Custom)) {
+                announce_http(meta, if settings.has_key() { HttpServer::Sealed } else { HttpServer::Plain });
+                if HttpServer::of(meta) == Some(HttpServer::Sealed) {
+                    server.sealed = Some(self.shared().side_door.listen());
+                }
+            }
+            advertised
         });
         let node = self.node_name();
         log!(INFO, node, "serving HTTP on {bound}, advertised as {advertised}");

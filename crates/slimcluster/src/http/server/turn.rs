@@ -144,7 +144,7 @@ impl Exchange {
         let is_stream = (self.is_get && streams::has_events(response.headers()))
             || (self.is_http2 && grpc::has_messages(response.headers()));
         // Keep a node's connection longer, because a request that meets a closing connection has an unknown outcome.
-        let is_node = response.headers().contains_key(&headers::FROM);
+        let is_node = [&headers::FROM, &headers::PROBE].into_iter().any(|name| response.headers().contains_key(name));
         let idle_patience = if is_node { client::IDLE_TIMEOUT } else { Duration::ZERO };
         {
             let mut wait = self.note(false);

@@ -1,0 +1,65 @@
+//! Carries the address of a client to the node that handles its request.
+//!
+//! Any client can send any header, so the address counts only with a signature by the key of the cluster. That also
+//! covers the addressee, so it expires with the term of a leader.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use axum::extract::{ConnectInfo, Request};
+use http::HeaderValue;
+use slimcluster_seal::{Key, Keyring};
+
+use crate::http::headers;
+
+/// In the extensions of a forwarded request: its client, if that is proven.
+#[derive(Clone, Copy)]
+pub(super) struct Origin(Option<SocketAddr>);
+
+pub(super) fn claim(ring: &Keyring, client: SocketAddr, addressee: &HeaderValue) -> Option<HeaderValue> {
+    let client = client.to_string();
+    format!("{client} {:x}", sign(ring.sealing()?, &client, addressee)).try_into().ok()
+}
+
+impl Origin {
+    pub fn of(request: &Request, ring: Option<&Keyring>, addressee: &HeaderValue) -> Origin {
+        let proven = || {
+            let (client, signature) = request.headers().get(&headers::CLIENT)?.to_str().ok()?.split_once(' ')?;
+            let signature = u128::from_str_radix(signature, 16).ok()?;
+            ring?.keys().find(|key| sign(key, client, addressee) == signature).and(client.parse().ok())
+        };
+        Origin(proven())
+    }
+
+    /// An unknown client becomes `0.0.0.0:0`. The address of the other node would pass a check for private networks.
+    pub fn present(self, request: &mut Request) {
+        request.extensions_mut().insert(ConnectInfo(self.0.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into())));
+    }
+}
+
+fn sign(key: &Key, client: &str, addressee: &HeaderValue) -> u128 {
+    key.sign(&[client.as_bytes(), b" ", addressee.as_bytes()].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_holds_only_for_its_key_its_address_and_its_addressee() {
+        let [ring, other] = [1, 2].map(|byte| Keyring::from(Key::new(&[byte; 32])));
+        let [term, later] = ["c/n/7", "c/n/8"].map(HeaderValue::from_static);
+        let client = "203.0.113.9:5".parse().unwrap();
+        let signed = claim(&ring, client, &term).unwrap().to_str().unwrap().to_owned();
+        let read = |text: &str, ring, addressee| {
+            let request = Request::builder().header(&headers::CLIENT, text).body(Default::default()).unwrap();
+            Origin::of(&request, Some(ring), addressee).0
+        };
+        assert_eq!(read(&signed, &ring, &term), Some(client));
+        let refused = [
+            read(&signed, &other, &term),
+            read(&signed, &ring, &later),
+            read(&signed.replacen("203", "10", 1), &ring, &term),
+        ];
+        assert_eq!(refused, [None; 3]);
+    }
+}
