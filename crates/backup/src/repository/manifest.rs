@@ -65,8 +65,8 @@ pub(crate) struct Descent {
     pub chain: u64,
     /// It rises with each manifest of either series.
     pub sequence: u64,
-    /// The number of the last one of its series that the cluster had recorded, or 0.
-    pub parent: u32,
+    /// It changes if the cluster has forgotten the previous one of the series, because its disks were rolled back.
+    pub branch: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

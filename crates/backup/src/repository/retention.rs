@@ -107,7 +107,10 @@ impl Retention {
                 if new.is_scheduled() {
                     // The newest go first, so that the history gets thinner before it gets shorter.
                     let old = beyond_ages(all, &scheduled, keep.ages, now).into_iter().rev();
-                    outdated.extend(few(old.filter(|at| newer(&scheduled, *at) >= keep.newest).collect()));
+                    let mut old: Vec<usize> = old.filter(|at| newer(&scheduled, *at) >= keep.newest).collect();
+                    // One with a wrong date must not outlive its successor, or it would take the age of the next.
+                    old.sort_by_key(|at| all[*at].time == all[*at].made_by);
+                    outdated.extend(few(old));
                 }
                 outdated
             }
@@ -121,11 +124,13 @@ impl Facts {
         self.uuid == uuid || ClusterUuid(self.uuid).succeeds(ClusterUuid(uuid))
     }
 
-    /// Whether the disks of the cluster went back to a time before an `earlier` backup. One that the cluster has
-    /// never recorded looks the same.
+    pub fn branch(&self) -> Option<u64> {
+        Some(self.details?.descent?.branch)
+    }
+
+    /// Whether the disks of the cluster went back to a time before an `earlier` backup.
     fn has_forgotten(&self, earlier: &Facts) -> bool {
-        let parent = |it: &Facts| Some(it.details?.descent?.parent);
-        self.index < earlier.index || parent(self).is_some_and(|own| Some(own) <= parent(earlier))
+        self.branch().zip(earlier.branch()).map_or(self.index < earlier.index, |(own, other)| own != other)
     }
 
     /// Version 1 did not say, so its backups count like those of the present schedule.

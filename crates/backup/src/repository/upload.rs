@@ -14,7 +14,7 @@ use super::cipher::{VERSION_MAX, digest};
 use super::date::Date;
 use super::manifest::{Chunk, Contents, Descent, Details, Manifest, Name, Origin, Series};
 use super::objects::{Repository, TRANSFERS};
-use super::retention::{Facts, Retention};
+use super::retention::{Facts, HOUR, Retention};
 use crate::error::{BackupError, Result};
 use crate::place::Between;
 
@@ -101,7 +101,15 @@ impl Repository {
         let (entries, mut all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
         // The first backup of a target begins the schedule. The first one after a restore is not part of it.
         let is_scheduled = all.last().is_none_or(|previous| is_scheduled && previous.uuid == uuid);
-        let descent = Some(Descent { chain, sequence, parent: parent.map_or(0, |parent| parent.number) });
+        let knows_previous = entries.last().map(|entry| &entry.name) <= parent.as_ref();
+        // A node may have lost the lock between its manifest and the record. The next attempt then follows soon.
+        let is_next_attempt = all.last().is_some_and(|it| it.index <= index && it.time.abs_diff(time) < HOUR);
+        let branch = if knows_previous || is_next_attempt {
+            all.iter().rev().find_map(Facts::branch).unwrap_or(0)
+        } else {
+            sequence
+        };
+        let descent = Some(Descent { chain, sequence, branch });
         let details = Details { version: VERSION_MAX, date, is_scheduled, descent, ..Details::default() };
         let details = Some(retention.note(details, uuid, &all));
         all.push(Facts { uuid, time, made_by: time, index, details, is_whole: true });

@@ -153,7 +153,7 @@ async fn silent_damage_of_a_shared_chunk_ends_with_the_next_request_or_the_next_
 async fn the_last_backup_before_a_rollback_stays() {
     let world = World::new(0, 1);
     world.back_up_all("a").await;
-    let image = world.clone();
+    let image = World { time: world.time + DAY, ..world.clone() };
     world.back_up_all("b").await;
     image.back_up_all("c d e").await;
     assert_eq!(world.states().await, "b e");

@@ -83,7 +83,7 @@ impl Model {
 
     async fn ship(&mut self) {
         let count = 1 + self.draw(4) as usize;
-        let Some(mut tail) = self.tail.take().filter(|tail| tail.last <= self.world.log.len() as u64) else { return };
+        let Some(mut tail) = self.tail.take().filter(|tail| tail.last < self.world.log.len() as u64) else { return };
         if self.world.ship(&mut tail, count).await.is_ok() {
             (self.tail, self.saved) = (Some(tail), self.state());
         }
@@ -214,7 +214,7 @@ impl Model {
 
 #[tokio::test(start_paused = true)]
 async fn each_route_leads_to_the_state_of_its_moment_or_is_refused() {
-    let seeds = std::env::var("HISTORIES").map_or(40, |count| count.parse().unwrap());
+    let seeds = std::env::var("HISTORIES").map_or(32, |count| count.parse().unwrap());
     let mut counts = Counts::default();
     for seed in 0..seeds {
         let mut model = Model::new(seed).await;

@@ -88,7 +88,8 @@ async fn the_request_crosses_whole_except_for_what_concerns_one_connection() {
     assert_eq!(response.headers().get_all("set-cookie").iter().collect::<Vec<_>>(), ["a=1", "b=2"]);
     assert_eq!(
         text(response).await,
-        "PUT /a%20b/c?x=1&y=%2F\nauthorization: Bearer t\nconnection: te\ncontent-length: 3\nhost: shop.example\n\
+        "PUT /a%20b/c?x=1&y=%2F\nauthorization: Bearer t\nconnection: te\ncontent-length: 3\nexpect: 100-continue\n\
+         host: shop.example\n\
          te: trailers\nvia: 1.1 slimcluster\nx-forwarded-for: 192.0.2.9\nx-forwarded-host: shop.example\n\
          x-list: 1\nx-list: 2\n"
     );
