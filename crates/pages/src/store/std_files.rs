@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_wal::{disk_error, drop_cached};
@@ -15,6 +16,7 @@ use super::{File, Folder, MAIN_FILE};
 pub struct StdFolder {
     path: PathBuf,
     main: &'static str,
+    is_main_renamed: AtomicBool,
     /// Stays open, so that a sync needs no free descriptor.
     directory: fs::File,
 }
@@ -31,11 +33,30 @@ impl StdFolder {
 
     /// A folder whose main file has another name.
     pub fn with_main(path: &Path, main: &'static str) -> Result<Arc<Self>, DiskError> {
-        Ok(Arc::new(StdFolder { path: path.to_owned(), main, directory: at(path, fs::File::open(path))? }))
+        Ok(Arc::new(StdFolder {
+            path: path.to_owned(),
+            main,
+            is_main_renamed: false.into(),
+            directory: at(path, fs::File::open(path))?,
+        }))
+    }
+
+    /// The main file has got its usual name while the store is open. Otherwise the store would think that it is
+    /// deleted.
+    pub fn note_main_renamed(&self) {
+        self.is_main_renamed.store(true, Ordering::Relaxed);
+    }
+
+    fn main(&self) -> &'static str {
+        if self.is_main_renamed.load(Ordering::Relaxed) { MAIN_FILE } else { self.main }
+    }
+
+    fn path_of(&self, name: &str) -> PathBuf {
+        self.path.join(if name == MAIN_FILE { self.main() } else { name })
     }
 
     fn file(&self, name: &str, is_new: bool) -> Result<Arc<dyn File>, DiskError> {
-        let path = self.path.join(if name == MAIN_FILE { self.main } else { name });
+        let path = self.path_of(name);
         let file = at(&path, fs::File::options().read(true).write(true).create(is_new).truncate(is_new).open(&path))?;
         Ok(Arc::new(StdFile { path, file }))
     }
@@ -45,8 +66,8 @@ impl Folder for StdFolder {
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names: Vec<String> = at(&self.path, fs::read_dir(&self.path).and_then(|all| all.map(name).collect()))?;
-        let own = names.into_iter().filter(|name| name == self.main || name != MAIN_FILE);
-        Ok(own.map(|name| if name == self.main { MAIN_FILE.to_owned() } else { name }).collect())
+        let own = names.into_iter().filter(|name| name == self.main() || name != MAIN_FILE);
+        Ok(own.map(|name| if name == self.main() { MAIN_FILE.to_owned() } else { name }).collect())
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
@@ -68,7 +89,7 @@ impl Folder for StdFolder {
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        let path = self.path.join(name);
+        let path = self.path_of(name);
         at(&path, fs::remove_file(&path))
     }
 

@@ -8,6 +8,7 @@ use slimcluster::disk::{Bookmark, DiskError};
 use slimcluster_pages::{CONVERTED_FILE, MAIN_FILE};
 
 use super::statements::{SHARED_MEMORY, WAL};
+use crate::machine::PageStore;
 use crate::machine::folder::{at, move_in, remove, remove_file, sync};
 
 /// Exists during the conversion. Holds a bookmark that the old file has synced, and one that the pages have.
@@ -30,9 +31,11 @@ pub(super) fn clear(folder: &Path) -> Result<(), DiskError> {
 }
 
 /// The store must be synced.
-pub(super) fn replace_by_converted(folder: &Path) -> Result<(), DiskError> {
+pub(super) fn replace_by_converted(store: &PageStore, folder: &Path) -> Result<(), DiskError> {
     remove(folder, &[WAL, SHARED_MEMORY, CONVERTING])?;
-    move_in(folder, &folder.join(CONVERTED_FILE))
+    move_in(folder, &folder.join(CONVERTED_FILE))?;
+    store.folder.iter().for_each(|folder| folder.note_main_renamed());
+    Ok(())
 }
 
 /// The note itself needs no sync, because an earlier one is still true.

@@ -57,7 +57,7 @@ impl OldEngine {
         if is_converting {
             store.open(folder, CONVERTED_FILE)?;
             if self.pages.is_imported() {
-                return files::replace_by_converted(folder).map(|()| Some((Stage::Pages, store.bookmark)));
+                return files::replace_by_converted(store, folder).map(|()| Some((Stage::Pages, store.bookmark)));
             }
         } else if files::has(folder, MANIFEST)? {
             // In a conversion, the store would overwrite the old file.
@@ -212,7 +212,7 @@ impl OldEngine {
         self.local.legacy.pool.retire();
         store.store.sync()?;
         self.replica = None;
-        files::replace_by_converted(self.local.folder())
+        files::replace_by_converted(store, self.local.folder())
     }
 
     fn give_up(&mut self) {

@@ -105,7 +105,7 @@ impl DiskStateMachine for Machine {
 impl Machine {
     pub fn new(local: Arc<Local>, pages: Arc<Pages>, has_found_pages: Arc<AtomicBool>) -> Self {
         let old = OldEngine::new(Arc::clone(&local), Arc::clone(&pages));
-        let pages = PageStore { store: Store::new(pages), bookmark: Bookmark::default() };
+        let pages = PageStore { folder: None, store: Store::new(pages), bookmark: Bookmark::default() };
         Machine { local, has_found_pages, bookmark: Bookmark::default(), pages, old }
     }
 

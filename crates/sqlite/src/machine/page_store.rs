@@ -1,6 +1,7 @@
 //! Applies the commits of the log to the pages, and emits their events.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use slimcluster::disk::{Batch, Bookmark, DiskError};
 use slimcluster::{Codec as _, MessagePack};
@@ -12,13 +13,15 @@ use crate::build::Build;
 
 pub(crate) struct PageStore {
     pub store: Store,
+    pub folder: Option<Arc<StdFolder>>,
     pub bookmark: Bookmark,
 }
 
 impl PageStore {
     /// The store is synced afterwards.
     pub fn open(&mut self, folder: &Path, main: &'static str) -> Result<Bookmark, DiskError> {
-        self.bookmark = self.store.open(&(StdFolder::with_main(folder, main)? as _))?;
+        let folder = self.folder.insert(StdFolder::with_main(folder, main)?);
+        self.bookmark = self.store.open(&(Arc::clone(folder) as _))?;
         Ok(self.bookmark)
     }
 
