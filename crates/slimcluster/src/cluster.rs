@@ -287,6 +287,12 @@ impl Cluster {
         self.shared().view.load().dropped.to_vec()
     }
 
+    /// The member with this id. Unlike [`Cluster::members`], this also knows a voter or a learner that has a link to
+    /// this node while UDP is blocked, and calls it alive.
+    pub fn member(&self, id: NodeId) -> Option<Member> {
+        self.shared().view.load().peer(id).cloned()
+    }
+
     /// Changes the advertised address of this node's HTTP server: `HOST:PORT`, or `None` without a server. An invalid
     /// address is ignored, with a warning.
     pub fn advertise_http(&self, address: Option<String>) {

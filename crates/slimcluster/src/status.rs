@@ -88,7 +88,7 @@ pub(crate) const MEMORY_TAG: &str = "slimcluster.memory";
 pub(crate) const SERVER_TAG: &str = "slimcluster.http";
 
 /// The kind of server at the advertised HTTP address of a member. The numbers travel in [`SERVER_TAG`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum HttpServer {
     /// A server of the program, or none yet.
     Custom = 1,

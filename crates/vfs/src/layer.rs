@@ -82,12 +82,9 @@ fn forwarding(replica: &Replica) -> DelegateToLeader {
 
 fn leader_takes_writes(cluster: &Cluster) -> bool {
     let Some(leader) = cluster.leader() else { return false };
-    let own = cluster.self_node();
     // Another build may have other routes.
-    let takes_them =
-        |member: &Member| member.id == leader.id && member.build == own.build && member.tags.contains_key(TAG.0);
-    // The state of the member does not count, because it also fails if only datagrams are lost.
-    leader.is_self || cluster.members().iter().any(takes_them)
+    let takes_them = |member: Member| member.build == cluster.self_node().build && member.tags.contains_key(TAG.0);
+    leader.is_self || cluster.member(leader.id).is_some_and(takes_them)
 }
 
 impl<S> Layer<S> for Confirm {

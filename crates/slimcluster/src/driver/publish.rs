@@ -14,7 +14,9 @@ use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
 use crate::log;
-use crate::status::{Condition, Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of};
+use crate::status::{
+    Condition, HttpServer, Leader, Member, MemberState, Problem, Receiving, Stage, Status, StoredLog, build_of,
+};
 
 pub(super) struct Publisher {
     shared: Arc<Shared>,
@@ -256,8 +258,7 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
         names.sort_unstable();
         names
     };
-    let only_linked = configuration.nodes().iter().filter_map(|peer| node.only_linked(peer.id));
-    let only_linked: Vec<Member> = only_linked.map(|peer| Member::new(peer, own, shared.started())).collect();
+    let only_linked = make_only_linked(node, shared, configuration.nodes().iter().map(|peer| peer.id));
     let voters = names(&mut configuration.voters());
     let learners = names(&mut configuration.learners());
     let elected = status.leader_age.and_then(|(at, age)| (shared.started() + at.since(Instant::ZERO)).checked_sub(age));
@@ -302,6 +303,21 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
         configuration,
         links: status.links,
     }
+}
+
+fn make_only_linked(node: &Node, shared: &Shared, peers: impl Iterator<Item = NodeId>) -> Vec<Member> {
+    let describe = |mut peer: io::Member| {
+        // The greeting may be from before the start of the server, and gossip from after it.
+        let knows_more = |it: &io::Member| {
+            (it.id, it.generation) == (peer.id, peer.generation)
+                && HttpServer::of(&it.meta) > HttpServer::of(&peer.meta)
+        };
+        if let Some(gossiped) = node.members().into_iter().find(knows_more) {
+            peer.meta = gossiped.meta;
+        }
+        Member::new(peer, node.id(), shared.started())
+    };
+    peers.filter_map(|peer| node.only_linked(peer)).map(describe).collect()
 }
 
 fn make_members(node: &Node, shared: &Shared) -> Vec<Member> {

@@ -114,7 +114,6 @@ pub(crate) struct View {
     pub links: Arc<[(NodeId, slimcluster_core::io::LinkHealth)]>,
 }
 
-#[cfg(feature = "http")]
 impl View {
     /// The newest description of a node, also if no datagram passes.
     pub fn peer(&self, node: NodeId) -> Option<&Member> {

@@ -21,6 +21,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::http2;
@@ -45,8 +46,12 @@ pub(super) struct Client {
     pool: Arc<Pool>,
 }
 
-/// The idle connections to all addresses, the longest idle first.
-type Pool = Mutex<VecDeque<Connection>>;
+#[derive(Default)]
+struct Pool {
+    /// The connections to all addresses, the longest idle first.
+    idle: Mutex<VecDeque<Connection>>,
+    has_grown: Notify,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
@@ -88,6 +93,28 @@ impl Client {
         if let Some(idle) = self.take_idle(authority, protocol, replacements) {
             return Ok(idle);
         }
+        let mut new = Box::pin(self.clone().open(route.clone(), protocol, replacements));
+        // Sealed connections open a few at a time. So in a burst, an earlier request often ends first.
+        loop {
+            tokio::select! {
+                biased;
+                new = &mut new => return new,
+                _ = timeout(LOOK_EVERY, self.pool.has_grown.notified()), if matches!(route, Route::Sealed { .. }) => {}
+            }
+            if let Some(idle) = self.take_idle(authority, protocol, replacements) {
+                // The pool must still grow with the load.
+                tokio::spawn(boxed(async move {
+                    if let Ok(Ok(new)) = timeout(CONNECT_TIMEOUT, new).await {
+                        new.give_back();
+                    }
+                }));
+                return Ok(idle);
+            }
+        }
+    }
+
+    async fn open(self, route: Route, protocol: Protocol, replacements: u64) -> Result<Connection, String> {
+        let authority = &*route.to_string();
         let http2 = match protocol {
             Protocol::Http1 => None,
             Protocol::Http2 | Protocol::Http2IfSpoken => http2::greet(route.connect().await?).await,
@@ -146,12 +173,13 @@ impl Connection {
     /// Keeps the connection for the next request, after the whole answer has arrived.
     pub fn give_back(mut self) {
         let Some(pool) = self.pool.upgrade().filter(|_| !self.is_closed()) else { return };
-        let mut pool = without_stale(&pool);
-        if pool.len() >= IDLE_MAX {
-            pool.pop_front();
+        let mut idle = without_stale(&pool);
+        if idle.len() >= IDLE_MAX {
+            idle.pop_front();
         }
         self.idle_since = Some(Instant::now());
-        pool.push_back(self);
+        idle.push_back(self);
+        pool.has_grown.notify_one();
     }
 
     /// Waiting for a connection that is not ready yet could take longer than opening a new one.
@@ -173,7 +201,7 @@ impl Connection {
 }
 
 fn without_stale(pool: &Pool) -> MutexGuard<'_, VecDeque<Connection>> {
-    let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut pool = pool.idle.lock().unwrap_or_else(PoisonError::into_inner);
     while pool.front().and_then(|idle| idle.idle_since).is_some_and(|since| since.elapsed() >= IDLE_TIMEOUT) {
         pool.pop_front();
     }
@@ -260,8 +288,10 @@ fn describe(authority: &str, error: impl std::error::Error) -> String {
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// A live node accepts within a millisecond. A dead one is about to be replaced.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// This includes the wait for other handshakes, and for a busy application.
-const SEALED_TIMEOUT: Duration = Duration::from_secs(4);
+/// This includes the wait for other handshakes, and for a busy application. A failed probe ends it earlier.
+const SEALED_TIMEOUT: Duration = Duration::from_secs(30);
+/// The news of an idle connection may have reached a request for another node.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A busy node delegates about this many requests at the same time.
 const IDLE_MAX: usize = 256;
 /// Shorter than the idle timeout of servers, because a request that meets a closing connection has an unknown outcome.

@@ -21,16 +21,19 @@ pub(super) struct Sealed {
     unopened: BytesMut,
     unread: BytesMut,
     unsent: BytesMut,
+    /// A writer has left `unsent` behind, and may never flush.
+    is_abandoned: bool,
     _room: Option<OwnedSemaphorePermit>,
 }
 
 impl Sealed {
     pub fn new(stream: Box<dyn Stream>, session: Session, room: Option<OwnedSemaphorePermit>) -> Self {
         let (unopened, unread, unsent) = Default::default();
-        Sealed { stream, session, unopened, unread, unsent, _room: room }
+        Sealed { stream, session, unopened, unread, unsent, is_abandoned: false, _room: room }
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_abandoned = false;
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.unsent))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -53,7 +56,10 @@ pub(super) async fn agree_on(server: NodeId, stream: &mut impl Stream) -> io::Re
 }
 
 impl AsyncRead for Sealed {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.is_abandoned {
+            self.is_abandoned = self.poll_send(cx).is_pending();
+        }
         let Sealed { stream, session, unopened, unread, .. } = self.get_mut();
         while unread.is_empty() {
             // Most connections are idle, and most requests are short.
@@ -81,7 +87,7 @@ impl AsyncWrite for Sealed {
         let taken = &bytes[..bytes.len().min(RECORD_BYTES)];
         self.unsent = self.session.sealer.seal(taken).map_err(|reason| io::Error::other(reason.text()))?;
         // A handler with an upgraded connection may never flush, because TCP does not need that.
-        let _ = self.poll_send(cx)?;
+        self.is_abandoned = self.poll_send(cx)?.is_pending();
         Poll::Ready(Ok(taken.len()))
     }
 

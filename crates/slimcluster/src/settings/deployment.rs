@@ -71,9 +71,13 @@ mod tests {
     use crate::{Cluster, ClusterBuilder, Memory, Raft, Wal};
 
     fn node(more: &[(&str, &str)]) -> ClusterBuilder {
+        try_node(more).unwrap()
+    }
+
+    fn try_node(more: &[(&str, &str)]) -> Result<ClusterBuilder, crate::StartError> {
         let all = [more, &[("CLUSTER", "c"), ("NAME", "n1"), ("NODES", "1"), ("SEEDS", "n2:1")]].concat();
         let value = |name: &str| all.iter().find(|(short, _)| name == format!("SLIMCLUSTER_{short}"));
-        Cluster::from_variables(|name| value(name).map(|(_, value)| (*value).to_owned())).unwrap()
+        Cluster::from_variables(|name| value(name).map(|(_, value)| (*value).to_owned()))
     }
 
     #[test]
@@ -90,6 +94,17 @@ mod tests {
             ("the program keeps the data", both(&new).storage(Wal::at(&new)), false),
         ] {
             assert_eq!(builder.finish().is_err(), is_refused, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_mapped_http_address_must_name_a_host() {
+        let given = [("DATA", "d"), ("ADVERTISE_HTTP", "http://alpha:9000/"), ("STOP_DELAY", "2s")];
+        let settings = node(&given).finish().unwrap().0;
+        assert_eq!((settings.meta.http.as_deref(), settings.stop_delay.as_secs()), (Some("alpha:9000"), 2));
+        for wrong in ["0.0.0.0:9000", "9000:8080", "$HOST:9000", "alpha"] {
+            let error = try_node(&[("DATA", "d"), ("ADVERTISE_HTTP", wrong)]).err().unwrap().to_string();
+            assert!(error.contains("SLIMCLUSTER_ADVERTISE_HTTP"), "{error}");
         }
     }
 

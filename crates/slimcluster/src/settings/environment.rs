@@ -205,7 +205,12 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         if let Some(http) = self.get(ADVERTISE_HTTP) {
             let http = http.strip_prefix("http://").unwrap_or(&http).trim_end_matches('/');
             let remedy = "give the HOST:PORT at which other nodes reach this HTTP server, without TLS";
-            check_http(http).map_err(|_| StartError::option(ADVERTISE_HTTP, http, remedy))?;
+            // People give the bound address, the argument of `docker -p`, or a variable that nothing has expanded.
+            let is_no_host =
+                |host: &str| ["0.0.0.0", "[::]"].contains(&host) || host.parse::<u16>().is_ok() || host.contains('$');
+            if check_http(http).is_err() || http.rsplit_once(':').is_none_or(|(host, _)| is_no_host(host)) {
+                return Err(StartError::option(ADVERTISE_HTTP, http, remedy));
+            }
             return Ok(builder.advertise_http(http));
         }
         let Some(host) = host else { return Ok(builder) };

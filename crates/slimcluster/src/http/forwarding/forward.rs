@@ -172,8 +172,7 @@ impl<'a> Forward<'a> {
     async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection, Room), Failure> {
         let room = self.room().map_err(Failure::Hopeless)?;
         let proof = self.proof(target).await?;
-        let route = proof.as_ref().map_or_else(|| Route::Plain(target.authority.clone()), |proof| proof.route.clone());
-        let (response, connection) = self.send(target, &route).await?;
+        let (response, connection) = self.send(target, proof.as_deref()).await?;
         let authority = &target.authority;
         let role = self.layer.shared.locator.role();
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
@@ -218,7 +217,8 @@ impl<'a> Forward<'a> {
         Ok((permit, is_web_socket.then(SocketSlot::take).transpose()?))
     }
 
-    async fn send(&self, target: &Target, route: &Route) -> Result<(Response<Incoming>, Connection), Failure> {
+    async fn send(&self, target: &Target, proof: Option<&Proof>) -> Result<(Response<Incoming>, Connection), Failure> {
+        let route = proof.map_or_else(|| Route::Plain(target.authority.clone()), |proof| proof.route.clone());
         let client = &self.layer.shared.client;
         let locator = &*self.layer.shared.locator;
         let authority = &target.authority;
@@ -227,8 +227,11 @@ impl<'a> Forward<'a> {
             let replacements = locator.link(target.node).replacements;
             let is_dead =
                 || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
-            let mut connection =
-                client.connection(route, self.protocol, replacements).await.map_err(Failure::NotAccepted)?;
+            let mut connection = tokio::select! {
+                biased;
+                connection = client.connection(&route, self.protocol, replacements) => connection.map_err(Failure::NotAccepted)?,
+                () = lasting(|| is_dead() || proof.is_some_and(Proof::has_failed)) => return Err(Failure::Unproven(fallen_silent(target))),
+            };
             let body = self.payload.next(&self.timer);
             let Some(request) = outgoing::request(self.layer, &self.parts, body, target, connection.version()) else {
                 return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));

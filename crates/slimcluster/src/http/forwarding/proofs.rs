@@ -126,6 +126,10 @@ impl Proof {
             .unwrap_or_else(|| Err(Doubt::new(Kind::Absent, format!("{} has not answered yet", self.route))))
     }
 
+    pub fn has_failed(&self) -> bool {
+        matches!(*self.verdict.borrow(), Some(Err(_)))
+    }
+
     pub fn note_answer(&self) {
         self.has_answered.store(true, Ordering::Relaxed);
     }
@@ -186,7 +190,8 @@ impl Prober {
             if problem.as_ref() != shown.as_ref().map(|(problem, _)| problem) {
                 shown = problem.map(|problem| (problem.clone(), cluster.show_problem(problem)));
             }
-            let pause = if doubt.as_ref().is_some_and(|doubt| doubt.kind == Kind::Absent) { TICK } else { PROBE_EVERY };
+            let pause =
+                if doubt.as_ref().is_some_and(|doubt| doubt.kind != Kind::Stranger) { TICK } else { PROBE_EVERY };
             proof.verdict.send_replace(Some(doubt.map_or(Ok(()), Err)));
             sleep(pause).await;
             if proof.is_wanted.swap(false, Ordering::Relaxed) {
