@@ -25,7 +25,7 @@ const TAG_BYTES: usize = 16;
 /// The longest record, with its tag, is as long as its length can say.
 const RECORD_BYTES_MAX: usize = u16::MAX as usize;
 
-/// What a stream carries. The handshake covers it, so nobody can turn one kind into the other.
+/// The kind of traffic on a stream. The handshake covers it, so nobody can turn one kind into the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Link = 1,

@@ -34,7 +34,7 @@ pub(crate) struct Proofs {
     by_target: Mutex<HashMap<Announced, Weak<Proof>>>,
 }
 
-/// What a member says about its server. After any change, it must prove itself anew.
+/// The server that a member advertises. After any change, it must prove itself anew.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Announced {
     node: NodeId,
