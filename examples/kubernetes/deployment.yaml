@@ -182,3 +182,10 @@ spec:
             capabilities:
               drop:
                 - ALL
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+      # Without a data directory, databases lie in the temporary folder, and the root is read-only.
+      volumes:
+        - name: tmp
+          emptyDir: {}

@@ -111,6 +111,10 @@ impl Context {
         self.options.consensus.as_ref().is_some_and(|consensus| consensus.bootstrap.is_ephemeral())
     }
 
+    pub(crate) fn is_discovery_complete(&self) -> bool {
+        self.options.consensus.as_ref().is_some_and(|consensus| consensus.bootstrap.is_discovery_complete)
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.activity != Activity::Runs
     }

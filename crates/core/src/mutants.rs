@@ -429,6 +429,14 @@ mutants! {
     SilenceTakenForLoss = "silence-taken-for-loss",
     /// Stopping: the only voter keeps its vote, although a learner runs.
     NeededVoteKept = "needed-vote-kept",
+    /// Stopping: the leader counts on voters that have stopped already.
+    StoppedVotersCounted = "stopped-voters-counted",
+    /// Memory: absence from a partial answer of DNS counts as proof of death.
+    PartialAnswerBelieved = "partial-answer-believed",
+    /// Bootstrap: empty nodes do not wait for a running cluster to find them.
+    FoundedAtOnce = "founded-at-once",
+    /// A learner expects heartbeats at the rate of a voter.
+    RestNotAwaited = "rest-not-awaited",
     /// Health: a voter counts as sound although it stores no entries.
     LagIgnored = "lag-ignored",
     /// Health: nothing reports a copy that asks for more voters than the cluster has.

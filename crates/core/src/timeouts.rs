@@ -60,6 +60,11 @@ impl Timeouts {
         self.delays.round_trip
     }
 
+    /// The same for the farthest peer.
+    pub(crate) fn last_answer(&self) -> Duration {
+        self.delays.farthest
+    }
+
     /// Unanswered entries count as lost after this time. Sending a whole window again is expensive, so the leader
     /// waits for several heartbeats, and for its farthest peer.
     pub(crate) fn resend(&self) -> Duration {
@@ -150,6 +155,8 @@ pub(crate) fn echo(election_max: Duration, relapses: u32, round_trip: Duration) 
     election_max * (1 << relapses) + round_trip.min(ECHO_ROUND_TRIP_MAX)
 }
 
+/// The time between two heartbeats for an idle learner. It is no option, because both sides must agree on it.
+pub(crate) const LEARNER_REST: Duration = Duration::from_secs(1);
 /// Twice the longest round trip that needs no tuning.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// An echo on a narrow link waits behind data, so it may take much longer.

@@ -65,8 +65,9 @@ struct CommandLine<C: Subcommand> {
 /// The options of one node.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// The name of this node, unique in its cluster.
+    /// The name of this node, unique in its cluster; the host name by default.
     #[arg(long, env = unless_empty("SLIMCLUSTER_NAME"), value_parser = settings::text)]
+    #[arg(default_value_t = settings::host_name().unwrap_or_default(), hide_default_value = true)]
     pub name: String,
     /// The cluster to form or join.
     #[arg(long, value_name = "ID", env = unless_empty("SLIMCLUSTER_CLUSTER"))]
@@ -198,7 +199,11 @@ impl Options {
             "SLIMCLUSTER_EPHEMERAL" => Some(self.ephemeral.to_string()),
             "SLIMCLUSTER_NO_VOTE" => Some(self.no_vote.to_string()),
             "SLIMCLUSTER_REPLACE_AFTER" => self.replace_after.map(|seconds| seconds.to_string()),
-            "SLIMCLUSTER_ADVERTISE_HTTP" | "SLIMCLUSTER_STOP_DELAY" => settings::variable(name),
+            "SLIMCLUSTER_ADVERTISE_HTTP"
+            | "SLIMCLUSTER_STOP_DELAY"
+            | "SLIMCLUSTER_INITIAL_NAMES"
+            | "SLIMCLUSTER_SEEDS_COMPLETE"
+            | "SLIMCLUSTER_STABLE_IDENTITY" => settings::variable(name),
             _ => None,
         }
     }
@@ -283,7 +288,7 @@ fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Tas
             let seeds = matches.get_many::<String>("seeds").map(|all| all.cloned().collect::<Vec<_>>().join(","));
             Ok(Task::Serve(Box::new(Options { seeds, ..options })))
         }
-        _ => Err(refused(ErrorKind::MissingRequiredArgument, "--name, --cluster, --nodes and --data are needed")),
+        _ => Err(refused(ErrorKind::MissingRequiredArgument, "--cluster, --nodes and --data are needed")),
     }
 }
 

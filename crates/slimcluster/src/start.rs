@@ -28,6 +28,9 @@ impl Cluster {
     /// | `SLIMCLUSTER_DATA` | the data directory, which keeps everything that a restart needs |
     /// | `SLIMCLUSTER_EPHEMERAL` | `true`: the node keeps its data in memory, and gives its vote away before it stops |
     /// | `SLIMCLUSTER_SEEDS` | addresses of other nodes, such as `n1:60001,n2:60001` |
+    /// | `SLIMCLUSTER_SEEDS_COMPLETE` | `true`: the seeds always resolve to all nodes. Default: only in Kubernetes |
+    /// | `SLIMCLUSTER_INITIAL_NAMES` | the names of the nodes that form the cluster. All others only join |
+    /// | `SLIMCLUSTER_STABLE_IDENTITY` | `false`: the node never returns with its disk, so it gives its vote away |
     /// | `SLIMCLUSTER_MULTICAST` | a multicast group through which the nodes find each other, such as `239.1.1.1` |
     /// | `SLIMCLUSTER_BIND`, `SLIMCLUSTER_PORT` | where to listen for other nodes. Default: `127.0.0.1` and `60001` |
     /// | `SLIMCLUSTER_TRANSPORT` | `tcp`. For `quic`, call `slimcluster_quic::from_env` instead of this function |

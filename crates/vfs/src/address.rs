@@ -53,8 +53,12 @@ pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> A
 
 /// The databases of a running node.
 pub(crate) fn of_node(node: &Cluster) -> Vec<Arc<Replica>> {
+    running().into_iter().filter(|replica| replica.cluster().node_id() == node.node_id()).collect()
+}
+
+pub(crate) fn running() -> Vec<Arc<Replica>> {
     let mut all: Vec<_> = lock(&REPLICAS).values().filter_map(Weak::upgrade).collect();
-    all.retain(|replica| replica.cluster().node_id() == node.node_id() && !replica.cluster().is_stopped());
+    all.retain(|replica| !replica.cluster().is_stopped());
     all
 }
 

@@ -395,6 +395,7 @@ impl Trial {
                     Change::Remove(node),
                     Change::Replace(node),
                     Change::Lead(node),
+                    Change::DoWithout(node),
                     Change::Voters(vec![node]),
                 ];
                 let change = changes[draw.below(changes.len())].clone();

@@ -41,7 +41,7 @@ pub struct Bootstrap {
     retired: VecSet<NodeId>,
     /// In `Fresh`: the set to promise, and since when it has not changed.
     pub(super) settling: Option<(Configuration, Instant)>,
-    /// In memory: the last set that all its members have seen, so that one of them may have promised it.
+    /// The last set that all its members have seen, so that one of them may have promised it.
     seen_before: Option<Configuration>,
     /// In `JoinOnly` with state in memory: since when no node of the cluster answers.
     alone_since: Option<Instant>,
@@ -52,6 +52,7 @@ pub struct Bootstrap {
     other_cluster: Option<(ClusterUuid, Instant)>,
     /// The clusters that the seeds of this node belong to. `None` while the node waits for their answer.
     seeded: Option<Vec<ClusterUuid>>,
+    listens_until: Instant,
     resend_at: Instant,
     revision: u64,
     is_leaving: bool,
@@ -68,6 +69,7 @@ impl Bootstrap {
         sometimes_if(matches!(identity.phase, Phase::Promised(_)), Situation::PromiseResumed);
         let resend_at = now + options.resend;
         let mut bootstrap = Bootstrap {
+            listens_until: if mutant!(FoundedAtOnce) { now } else { now + options.listen_first },
             options,
             identity,
             writing: None,
@@ -127,7 +129,7 @@ impl Bootstrap {
         }
         let idle = self.writing.is_none();
         let settling = self.settling.as_ref().filter(|(set, _)| idle && self.all_see(set));
-        let settle = settling.map(|(_, since)| *since + self.options.settle_for());
+        let settle = settling.map(|(_, since)| self.promise_at(*since));
         let release = self.missing.values().min().filter(|_| idle).map(|since| *since + self.options.release);
         let alone = self.alone_since.filter(|_| !self.is_alone).map(|since| since + self.options.release);
         let resend = (self.is_unsettled() && !self.peers.is_empty()).then_some(self.resend_at);
@@ -349,7 +351,7 @@ impl Bootstrap {
             return;
         }
         if let Some((set, since)) = &self.settling
-            && self.now.since(*since) >= self.options.settle_for()
+            && self.now >= self.promise_at(*since)
             && self.all_see(set)
         {
             sometimes(Situation::Promised);
@@ -373,6 +375,10 @@ impl Bootstrap {
             self.revision += 1;
             self.broadcast();
         }
+    }
+
+    fn promise_at(&self, unchanged_since: Instant) -> Instant {
+        self.listens_until.max(unchanged_since + self.options.settle_for())
     }
 
     /// Decides everything that does not depend on a deadline.
@@ -429,10 +435,14 @@ impl Bootstrap {
             return Ok(());
         }
         let set = Configuration::new(nodes).map_err(|error| error.to_string())?;
-        if let Some((seen, _)) = before.as_ref().filter(|(seen, _)| self.options.is_ephemeral() && self.all_see(seen)) {
+        if let Some((seen, _)) = before.as_ref().filter(|(seen, _)| self.all_see(seen)) {
             self.seen_before = Some(seen.clone());
         }
         let set = self.seen_before.clone().filter(|seen| self.is_half_promised(seen)).unwrap_or(set);
+        // With surplus nodes, two sets need not share a member. So a set waits while an outsider may form another one.
+        if self.peers.iter().any(|(id, peer)| matches!(peer.claim, Claim::Promised { .. }) && !set.contains(*id)) {
+            return Ok(());
+        }
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
         self.settling = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
@@ -498,38 +508,27 @@ impl Bootstrap {
             }
             if let Some(other) = nodes.iter().find(|node| node.name == peer.name) {
                 return Err(format!(
-                    "nodes {:?} and {id:?} are both named {:?}: give each its own name",
+                    "nodes {:?} and {id:?} are both named {:?}: give each its own name (SLIMCLUSTER_NAME)",
                     other.id, peer.name
                 ));
             }
             if peer.node_count != options.node_count {
                 return Err(format!(
-                    "{} expects {} nodes, {} expects {}: give all the same number",
+                    "{} expects {} nodes, {} expects {}: give all the same number (SLIMCLUSTER_NODES)",
                     options.name, options.node_count, peer.name, peer.node_count
                 ));
             }
             if peer.durability != options.durability {
                 return Err(format!(
-                    "{} and {} differ in durability ({:?}, {:?}): give all the same storage",
+                    "{} and {} differ in durability ({:?}, {:?}): give all the same storage (SLIMCLUSTER_DATA)",
                     options.name, peer.name, options.durability, peer.durability
                 ));
             }
             nodes.push(self.configured(*id, &peer.name));
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        if options.is_ephemeral() {
-            // A cluster in memory forms again after each loss, when no operator is there. The other nodes join it.
-            nodes.truncate(options.node_count);
-        }
-        if nodes.len() > options.node_count {
-            let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-            return Err(format!(
-                "{} nodes are here, {} are expected: {}. Start the surplus ones later, and they join; or give the initial names",
-                names.len(),
-                options.node_count,
-                names.join(", ")
-            ));
-        }
+        // All nodes that see each other choose the same founders. The others join later.
+        nodes.truncate(options.node_count);
         Ok(nodes)
     }
 

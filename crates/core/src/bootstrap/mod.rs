@@ -1,7 +1,7 @@
 //! Bootstrap: how the first cluster forms, exactly once.
 //!
 //! There is no coordinator and no `initialize()`. Every node knows how many nodes to expect. It waits until it has
-//! direct links to exactly that many eligible nodes, itself included, and all of them see the same set for a moment.
+//! direct links to that many eligible nodes, itself included, and all of them see the same set for a moment.
 //! Then it *promises* the set: it writes down that it forms a cluster with these nodes only, and announces that. A node
 //! id promises only one set in its life. A node that knows the promises of all members knows that the cluster exists.
 //! The hash of the set is the cluster's identity. The set is also the first configuration. It counts as log entry 1,
@@ -42,7 +42,7 @@
 //!   way, ceil(N/2) ids are given up even if only one member had promised the set.
 //! * A node that meets members of a formed set becomes `JoinOnly` only after a majority has formed this set. Until then
 //!   the members may give the set up, and a node with a disk never leaves `JoinOnly`.
-//! * If more nodes than expected keep their state in memory, those with the first names form the cluster.
+//! * If more nodes than expected see each other, those with the first names form the cluster.
 //!
 //! Known limit: before a majority has formed the cluster, one member may form it while another gives up and a third
 //! loses its disk. The first member cannot learn that its set is dead. Delete its data directory by hand; it holds no

@@ -21,6 +21,11 @@ pub struct BootstrapOptions {
     pub durability: Durability,
     /// Whether this node can find others: by seeds, multicast, or a static list.
     pub has_discovery: bool,
+    /// Discovery lists every running node, so a node whose address it drops has ended.
+    pub is_discovery_complete: bool,
+    /// A node promises nothing for this time after its start. A running cluster may still have its address as a seed,
+    /// and then finds it.
+    pub listen_first: Duration,
     /// How long the set of eligible nodes must stay unchanged before this node promises to form a cluster with it.
     pub settle: Duration,
     /// How long a member may be missing before this node gives up its promise. After the same time, a node that keeps
@@ -41,6 +46,8 @@ impl BootstrapOptions {
             name: name.into(),
             durability,
             has_discovery: true,
+            is_discovery_complete: false,
+            listen_first: Duration::ZERO,
             settle: Duration::from_secs(1),
             release: Duration::from_secs(30),
             resend: Duration::from_secs(1),

@@ -38,7 +38,7 @@ impl Bootstrap {
         }
         let node_count = self.options.node_count;
         if node_count == 0 {
-            return "waiting for a cluster to join; this node never forms one".to_owned();
+            return "waiting for a cluster to join; this node never forms one (SLIMCLUSTER_JOIN, SLIMCLUSTER_INITIAL_NAMES)".to_owned();
         }
         let mut here: Vec<&str> = vec![&self.options.name];
         here.extend(

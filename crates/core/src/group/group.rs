@@ -22,7 +22,7 @@ use crate::io::{Event, Lane, Output, RequestId, Role, Stage, Status};
 use crate::machine::{Applied, CODEC_FENCED, Waiting};
 use crate::mutants::mutant;
 use crate::peers::links::Sender;
-use crate::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PeerMessage};
+use crate::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PROTOCOL_OF_LEARNERS, PeerMessage};
 use crate::proposal::{Commands, Outcome, Refused};
 use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
 use crate::snapshots::Received;
@@ -252,9 +252,12 @@ impl Group {
         }
     }
 
-    pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId) {
+    pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId, protocol: u32) {
         self.health.look_now();
         self.state.feed(now, raft::Input::PeerConnected(peer));
+        if protocol >= PROTOCOL_OF_LEARNERS {
+            self.state.feed(now, raft::Input::PeerMayRest(peer));
+        }
     }
 
     pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId) {
@@ -677,12 +680,12 @@ impl Group {
         self.locks.holder.has_ended(cx.now()) && has_ended_tenure
     }
 
-    pub(crate) fn must_give_vote(&self, cx: &Context) -> bool {
-        configuration::must_give_vote(cx, &self.state)
+    pub(crate) fn change_before_stop(&self, cx: &Context) -> Option<Change> {
+        configuration::change_before_stop(cx, &self.state)
     }
 
-    pub(crate) fn give_vote_away(&mut self, cx: &Context) {
-        self.changes.give_vote_away(cx);
+    pub(crate) fn give_vote_away(&mut self, cx: &Context, change: Change) {
+        self.changes.give_vote_away(cx, change);
     }
 
     pub(crate) fn is_giving_vote(&self) -> bool {

@@ -86,7 +86,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     if let Some(other) = namesake(own, name).filter(|other| other.address != cx.options().address) {
         return format!(
             "another node is named {name:?}, at {}: waiting until it is known to be gone; if it runs, give each its own \
-             name",
+             name (SLIMCLUSTER_NAME)",
             other.address
         );
     }
@@ -111,6 +111,11 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
         return format!("{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}", voters.len());
     }
     let remedy = match (has_lost_the_majority(cx, state), cx.is_in_memory()) {
+        (true, true) if !cx.is_discovery_complete() => {
+            ". Their data was in memory, but they may only be cut off. If they have crashed and no empty cluster forms, \
+             restart this node too. If the seeds always resolve to all nodes, SLIMCLUSTER_SEEDS_COMPLETE=true does that \
+             for you"
+        }
         (true, true) => {
             ". Their data was in memory. If they have crashed, an empty cluster forms once new nodes run. If it does not, restart this node too"
         }

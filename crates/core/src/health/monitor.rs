@@ -39,6 +39,8 @@ pub(crate) struct Health {
     unwritten: Index,
     /// Since when the leader has reported that this node does not answer.
     unheard_since: Option<Instant>,
+    /// The last entry of the log, and when this node first saw it.
+    last_entry: (Index, Instant),
     next_look: Instant,
     next_paces: Instant,
 }
@@ -172,9 +174,8 @@ impl Health {
         let timeout = raft.timeouts().election_max;
         self.next_paces = now + timeout * 5 / 8;
         self.disk.sample(now);
+        self.choose_echoes(cx, raft);
         let echoes = cx.echoes_mut();
-        let nodes = raft.configuration().nodes().iter().map(|node| node.id);
-        echoes.needed = nodes.filter(|id| raft.role() == Role::Leader || raft.configuration().is_voter(*id)).collect();
         self.paces = Paces::measure(now, raft, &self.disk, echoes);
         raft.set_delays(self.paces.delays(raft));
 
@@ -216,6 +217,26 @@ impl Health {
         }
     }
 
+    /// The links between voters decide elections. Those of learners are urgent only during writes or trouble.
+    fn choose_echoes(&mut self, cx: &mut Context, raft: &Raft) {
+        let now = cx.now();
+        if self.last_entry.0 != raft.last().index {
+            self.last_entry = (raft.last().index, now);
+        }
+        let is_busy = now.since(self.last_entry.1) < BUSY_FOR || raft.leader().is_none() || self.measured.is_slow;
+        let configuration = raft.configuration();
+        let is_hindered = |id| self.reports.hindered.as_ref().is_some_and(|hindered| hindered.of(id).is_some());
+        let are_voters = |id| configuration.is_voter(id) && configuration.is_voter(raft.id());
+        let is_urgent = |id| are_voters(id) || is_busy || is_hindered(id) || is_hindered(raft.id());
+        let is_measured = |id| raft.role() == Role::Leader || configuration.is_voter(id);
+        // Without gossip, only its link tells whether a member lives.
+        let has_gossip = cx.membership().swim().is_some();
+        let nodes = || configuration.nodes().iter().map(|node| node.id);
+        let echoes = cx.echoes_mut();
+        echoes.needed = nodes().filter(|id| is_measured(*id) && is_urgent(*id)).collect();
+        echoes.spare = nodes().filter(|id| has_gossip && !is_measured(*id)).collect();
+    }
+
     fn compare_dates(&mut self, cx: &mut Context, raft: &Raft) {
         let now = cx.now();
         let echoes = cx.echoes_mut();
@@ -251,3 +272,5 @@ impl Health {
 
 /// A little less than the default interval of heartbeats, so that an idle node looks at each one.
 const LOOK_EVERY: Duration = Duration::from_millis(40);
+/// After an entry, echoes go on for this time, which renews most samples of a gauge.
+const BUSY_FOR: Duration = Duration::from_secs(2);

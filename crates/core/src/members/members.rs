@@ -304,7 +304,7 @@ impl Members {
         let Member { name, address, .. } = self.gossiped(peer).filter(runs)?;
         Some(format!(
             "{name} is alive, but accepts no connection at {address}: open TCP port {}, and give all nodes the same \
-             transport",
+             transport (SLIMCLUSTER_TRANSPORT)",
             address.port()
         ))
     }
@@ -326,7 +326,7 @@ pub(crate) fn equal_names(members: &[Member], joined: &Member) -> Option<String>
     };
     let other = members.iter().find(is_equal)?;
     Some(format!(
-        "two members are named {:?}, at {} and at {}: give each node its own name, unless one replaces the other",
+        "two members are named {:?}, at {} and at {}: give each node its own name (SLIMCLUSTER_NAME), unless one replaces the other",
         joined.name, other.address, joined.address
     ))
 }

@@ -69,7 +69,7 @@ impl Loss {
     }
 
     pub(super) fn note_listed(&mut self, cx: &Context, addresses: &[SocketAddr]) {
-        if cx.is_in_memory() && addresses.contains(&cx.options().address) {
+        if follows_discovery(cx) && addresses.contains(&cx.options().address) {
             let Loss { listed, dropped, .. } = self;
             let contacts = cx.links().contacts();
             let is_dropped = |address: &SocketAddr| listed.contains(address) && !addresses.contains(address);
@@ -88,7 +88,7 @@ impl Loss {
         if self.next_look.is_none() {
             self.dropped.remove(&member.id);
         }
-        if cx.is_in_memory() && cx.membership().swim().is_some() && !self.listed.contains(&member.address) {
+        if follows_discovery(cx) && cx.membership().swim().is_some() && !self.listed.contains(&member.address) {
             cx.output(Output::Discover);
         }
     }
@@ -151,4 +151,9 @@ impl Loss {
             Evidence::None
         }
     }
+}
+
+/// Many name servers answer with only some addresses, for example eight. Absence from such an answer proves nothing.
+fn follows_discovery(cx: &Context) -> bool {
+    cx.is_in_memory() && (cx.is_discovery_complete() || mutant!(PartialAnswerBelieved))
 }

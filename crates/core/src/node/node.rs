@@ -454,7 +454,7 @@ impl Node {
                 cx.probe_release(&hello);
                 self.meet(&hello);
                 self.topics.flush(hello.from, self.cx.links_mut());
-                self.group.on_link_up(now, hello.from);
+                self.group.on_link_up(now, hello.from, hello.protocol);
                 self.show_to_bootstrap(&hello);
             }
             LinkEvent::Heard(hello) => {
@@ -845,9 +845,9 @@ impl Node {
             && let Some(step) = stopping.next_step(&mut self.cx, &self.group, &self.topics, has_ended_work)
         {
             match step {
-                Step::GiveVoteAway => {
+                Step::GiveVoteAway(change) => {
                     self.set_leaving(true);
-                    self.group.give_vote_away(&self.cx);
+                    self.group.give_vote_away(&self.cx, change);
                 }
                 Step::TransferLeadership => {
                     self.group.transfer_leadership_before_stop(self.cx.now());

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::Instant;
 use crate::context::{Activity, Context};
 use crate::group::Group;
+use crate::io::Change;
 use crate::peers::topics::Topics;
 
 /// How long a stopping node waits for the outcomes of its application's requests before it gives up leadership.
@@ -25,7 +26,7 @@ pub(super) struct Stopping {
 }
 
 pub(super) enum Step {
-    GiveVoteAway,
+    GiveVoteAway(Change),
     TransferLeadership,
     Resign,
     End,
@@ -51,8 +52,8 @@ impl Stopping {
     ) -> Option<Step> {
         if has_ended_work && cx.activity() == Activity::EndsWork {
             cx.set_activity(Activity::Stops);
-            if group.must_give_vote(cx) {
-                return Some(Step::GiveVoteAway);
+            if let Some(change) = group.change_before_stop(cx) {
+                return Some(Step::GiveVoteAway(change));
             }
         }
         if !has_ended_work || group.is_giving_vote() {

@@ -3,6 +3,10 @@
 //! Silence alone does not end a link. The peer may only stand still, and a new link would lose the messages on their
 //! way. So the node first dials a *trial* connection. If the peer answers there but not on the link, the link is dead:
 //! for example, a firewall has forgotten it.
+//!
+//! A link gets echoes as often as its use is worth: about three per second if commits need it, and one in 2.4 s if
+//! they may need it soon, or if it carries messages of the application. All other links together get one per second,
+//! so the cost of an idle node does not grow with its cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +21,10 @@ use crate::{Instant, NodeId, WallTime, timeouts};
 
 /// Links that no commit needs get an echo only in one of this many rounds.
 const ROUNDS_PER_RARE_ECHO: u64 = 8;
+/// Unused links wait this many rounds for each link of the node.
+const ROUNDS_PER_LINK: u64 = 3;
+/// That is 48 s. After a minute, TCP would send its own probes, and some firewalls forget a connection.
+const ROUNDS_MAX: u64 = 160;
 /// A new link that falls silent within this time counts as a relapse, which lengthens its timeout.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 3;
@@ -32,6 +40,8 @@ pub(crate) struct Echoes {
     watches: VecMap<NodeId, Watch>,
     /// These peers get an echo in each round.
     pub(crate) needed: VecSet<NodeId>,
+    /// No commit needs the links to these peers, now or after the next command.
+    pub(crate) spare: VecSet<NodeId>,
     /// The answers of this node state this pace.
     pub(crate) own: Pace,
     /// How late this node begins its rounds.
@@ -57,6 +67,8 @@ struct Watch {
     clock: Option<(Epoch, Instant)>,
     replaced: Instant,
     relapses: u32,
+    /// The link has carried a message of the application since its last echo.
+    is_used: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,7 +86,7 @@ enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Echo,
-    Trial,
+    Trial { is_first: bool },
     Replace,
 }
 
@@ -85,6 +97,7 @@ impl Echoes {
             rng,
             watches: VecMap::new(),
             needed: VecSet::new(),
+            spare: VecSet::new(),
             own: Pace::default(),
             lateness: Gauge::default(),
             own_clock: Epoch::default(),
@@ -154,6 +167,12 @@ impl Echoes {
         }
     }
 
+    pub(super) fn on_used(&mut self, peer: NodeId) {
+        if let Some(watch) = self.watches.get_mut(&peer) {
+            watch.is_used = true;
+        }
+    }
+
     /// Anything has come back on the link.
     pub(super) fn on_heard(&mut self, now: Instant, peer: NodeId) {
         let Some(watch) = self.watches.get_mut(&peer) else { return };
@@ -210,10 +229,13 @@ impl Echoes {
             // A fixed interval could always miss the pauses of a throttled process.
             self.next_round = now + self.rng.duration(self.timeout / 2, self.timeout);
         }
-        let is_for_all = self.rounds.is_multiple_of(ROUNDS_PER_RARE_ECHO);
+        let rounds_if_unused = (ROUNDS_PER_LINK * self.watches.len() as u64).clamp(ROUNDS_PER_RARE_ECHO, ROUNDS_MAX);
         let mut steps = Vec::new();
         for (&peer, watch) in self.watches.iter_mut() {
-            let is_due = is_round && (is_for_all || self.needed.contains(&peer));
+            let is_unused = self.spare.contains(&peer) && !watch.is_used;
+            let rounds = if is_unused { rounds_if_unused } else { ROUNDS_PER_RARE_ECHO };
+            let is_due = is_round && (self.rounds.is_multiple_of(rounds) || self.needed.contains(&peer));
+            watch.is_used &= !is_due;
             steps.extend(watch.step(now, self.timeout, is_due).map(|step| (peer, step)));
         }
         self.retain(|peer, watch| watch.stage != Stage::Unlinked || targets.contains(&peer));
@@ -247,9 +269,9 @@ impl Watch {
                 Some(Step::Replace)
             }
             Stage::Awaited(at) | Stage::Doomed(at) if at <= now => {
-                self.health.is_silent = true;
+                let is_first = !std::mem::replace(&mut self.health.is_silent, true);
                 self.stage = Stage::Awaited(now + timeout);
-                Some(Step::Trial)
+                Some(Step::Trial { is_first })
             }
             Stage::Answered if is_echo_due => {
                 if now.since(self.replaced) >= RELAPSE_WITHIN {

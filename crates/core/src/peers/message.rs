@@ -14,10 +14,12 @@ use crate::{
 
 /// The version of the messages on links that this build knows. Version 1 adds [`Report`] and [`Change::Voters`].
 /// Version 2 adds echoes. Version 3 adds the term of a [`Question`], which older nodes ignore.
-/// Version 4 adds the date to a [`Pace`], which they ignore, too.
-pub const PROTOCOL: u32 = 4;
+/// Version 4 adds the date to a [`Pace`], which they ignore, too. Version 5 adds [`Change::DoWithout`], and promises
+/// that a learner keeps its leader between rare heartbeats.
+pub const PROTOCOL: u32 = 5;
 pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
 pub(crate) const PROTOCOL_OF_DATES: u32 = 4;
+pub(crate) const PROTOCOL_OF_LEARNERS: u32 = 5;
 /// The most bytes of a message or an answer of the application.
 pub const BYTES_MAX: usize = 1 << 20;
 /// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
@@ -97,6 +99,7 @@ impl PeerMessage {
         match self {
             PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
             PeerMessage::Echo(_) | PeerMessage::EchoResponse(..) => PROTOCOL_OF_ECHOES,
+            PeerMessage::Change { change: Change::DoWithout(_), .. } => PROTOCOL_OF_LEARNERS,
             _ => 0,
         }
     }
@@ -195,6 +198,9 @@ pub enum Change {
     Replace(NodeId),
     /// This voter should be the leader.
     Lead(NodeId),
+    /// This node is about to stop. Votes should move only if the other voters would be no majority. The log cannot
+    /// show that, so the request ends with a refusal: no further change is required, or none is possible.
+    DoWithout(NodeId),
 }
 
 /// Why the leader cannot make a [`Change`].

@@ -11,6 +11,7 @@ use super::progress::Progress;
 use super::state::State;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
+use crate::timeouts::LEARNER_REST;
 use crate::{NodeId, Run, RunHeader, RunKind};
 
 impl Leader {
@@ -20,6 +21,11 @@ impl Leader {
         // Voters that do not have the latest configuration yet would count another quorum.
         let is_settled = !configuration.is_joint() && state.log.configured_at().index <= state.commit();
         if self.transfer.is_some() || !self.has_opened(state) || !is_settled && !mutant!(ChangeNotAwaited) {
+            return Ok(Err(ChangeError::Busy));
+        }
+        if next.voters().any(|id| self.peers.get(&id).is_some_and(|peer| peer.rest.is_contact_assumed)) {
+            // The caller asks again. All learners wake up, because it may then choose another one.
+            self.learners_awake_until = state.now + LEARNER_REST + state.timeouts.catch_up();
             return Ok(Err(ChangeError::Busy));
         }
         let first = configuration.settled().towards(next);

@@ -45,6 +45,7 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
     if committed > state.commit() {
         state.commit_to(committed)?;
     }
+    state.allow_for_rest();
     Ok(Transition::Follow)
 }
 

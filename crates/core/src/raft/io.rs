@@ -37,6 +37,8 @@ pub enum Input {
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),
     PeerDisconnected(NodeId),
+    /// The peer on the present connection accepts rare heartbeats while it is a learner.
+    PeerMayRest(NodeId),
     /// This process continues an earlier one, whose promises to a leader it does not know.
     Restarted,
     /// A new process of the peer has greeted, and its log ends with `last`.
@@ -171,7 +173,7 @@ pub enum ChangeError {
 /// What the leader knows about another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerState {
-    /// When the node last answered this leader.
+    /// When the node last answered this leader, or was last spared a heartbeat.
     pub contact: Instant,
     /// The node answers, and its disk has everything that was committed at the last heartbeat but one.
     pub is_caught_up: bool,

@@ -41,6 +41,8 @@ pub(super) struct Leader {
     pub(super) has_ended_tenure: bool,
     pub(super) transfer: Option<LeadershipTransfer>,
     heartbeat_due: Instant,
+    /// No learner rests before this time, because one may get a vote.
+    pub(super) learners_awake_until: Instant,
     /// The index of the no-op with which this leader began its term. Until this no-op is committed, the leader may not
     /// know about all committed entries (paper 5.4.2, 8).
     pub(super) opening: Index,
@@ -77,6 +79,7 @@ impl Leader {
             has_ended_tenure: false,
             transfer: None,
             heartbeat_due: state.now + state.options.heartbeat_interval,
+            learners_awake_until: Instant::ZERO,
             opening: last.index.next(),
             // A new leader does not know yet what is committed, so no peer counts as caught up.
             committed: (last.index.next(), state.now),
@@ -252,8 +255,16 @@ impl Leader {
             self.committed = (committed.max(state.commit()), state.now);
         }
         self.forget_removed_peers(state);
-        for progress in self.peers.values_mut() {
+        let commit = state.commit();
+        let is_idle = commit == state.log.last().index && state.now >= self.learners_awake_until;
+        for (&id, progress) in self.peers.iter_mut() {
             progress.on_heartbeat(state.now, state.timeouts.resend());
+            let has_all = progress.is_replicating() && progress.match_index() == commit;
+            if is_idle && has_all && state.may_rest.contains(&id) && !state.log.configuration().is_voter(id) {
+                progress.rest.on_heartbeat(state.now, self.round, progress.round(), commit, &state.timeouts);
+            } else {
+                progress.rest.end();
+            }
         }
         self.lengthen_tenure(state)?;
         Ok(Transition::Stay)

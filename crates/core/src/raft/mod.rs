@@ -78,6 +78,7 @@ mod log;
 mod tenure_length;
 mod watermark;
 
+mod rest;
 mod staged;
 
 mod quorum;

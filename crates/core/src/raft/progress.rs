@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::message::Fitness;
 use super::options::Options;
+use super::rest::Rest;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant};
@@ -41,6 +42,7 @@ pub(super) struct Progress {
     pub(super) is_quick: bool,
     /// Until this time, the peer certainly refuses other candidates.
     pub(super) bound_until: Instant,
+    pub(super) rest: Rest,
 }
 
 #[derive(Debug)]
@@ -94,6 +96,7 @@ impl Progress {
             fitness: Fitness::Fit,
             is_quick: true,
             bound_until: Instant::ZERO,
+            rest: Rest::default(),
         }
     }
 
@@ -106,7 +109,7 @@ impl Progress {
     }
 
     pub(super) fn contact(&self) -> Instant {
-        self.contact
+        self.contact.max(self.rest.excused_until)
     }
 
     pub(super) fn round(&self) -> u64 {
@@ -128,7 +131,8 @@ impl Progress {
 
     /// Whether the leader still has to send this round, or a commit index that the peer can use.
     pub(super) fn lacks_news(&self, round: u64, commit: Index) -> bool {
-        self.round_sent < round || (self.is_replicating() && self.commit_sent < commit.min(self.covered()))
+        (self.round_sent < round && !self.rest.is_skipped)
+            || (self.is_replicating() && self.commit_sent < commit.min(self.covered()))
     }
 
     /// Up to here, the leader's entries are in the peer's log or were sent. The peer cannot use a higher commit index.
@@ -201,11 +205,13 @@ impl Progress {
         }
         self.mode = Mode::PROBE;
         self.commit_sent = Index(0);
+        self.rest.end();
     }
 
     /// Notes an answer of this term. `received` may fall, because a peer's restart loses entries that were not durable.
     pub(super) fn on_answer(&mut self, now: Instant, round: u64, received: Index) {
         self.contact = now;
+        self.rest.is_contact_assumed = false;
         if round >= self.round {
             self.advanced = if received > self.received { now } else { self.advanced };
             self.round = round;

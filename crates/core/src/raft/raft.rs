@@ -458,6 +458,9 @@ impl Raft {
 
     fn on_input(&mut self, input: Input) -> Result<Transition, Fatal> {
         let state = &mut self.state;
+        if let Input::PeerConnected(peer) | Input::PeerDisconnected(peer) = &input {
+            state.may_rest.remove(peer);
+        }
         match (input, &mut self.part) {
             (Input::Message { from, message }, _) => return self.on_message(from, message),
             (Input::Timeout, Part::Leader(leader)) => return leader.on_timeout(state),
@@ -490,6 +493,7 @@ impl Raft {
                 }
             }
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
+            (Input::PeerMayRest(peer), _) => _ = state.may_rest.insert(peer),
             (Input::Restarted, _) => state.keep_forgotten_promise(),
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
             (Input::HandOver(to), Part::Leader(leader)) => leader.hand_over(state, to),

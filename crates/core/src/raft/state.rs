@@ -16,9 +16,9 @@ use super::watermark::Watermark;
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::situations::{Situation, sometimes, sometimes_if};
-use crate::sorted::VecMap;
+use crate::sorted::{VecMap, VecSet};
 use crate::storage::Baseline;
-use crate::timeouts::Timeouts;
+use crate::timeouts::{LEARNER_REST, Timeouts};
 use crate::{GroupId, HardState, Index, Instant, LogId, NodeId, Run, Term, WallTime, WriteSeq};
 
 /// The most messages that wait for the hard state. More are dropped, so that a stalled disk cannot fill the memory.
@@ -39,6 +39,8 @@ pub(super) struct State {
     pub(super) wall_time: WallTime,
     pub(super) log: Log,
     pub(super) has_resigned: bool,
+    /// The connected peers that accept rare heartbeats while they are learners.
+    pub(super) may_rest: VecSet<NodeId>,
     fitness: Fitness,
     /// The storage has failed to read entries for a peer. A snapshot at this index replaces them. The time is that of
     /// the last failure.
@@ -143,6 +145,7 @@ impl State {
             wall_time: WallTime(0),
             tenure_ended: None,
             has_resigned: false,
+            may_rest: VecSet::new(),
             fitness: Fitness::Fit,
             unreadable: None,
             rng: Random::new(rng_seed),
@@ -254,6 +257,13 @@ impl State {
     pub(super) fn note_contact(&mut self) {
         self.sticky_until = self.now + self.options.election_timeout_min;
         self.restart_election_timer();
+    }
+
+    /// Call this after a message of the leader is handled, because its entries may give this node a vote or take it.
+    pub(super) fn allow_for_rest(&mut self) {
+        if !self.may_campaign() && !mutant!(RestNotAwaited) {
+            self.election_deadline += LEARNER_REST;
+        }
     }
 
     /// The previous process may have promised a leader to refuse other candidates. The leader may use leases even if

@@ -47,7 +47,7 @@
 //! # The files, in reading order
 //!
 //! `member` (which opinion wins, the record), `message`, `options`, `table` (and its events), `swim` (inputs, outputs,
-//! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `dissemination` (the content of a datagram),
+//! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `roll_call`, `dissemination` (the content of a datagram),
 //! `answered` (limits on what is sent to addresses that never answered), `sync` (join, anti-entropy, reconnection),
 //! `foreigners` (members of other clusters), `goodbye`, `tags`, `invariants`.
 //!
@@ -66,6 +66,7 @@ mod member;
 mod message;
 mod options;
 mod probe;
+mod roll_call;
 mod suspicion;
 #[expect(clippy::module_inception, reason = "the value has the protocol's name")]
 mod swim;

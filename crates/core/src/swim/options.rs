@@ -142,6 +142,11 @@ impl Options {
         self.probe_interval * self.suspicion_mult
     }
 
+    /// A member reaches a seed that has just started within this time.
+    pub fn finds_seed_within(&self) -> Duration {
+        self.reconnect_interval * 3 / 2 + self.probe_timeout
+    }
+
     /// The time between two rounds of gossip, while there is news.
     pub fn gossip_interval(&self) -> Duration {
         self.probe_interval / 5

@@ -234,6 +234,7 @@ impl Swim {
             self.count_unheard(round.target);
             self.review_isolation();
         }
+        self.go_on_with_roll_call();
     }
 
     pub(super) fn ping(&mut self, to: SocketAddr, target: NodeId, generation: Generation, seq: Seq) {
@@ -248,7 +249,7 @@ impl Swim {
         entry.address().filter(|address| *address != self.own.record.address)
     }
 
-    /// The `Ack` may answer a probe, a relayed probe, a ping to a newly announced address, or a good-bye.
+    /// The `Ack` may answer a probe, a relayed probe, a ping to a newly announced address, a roll call, or a good-bye.
     pub(super) fn on_ack(&mut self, sender: NodeId, seq: Seq) {
         let is_ours = |round: &&mut Round| {
             let is_asked = round.target == sender || round.relays.contains(&sender);
@@ -271,6 +272,7 @@ impl Swim {
             self.send_within(0..=room, origin, Body::Ack { seq: origin_seq }, Lanes::default());
         } else {
             self.on_introduced(sender, seq);
+            self.on_roll_call_ack(sender, seq);
             self.on_goodbye_ack(sender, seq);
         }
     }

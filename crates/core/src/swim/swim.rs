@@ -10,6 +10,7 @@ use super::dissemination::{Lanes, Queue};
 use super::foreigners::Foreigners;
 use super::goodbye::Goodbye;
 use super::probe::Probe;
+use super::roll_call::RollCall;
 use super::sync::Sync;
 use super::table::{Allowance, Entry, Table};
 use super::{Body, Incarnation, Key, Member, MemberState, Message, Meta, Options, Record, Seq, Update};
@@ -156,6 +157,7 @@ pub struct Swim {
     pub(super) table: Table,
     pub(super) queue: Queue,
     pub(super) probe: Probe,
+    pub(super) roll_call: Option<RollCall>,
     pub(super) sync: Sync,
     pub(super) goodbye: Option<Goodbye>,
     pub(super) answered: Answered,
@@ -198,6 +200,7 @@ impl Swim {
             queue,
             probe: Probe::default(),
             sync: Sync::new(now, join_wait, sync_in),
+            roll_call: None,
             goodbye: None,
             answered: Answered::default(),
             foreigners: Foreigners::default(),

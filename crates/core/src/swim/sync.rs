@@ -403,7 +403,7 @@ impl Swim {
         }
         self.sync.has_warned = true;
         self.outputs.push_back(super::Output::Event(Event::Warning(format!(
-            "a member sees this node at {observed}, but it advertises {advertised}; if others cannot reach that, set `advertise`"
+            "a member sees this node at {observed}, but it advertises {advertised}; if others cannot reach that, set SLIMCLUSTER_ADVERTISE"
         ))));
     }
 

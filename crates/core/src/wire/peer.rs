@@ -395,6 +395,10 @@ struct ChangeRecord {
     reason: String,
     #[prost(bool, tag = "6")]
     may_pass: bool,
+    /// With `replace`: only if the majority needs it.
+    #[prost(bool, tag = "9")]
+    #[serde(skip_serializing_if = "is_default")]
+    if_needed: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -492,6 +496,7 @@ fn change_record(group: GroupId, change: &Change) -> ChangeRecord {
         }
         Change::Remove(node) => ChangeRecord { remove: node.to_bytes().to_vec(), ..record },
         Change::Lead(node) => ChangeRecord { lead: node.to_bytes().to_vec(), ..record },
+        Change::DoWithout(node) => ChangeRecord { replace: node.to_bytes().to_vec(), if_needed: true, ..record },
         Change::Replace(node) => ChangeRecord { replace: node.to_bytes().to_vec(), ..record },
     }
 }
@@ -501,6 +506,7 @@ fn change(record: &ChangeRecord) -> Option<Change> {
     match (record.voters, &record.remove[..], &record.replace[..], &record.lead[..], &record.exactly[..]) {
         (Some(voters), [], [], [], []) => Some(Change::KeepVoters(voters)),
         (None, remove, [], [], []) => node(remove).map(Change::Remove),
+        (None, [], replace, [], []) if record.if_needed => node(replace).map(Change::DoWithout),
         (None, [], replace, [], []) => node(replace).map(Change::Replace),
         (None, [], [], lead, []) => node(lead).map(Change::Lead),
         (None, [], [], [], ids) if ids.len() <= 16 * NODES_MAX => {

@@ -192,6 +192,7 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
         ),
         ("keep voters", PeerMessage::Change { group: GROUP, change: Change::KeepVoters(0) }),
         ("remove", PeerMessage::Change { group: GROUP, change: Change::Remove(NodeId(0xa2)) }),
+        ("do without", PeerMessage::Change { group: GROUP, change: Change::DoWithout(NodeId(0xa2)) }),
         (
             "change refused",
             PeerMessage::ChangeRefused {

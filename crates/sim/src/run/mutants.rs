@@ -103,6 +103,10 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::WrongDateLeads
         | Mutant::WrongDateWritten
         | Mutant::LagIgnored => Home::Worlds(Profile::Mishaps),
+        Mutant::StoppedVotersCounted
+        | Mutant::PartialAnswerBelieved
+        | Mutant::FoundedAtOnce
+        | Mutant::RestNotAwaited => Home::Worlds(Profile::Platform),
         _ => Home::Worlds(Profile::General),
     }
 }

@@ -58,18 +58,21 @@ pub enum Profile {
     Pages,
     /// Disks, links or processors stay slow, or links fall silent.
     Slow,
+    /// A platform replaces and scales nodes under new names, and its DNS is late, stale or partial.
+    Platform,
 }
 
 impl Profile {
     /// Every profile with its name and its weight in percent.
     pub const ALL: &'static [(Profile, &'static str, u64)] = &[
-        (Profile::General, "general", 64),
+        (Profile::General, "general", 62),
+        (Profile::Platform, "platform", 2),
         (Profile::Slow, "slow", 2),
         (Profile::Formation, "formation", 8),
         (Profile::Damage, "damage", 10),
         (Profile::Ruin, "ruin", 4),
         (Profile::Churn, "churn", 4),
-        // These two and `Slow` have no phase of faults under load. With a larger share, a run would miss the medians of
+        // These two, `Platform` and `Slow` have no phase of faults under load. With a larger share, a run would miss the medians of
         // rule 43.
         (Profile::Gossip, "gossip", 4),
         (Profile::Mishaps, "mishaps", 4),
@@ -250,6 +253,11 @@ impl Parameters {
             Profile::Churn => Parameters::draw_churn(rng),
             Profile::Gossip => Parameters::draw_gossip(rng),
             Profile::Mishaps => Parameters::draw_mishap(rng),
+            Profile::Platform => Parameters {
+                mishap: rng.pick(Mishap::PLATFORM).copied(),
+                snapshot_after: 64 << 10,
+                ..Parameters::draw_mishap(rng)
+            },
             Profile::Slow => Parameters {
                 mishap: rng.pick(Mishap::SLOW).copied(),
                 // Three zones of one region.
@@ -507,7 +515,7 @@ pub fn draw_odds(rng: &mut Random) -> u64 {
 /// because a node that they hit takes no further part.
 pub fn draw_class(rng: &mut Random, class: FaultClass, profile: Profile, odds: u64) -> bool {
     match profile {
-        Profile::Gossip | Profile::Mishaps | Profile::Slow => false,
+        Profile::Gossip | Profile::Mishaps | Profile::Platform | Profile::Slow => false,
         Profile::Churn => class == FaultClass::ProcessCrash || !class.destroys() && rng.chance(1, 8),
         Profile::General if class.destroys() => rng.chance(1, 16),
         // Each of the four kinds of attack is on in a quarter of these worlds.

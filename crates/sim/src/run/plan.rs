@@ -61,7 +61,7 @@ impl Plan {
         let mut rng = stream(seed, Concern::Parameters, 0);
         let drawn = Profile::draw(&mut rng);
         let given = profile;
-        let has_load = !matches!(drawn, Profile::Gossip | Profile::Mishaps | Profile::Slow);
+        let has_load = !matches!(drawn, Profile::Gossip | Profile::Mishaps | Profile::Platform | Profile::Slow);
         let profile = match given {
             Some(Profile::Pages) if !has_load => Profile::General,
             Some(Profile::Pages) | None => drawn,

@@ -12,8 +12,9 @@ use slimcluster_core::machine::disk::Fetched;
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, Codec as _, MessagePack};
 use slimcluster_core::node::Node;
 use slimcluster_core::random::Random;
-use slimcluster_core::{ClusterUuid, Durability, Index, MachineId};
+use slimcluster_core::{ClusterUuid, Durability, Index, MachineId, swim};
 
+use super::dns::Dns;
 use super::numbers::Numbers;
 use super::recorder::Recorder;
 use crate::checkers::Verdict;
@@ -27,7 +28,7 @@ use crate::world::clock::{MILLISECOND, SECOND, Schedule};
 use crate::world::network::{Endpoint, Network, Packet};
 use crate::world::node::steady::SteadyNode;
 
-const PODS_MAX: usize = 32;
+const PODS_MAX: usize = 48;
 /// The mean time between two writes of the clients.
 const WRITE_EVERY: u64 = 100 * MILLISECOND;
 /// A command does not fit into one packet.
@@ -87,6 +88,10 @@ pub(crate) struct Fleet {
     /// A cut is a firewall that refuses connections.
     pub(super) rejects: bool,
     pub(super) recorder: Option<Recorder>,
+    /// On a platform, this answers the pods that have no seeds.
+    pub(super) dns: Option<Dns>,
+    /// Each datagram counts as one packet, and each frame as two, because TCP acknowledges it.
+    pub(super) packets: u64,
     schedule: Schedule<Event>,
 }
 
@@ -108,6 +113,8 @@ impl Fleet {
             warnings: Vec::new(),
             rejects: false,
             recorder: None,
+            dns: None,
+            packets: 0,
             schedule,
         }
     }
@@ -159,6 +166,7 @@ impl Fleet {
         let Pod { steady, settings, served, .. } = &mut self.pods[pod];
         steady.end();
         *served = 0;
+        self.dns.iter_mut().for_each(|dns| dns.on_end(self.now, steady.address));
         if settings.durability == Durability::Ephemeral {
             steady.disk.replace();
         }
@@ -222,6 +230,10 @@ impl Fleet {
             Event::Wake(endpoint) => self.step(endpoint, None),
             Event::Discovered(endpoint) => {
                 let Settings { seeds, follows_pods, .. } = &self.pods[endpoint.place].settings;
+                if let (Some(dns), []) = (&self.dns, &seeds[..]) {
+                    let found = dns.answer(self.now, &mut self.rng);
+                    return self.step(endpoint, Some(Input::Discovered(found)));
+                }
                 let seeds = seeds.iter().map(|seed| &self.pods[*seed].steady);
                 let found = seeds.filter(|seed| !follows_pods || seed.node().is_some()).map(|seed| seed.address);
                 self.step(endpoint, Some(Input::Discovered(found.collect())))
@@ -242,7 +254,12 @@ impl Fleet {
         let Pod { name, steady, settings, .. } = &mut self.pods[pod];
         self.trace.event(self.now, [12, pod as u64, 0], || format!("p{pod} starts as {name} at {}", steady.address));
         self.stats.starts += 1;
-        let bootstrap = BootstrapOptions::new(name.clone(), settings.node_count, settings.durability);
+        let mut bootstrap = BootstrapOptions::new(name.clone(), settings.node_count, settings.durability);
+        bootstrap.is_discovery_complete = self.dns.is_none();
+        if let Some(dns) = &mut self.dns {
+            dns.on_start(self.now, steady.address);
+            bootstrap.listen_first = swim::Options::lan().finds_seed_within();
+        }
         steady.start(self.now, CLUSTER_ID, bootstrap, &self.plan.swarm)?;
         let endpoint = steady.endpoint;
         self.network.listen(steady.address, endpoint);
@@ -340,6 +357,11 @@ impl Fleet {
         let place = endpoint.place;
         let pod = &mut self.pods[place];
         let Some(node) = pod.steady.node() else { return };
+        self.packets += match output {
+            Output::Datagram { .. } => 1,
+            Output::Frame { .. } => 2,
+            _ => 0,
+        };
         match output {
             Output::Datagram { to, bytes } => self.network.send_datagram(now, place, pod.steady.address, to, bytes),
             Output::Discover => self.schedule.push(now + self.rng.below(50 * MILLISECOND), Event::Discovered(endpoint)),

@@ -9,6 +9,7 @@ use slimcluster_core::swim::{Event, Input, Local, Meta, Options, Output, Swim};
 use slimcluster_core::wire::{Codec, Envelope, encode_datagram, sizer};
 use slimcluster_core::{Generation, Instant, NodeId};
 
+use super::mishaps::platform::{idle_packets, pause_while_shrinking};
 use crate::run::stats::median;
 use crate::world::clock::{MILLISECOND, SECOND, Schedule};
 
@@ -34,6 +35,9 @@ pub fn measure(seeds: u64) -> Vec<Row> {
     let paused: u64 = runs([5, 10, 20, 100]).map(|(count, loss, seed)| deaths_with_pauses(count, loss, seed)).sum();
     let lossy: u64 = (0..seeds).map(|seed| deaths_beside_a_lossy_member(100, seed)).sum();
     let together = runs([5, 10, 100, 200]).map(|(count, loss, seed)| reunion(count, loss, seed)).fold(0, u64::max);
+    let worst = |figure: &dyn Fn(u64) -> Option<f64>| {
+        (0..seeds).map(|seed| figure(seed).unwrap_or(f64::INFINITY)).fold(0.0, f64::max)
+    };
     let rows = [
         ("100 members join at the same time: every pair known (median, s)", 4.0, typical(hundred, |life| life.join)),
         ("1,000 join at the same time (median, s)", 8.0, typical(thousand, |life| life.join)),
@@ -42,7 +46,18 @@ pub fn measure(seeds: u64) -> Vec<Row> {
         ("living members declared dead, 5 to 100 members with pauses of 5 s, 0 and 5 % loss", 0.0, paused as f64),
         ("the same between healthy members, while one of 100 loses 80 %", 0.0, lossy as f64),
         ("two halves apart for 60 s, 5 to 200 members: together again (worst, s)", 6.0, seconds(together)),
-        ("datagrams per member and second at rest, 100 members", 2.5, (0..seeds).map(load).fold(0.0, f64::max)),
+        ("datagrams per member and second at rest, 100 members", 2.5, worst(&|seed| Some(load(seed)))),
+        (
+            "17 of 20 die at the same time: the rest knows (worst, s)",
+            20.0,
+            worst(&|seed| Some(seconds(mass_death(seed)))),
+        ),
+        ("packets per node and second at rest, 30 nodes with Raft", 25.0, worst(&|seed| idle_packets(30, seed).ok())),
+        (
+            "20 nodes with disks shrink to 3: slowest write (s)",
+            1.0,
+            worst(&|seed| pause_while_shrinking(20, seed).ok()),
+        ),
     ];
     rows.map(|(case, goal, value)| Row { case, goal, value }).into()
 }
@@ -87,6 +102,13 @@ pub fn deaths_beside_a_lossy_member(count: usize, seed: u64) -> u64 {
     members.seats[1].loss = 80;
     members.run_for(600 * SECOND);
     members.deaths.iter().filter(|(observer, dead)| *observer != 1 && *dead != 1).count() as u64
+}
+
+/// The time until three survivors know that the other 17 members are dead.
+pub fn mass_death(seed: u64) -> u64 {
+    let mut members = Members::at_rest(20, 0, seed);
+    members.seats[3..].iter_mut().for_each(|seat| seat.loss = 100);
+    members.time_until(|members| members.deaths.iter().filter(|(by, dead)| *by < 3 && *dead >= 3).count() >= 3 * 17)
 }
 
 fn reunion(count: usize, loss: u64, seed: u64) -> u64 {

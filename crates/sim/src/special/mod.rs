@@ -6,7 +6,9 @@
 //! * [`pictures`]: the runs that the book shows.
 //!
 //! The mishaps and the pictures are scripts for a `fleet`. `numbers` checks its ids, and `recorder` notes its messages.
+//! `dns` is the name server of a platform.
 
+mod dns;
 pub(crate) mod fleet;
 pub mod gossip;
 pub mod membership;

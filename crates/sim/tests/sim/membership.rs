@@ -1,6 +1,6 @@
 //! Living members are not declared dead. `slimcluster-sim membership` measures more and larger clusters.
 
-use slimcluster_sim::special::membership::{deaths_beside_a_lossy_member, deaths_with_pauses};
+use slimcluster_sim::special::membership::{deaths_beside_a_lossy_member, deaths_with_pauses, mass_death};
 
 #[test]
 fn a_member_may_pause_for_five_seconds() {
@@ -16,4 +16,10 @@ fn a_lossy_member_does_no_harm_to_others() {
 #[test]
 fn a_lossy_member_repeats_its_suspicions() {
     assert_eq!(deaths_beside_a_lossy_member(100, 6), 0);
+}
+
+#[test]
+fn survivors_learn_of_a_mass_death_within_twenty_seconds() {
+    let micros: Vec<u64> = (0..10).map(mass_death).collect();
+    assert!(micros.iter().all(|micros| *micros <= 20_000_000), "{micros:?}");
 }

@@ -1,7 +1,7 @@
 //! Starts a node. The order of the steps ensures that a failed start leaves nothing behind.
 
 use std::cell::RefCell;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::event_loop::EventLoop;
 use super::group::{Store, Workers};
 use super::hooks::Hooks;
 use super::memory_watch;
-use super::net::{Gate, Network, advertised};
+use super::net::{Gate, Network, advertised, check_seeds};
 use super::publish::Publisher;
 use super::shared::Shared;
 use super::stop::{StopPhase, stop_after_servers};
@@ -170,6 +170,11 @@ async fn open<H: Hooks>(
     let endpoint = plug_ins.transport.bind(BindOptions::new(settings.has_key(), settings.allow_insecure)).await?;
     let sources = sources(&settings, &plug_ins);
     let address = advertised(settings.advertise.as_deref(), endpoint.address, &sources).await?;
+    // A node with a cluster knows its peers, and a single node works without any.
+    let needs_others = settings.consensus.as_ref().is_some_and(|raft| raft.node_count > 1 || !raft.may_found);
+    if needs_others && recovered.identity.phase == Phase::Fresh && sources.len() == 1 && endpoint.multicast.is_none() {
+        check_seeds(&settings.seeds, endpoint.address, address).await?;
+    }
     say_what_runs(&settings, &plug_ins, &endpoint, address);
 
     let own = recovered.identity.node;
@@ -255,7 +260,7 @@ fn node_options(
         consensus: match (&settings.consensus, &plug_ins.storage) {
             (Some(raft), Some(storage)) => {
                 let has_discovery = !sources(settings, plug_ins).is_empty() || endpoint.multicast.is_some();
-                Some(consensus_options(settings, raft, storage.durability(), has_discovery))
+                Some(consensus_options(settings, raft, storage.durability(), has_discovery, address))
             }
             _ => None,
         },
@@ -271,7 +276,16 @@ fn consensus_options(
     raft: &Raft,
     durability: Durability,
     has_discovery: bool,
+    address: SocketAddr,
 ) -> ConsensusOptions {
+    // Tests and trials use these addresses, and should form their cluster at once.
+    let is_localhost = address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST;
+    let listen_first = match &settings.membership {
+        _ if is_localhost || !has_discovery => Duration::ZERO,
+        Membership::Swim(swim) => swim.options.finds_seed_within(),
+        // A static list names all nodes, so this node finds a running cluster itself.
+        Membership::Static(_) => Duration::ZERO,
+    };
     let bootstrap =
         BootstrapOptions::new(settings.node_name.clone(), if raft.may_found { raft.node_count } else { 0 }, durability);
     ConsensusOptions {
@@ -282,6 +296,8 @@ fn consensus_options(
         bootstrap: BootstrapOptions {
             initial_names: raft.initial_names.clone(),
             has_discovery,
+            is_discovery_complete: settings.are_seeds_complete,
+            listen_first,
             may_vote: raft.may_vote,
             voters_asked: raft.node_count,
             ..bootstrap

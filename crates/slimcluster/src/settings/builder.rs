@@ -216,6 +216,15 @@ impl ClusterBuilder {
         self
     }
 
+    /// Promises that the seeds always resolve to all running nodes, also to those that are cut off. A cluster in memory
+    /// then counts a voter as ended once its address is dropped. A false promise can cause a split brain.
+    ///
+    /// Default: yes in Kubernetes, and no elsewhere.
+    pub fn seeds_complete(mut self, complete: bool) -> Self {
+        self.settings.are_seeds_complete = complete;
+        self
+    }
+
     /// Adds another source of addresses, besides the seeds.
     pub fn discovery(mut self, source: impl Discover) -> Self {
         self.plug_ins.discovery.push(Arc::new(source));
@@ -300,7 +309,7 @@ impl ClusterBuilder {
         check_cluster_id(&settings.cluster_id)?;
         settings.node_name = match self.node_name {
             Some(name) => name,
-            None => host_name().ok_or_else(|| {
+            None => values::host_name().ok_or_else(|| {
                 StartError::option("node_name", "", "this host has no name that could be read; call .node_name(..)")
             })?,
         };
@@ -481,17 +490,6 @@ fn check_advertise(advertise: &str) -> Result<(), StartError> {
         Err(_) => return Ok(()),
     };
     Err(StartError::option("advertise", advertise, problem))
-}
-
-fn host_name() -> Option<String> {
-    let read = |path| std::fs::read_to_string(path).ok();
-    let name = read("/proc/sys/kernel/hostname")
-        .or_else(|| read("/etc/hostname"))
-        .or_else(|| std::env::var("HOSTNAME").ok())
-        // macOS usually has none of these.
-        .or_else(|| rustix::system::uname().nodename().to_str().ok().map(str::to_owned))?;
-    let name = name.trim();
-    (!name.is_empty()).then(|| name.to_owned())
 }
 
 const KEY: &str = "SLIMCLUSTER_KEY";

@@ -49,7 +49,7 @@ impl Raft {
         }
     }
 
-    /// Like [`Raft::nodes`], but only these nodes form the cluster, even if others run, too. Forming takes 1 s less.
+    /// Like [`Raft::nodes`], but only these nodes form the cluster, even if others run, too.
     pub fn initial_names<N: Into<String>>(names: impl IntoIterator<Item = N>) -> Self {
         let names: Vec<String> = names.into_iter().map(Into::into).collect();
         Raft { initial_names: Some(names.clone()), ..Raft::nodes(names.len()) }

@@ -24,6 +24,7 @@ pub(super) struct Deployment {
     pub is_ephemeral: bool,
     pub joins: bool,
     pub never_votes: bool,
+    pub initial_names: Option<Vec<String>>,
     pub wants_backups: bool,
     /// No operator has given anything: the values are those of `development`.
     pub is_development: bool,
@@ -39,6 +40,12 @@ impl Deployment {
         if let Some(raft) = &mut settings.consensus {
             raft.may_found &= !self.joins && !self.never_votes;
             raft.may_vote &= !self.never_votes;
+            if let Some(names) = self.initial_names {
+                // All nodes of a service get the same variables, also those that only join.
+                raft.may_found &= names.contains(&settings.node_name);
+                raft.node_count = names.len();
+                raft.initial_names = Some(names);
+            }
         }
         if self.is_development
             && let Some(data) = plug_ins.storage.as_ref().and_then(|storage| storage.wal_directory())

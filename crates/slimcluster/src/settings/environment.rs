@@ -107,6 +107,12 @@ fn describe(
     if let Some(required) = variables.read(REQUIRE_TOKEN, values::flag)? {
         builder = builder.require_token(required);
     }
+    if let Some(stable) = variables.read("SLIMCLUSTER_STABLE_IDENTITY", values::flag)? {
+        builder = builder.stable_identity(stable);
+    }
+    if let Some(complete) = variables.read("SLIMCLUSTER_SEEDS_COMPLETE", values::flag)? {
+        builder = builder.seeds_complete(complete);
+    }
     let serialization =
         variables.read("SLIMCLUSTER_SERIALIZATION", |text| values::word(text, &["protobuf", "json"]))?;
     if serialization.as_deref() == Some("json") {
@@ -122,6 +128,8 @@ fn describe(
         is_ephemeral,
         joins,
         never_votes,
+        initial_names: variables
+            .read("SLIMCLUSTER_INITIAL_NAMES", |text| initial_names(text, nodes.unwrap_or_default()))?,
         wants_backups,
         is_development,
     };
@@ -222,6 +230,17 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
             return Err(StartError::option("SLIMCLUSTER_HTTP", http, remedy));
         }
         Ok(builder.advertise_http(advertised))
+    }
+}
+
+fn initial_names(text: &str, nodes: usize) -> Result<Vec<String>, String> {
+    let mut names: Vec<String> = values::list(text).into_iter().map(str::to_owned).collect();
+    names.sort();
+    names.dedup();
+    if names.len() == nodes {
+        Ok(names)
+    } else {
+        Err(format!("give {nodes} different names, as SLIMCLUSTER_NODES says"))
     }
 }
 

@@ -41,6 +41,7 @@ pub(crate) struct Settings {
     pub membership: Membership,
     pub consensus: Option<Raft>,
     pub seeds: Seeds,
+    pub are_seeds_complete: bool,
     pub request_timeout: RequestTimeout,
     pub memory_limit: Option<u64>,
     pub handle_signals: bool,
@@ -76,6 +77,8 @@ impl Settings {
             membership: Membership::Swim(Swim::lan()),
             consensus: None,
             seeds: Seeds::new([] as [String; 0]),
+            // The name of a headless service resolves to all its pods.
+            are_seeds_complete: std::env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty()),
             request_timeout: RequestTimeout::Fixed(REQUEST_TIMEOUT_DEFAULT),
             memory_limit: None,
             handle_signals: true,

@@ -26,6 +26,18 @@ pub fn unless_empty(name: &'static str) -> Option<&'static str> {
     variable(name).is_none_or(|value| !clean(&value).is_empty()).then_some(name)
 }
 
+/// The name of this host, which is the default name of a node.
+pub fn host_name() -> Option<String> {
+    let read = |path| std::fs::read_to_string(path).ok();
+    let name = read("/proc/sys/kernel/hostname")
+        .or_else(|| read("/etc/hostname"))
+        .or_else(|| std::env::var("HOSTNAME").ok())
+        // macOS usually has none of these.
+        .or_else(|| rustix::system::uname().nodename().to_str().ok().map(str::to_owned))?;
+    let name = name.trim();
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
 /// Any text, [cleaned](clean).
 pub fn text(text: &str) -> Result<String, String> {
     Ok(clean(text).to_owned())

@@ -300,7 +300,7 @@ impl StreamListener for Streams {
 fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE))?;
     #[cfg(target_os = "linux")]
     {
         socket.set_tcp_notsent_lowat(NOTSENT_LOWAT_BYTES)?;
@@ -317,7 +317,9 @@ const UDP_BUFFER_BYTES: usize = 4 << 20;
 const UDP_BUFFER_BYTES_LOW: usize = 128 << 10;
 #[cfg(target_os = "linux")]
 const NOTSENT_LOWAT_BYTES: u32 = 128 << 10;
-const KEEPALIVE: Duration = Duration::from_secs(5);
+// Echoes watch the links. Earlier probes would be most packets of a large idle cluster, which has a link for each pair.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
 // A connection is dead if the peer acknowledges no bytes for this long, even if the kernel would still retransmit.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);

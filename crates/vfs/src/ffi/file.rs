@@ -12,7 +12,7 @@ use super::owner::{Asker, Owner};
 use super::{pragmas, two_files};
 use crate::direct::DirectFile;
 use crate::replica::Replica;
-use crate::session::{Journal, Session};
+use crate::session::{Journal, Session, temporary};
 use crate::{Cause, Failure};
 
 const ATTACHED: &str = "a local database cannot attach a shared one: open the shared one, and attach the local one";
@@ -34,6 +34,7 @@ pub(super) enum Content {
     Database(Box<Session>),
     Direct(DirectFile),
     Journal(Journal),
+    Temporary(Journal),
     /// With the path of its main file.
     SuperJournal(Arc<Replica>, String),
 }
@@ -96,13 +97,18 @@ impl File {
         let replica = match &self.content {
             Content::Database(session) => &session.replica,
             Content::Direct(file) => file.replica(),
-            Content::Journal(journal) => &journal.replica,
+            Content::Journal(journal) | Content::Temporary(journal) => &journal.replica,
             Content::SuperJournal(replica, _) => replica,
         };
         let failure = catch_unwind(AssertUnwindSafe(|| replica.explain(failure.clone()))).unwrap_or(failure);
         // This runs the program's own logger.
         let _ = catch_unwind(AssertUnwindSafe(|| replica.note(&failure)));
-        let code = failure.code(primary);
+        let mut code = failure.code(primary);
+        if let Content::Temporary(_) = self.content {
+            // After `SQLITE_FULL`, SQLite may undo only the statement, and the rest of the transaction could commit.
+            code = code & !0xff | SQLITE_IOERR;
+            temporary::note_failure();
+        }
         failure.leave_on_thread();
         // This code ends no transaction, and the busy handler may try again.
         if code != SQLITE_BUSY {
@@ -156,7 +162,7 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
         let found = match content {
             Content::Database(session) => session.read(offset as u64, buffer)?,
             Content::Direct(file) => file.lock().read(offset as u64, buffer)?,
-            Content::Journal(journal) => journal.read(offset as u64, buffer)?,
+            Content::Journal(journal) | Content::Temporary(journal) => journal.read(offset as u64, buffer)?,
             Content::SuperJournal(..) => 0,
         };
         Ok(if found == length { SQLITE_OK } else { SQLITE_IOERR_SHORT_READ })
@@ -169,7 +175,9 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length
     file.call(SQLITE_IOERR, |content, _| match content {
         Content::Database(session) => session.write(offset as u64, bytes).map(|()| SQLITE_OK),
         Content::Direct(file) => file.write(offset as u64, bytes).map(|()| SQLITE_OK),
-        Content::Journal(journal) => journal.write(offset as u64, bytes).map(|()| SQLITE_OK),
+        Content::Journal(journal) | Content::Temporary(journal) => {
+            journal.write(offset as u64, bytes).map(|()| SQLITE_OK)
+        }
         Content::SuperJournal(_, main) => two_files::check(main, offset as u64, bytes).map(|()| SQLITE_OK),
     })
 }
@@ -179,7 +187,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, bytes: i64) -> c_int {
     unsafe { File::of(file) }.call(SQLITE_IOERR, |content, _| match content {
         Content::Database(session) => session.truncate(bytes as u64).map(|()| SQLITE_OK),
         Content::Direct(file) => file.resize(bytes as u64).map(|()| SQLITE_OK),
-        Content::Journal(journal) => journal.truncate(bytes as u64).map(|()| SQLITE_OK),
+        Content::Journal(journal) | Content::Temporary(journal) => journal.truncate(bytes as u64).map(|()| SQLITE_OK),
         Content::SuperJournal(..) => Ok(SQLITE_OK),
     })
 }
@@ -195,7 +203,7 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
         *bytes = match &File::of(file).content {
             Content::Database(session) => session.bytes(),
             Content::Direct(file) => file.with(|it| it.bytes()),
-            Content::Journal(journal) => journal.bytes,
+            Content::Journal(journal) | Content::Temporary(journal) => journal.bytes,
             Content::SuperJournal(..) => 0,
         } as i64;
     }
@@ -261,6 +269,7 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
     match operation {
+        _ if matches!(file.content, Content::Temporary(_)) => SQLITE_NOTFOUND,
         SQLITE_FCNTL_COMMIT_PHASETWO => file.call_session(SQLITE_IOERR, |session, owner| {
             session.commit(owner.ignores_commit_error(), owner.has_open_query())
         }),

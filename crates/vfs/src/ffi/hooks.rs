@@ -15,7 +15,7 @@ use super::owner::{describe, running};
 use super::veto::{self, Veto};
 use super::vfs::is_ours;
 use crate::replica::lock;
-use crate::session::{Nesting, Session, WAIT_MIN};
+use crate::session::{Nesting, Session, WAIT_MIN, temporary};
 
 // `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.
 const BEGINS: c_uint = 1;
@@ -177,6 +177,8 @@ impl Hooks {
             if sql != sqlite3_sql(statement) {
                 return;
             }
+            // An earlier failure was that of another connection.
+            temporary::take_failure();
             // A blob or a compilation may have failed.
             if self.has_failed.get() {
                 self.follow_transaction();
@@ -217,6 +219,9 @@ impl Hooks {
     fn on_end(&self, statement: *mut sqlite3_stmt) {
         self.followed.borrow_mut().retain(|followed| *followed != statement);
         self.veto.on_end(statement);
+        if temporary::take_failure() {
+            self.has_failed.set(true);
+        }
         // SAFETY: see `Hooks`.
         let is_inner = || unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) };
         if !(self.has_failed.get() && is_inner()) {

@@ -1,4 +1,4 @@
-//! The VFS. It passes all paths outside its folder on to the system's: temporary files, `ATTACH` and `VACUUM INTO`.
+//! The VFS. It passes all paths outside its folder on to the system's: those of `ATTACH` and `VACUUM INTO`.
 
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::catch_unwind;
@@ -12,7 +12,7 @@ use slimcluster::log;
 use super::file::{Content, File};
 use super::{direct, hooks, memory, two_files, veto};
 use crate::address::{self, FOLDER, Reads};
-use crate::session::{Journal, Purpose, Session, defer_sleep};
+use crate::session::{Journal, Purpose, Session, defer_sleep, temporary};
 use crate::{Cause, Error, Failure};
 
 /// Calls a method of the system's VFS.
@@ -74,6 +74,13 @@ unsafe extern "C" fn open(
     // SAFETY: SQLite passes one of our VFSs, `szOsFile` bytes for the file, and null or a C string as the name. The
     // name of a main database is followed by its parameters.
     unsafe {
+        if name.is_null()
+            && let Ok(Some(content)) = catch_unwind(temporary::open)
+        {
+            File::place(file, Content::Temporary(content));
+            granted.as_mut().into_iter().for_each(|granted| *granted = flags);
+            return SQLITE_OK;
+        }
         let is_main = flags & SQLITE_OPEN_MAIN_DB != 0 && !name.is_null();
         // A mistyped address must not become a local file.
         let names_vfs = is_main && !sqlite3_uri_parameter(name, c"vfs".as_ptr()).is_null();

@@ -1,5 +1,5 @@
 //! SQLite's rollback journal. Only its own connection reads it, for savepoints and rollbacks, so it is never durable.
-//! A direct connection keeps its temporary files in the same way.
+//! Temporary files are kept in the same way.
 
 use std::sync::Arc;
 

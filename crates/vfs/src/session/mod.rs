@@ -11,7 +11,7 @@
 //! | unlock | drops them, and then the version |
 //!
 //! Reading order: `session`, `writing`, `statement`, `forecast` (which transactions will write), `retry` (SQLite's busy
-//! handler), `nesting` (savepoints after a failure), `migrations`, `same_schema`, `page_file`, `journal`.
+//! handler), `nesting` (savepoints after a failure), `migrations`, `same_schema`, `page_file`, `journal`, `temporary`.
 
 mod forecast;
 mod journal;
@@ -23,6 +23,7 @@ mod same_schema;
 #[allow(clippy::module_inception)]
 mod session;
 mod statement;
+pub(crate) mod temporary;
 mod writing;
 
 pub(crate) use forecast::Forecast;

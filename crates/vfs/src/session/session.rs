@@ -8,10 +8,10 @@ use slimcluster_pages::{Connection, Instant, Intent, Kind, LockTimes, PageError}
 use super::forecast::Guess;
 use super::migrations::{Migrations, Step};
 use super::page_file::{Header, PageFile};
-use super::retry;
 use super::same_schema::SameSchema;
 use super::statement::{Sort, Statement};
 use super::writing::Stage;
+use super::{retry, temporary};
 use crate::address::Reads;
 use crate::replica::{Replica, block_on};
 use crate::{Cause, Failure};
@@ -92,6 +92,7 @@ impl Session {
     /// `may_read_pending` is false for a statement whose answer could not be taken back.
     pub fn begin(&mut self, statement: Statement, may_read_pending: bool) -> Result<(), Failure> {
         Failure::take_from_thread();
+        temporary::on_transaction(&self.replica);
         let retried = self.take_retry(statement);
         let intent = match self.intent(statement, retried.is_some()) {
             Intent::Write | Intent::WriteCaughtUp if !may_read_pending || !self.replica.options().is_pipelined => {

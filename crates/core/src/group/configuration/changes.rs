@@ -7,10 +7,9 @@ use std::time::Duration;
 use super::survey::view;
 use crate::context::Context;
 use crate::group::leadership::LeadershipTransfers;
-use crate::group::readiness::{has_lost_the_majority, missing_voters};
+use crate::group::readiness::missing_voters;
 use crate::group::state::{ASK_AGAIN, State};
 use crate::io::{Lane, Output, RequestId, Unchanged};
-use crate::mutants::mutant;
 use crate::peers::message::{Change, ChangeRefusal, PeerMessage};
 use crate::raft::{Configuration, Raft};
 use crate::situations::{Situation, sometimes_if};
@@ -94,10 +93,10 @@ impl Changes {
         self.add(cx.now(), Change::Remove(cx.id()), Purpose::Leave(request), REMOVED_WITHIN);
     }
 
-    /// This voter stops. Another node should take its vote first.
-    pub(crate) fn give_vote_away(&mut self, cx: &Context) {
+    /// This node stops, and first waits for `change`.
+    pub(crate) fn give_vote_away(&mut self, cx: &Context, change: Change) {
         self.gives_vote_since = Some(cx.now());
-        self.add(cx.now(), Change::Replace(cx.id()), Purpose::Stop, GIVEN_AWAY_WITHIN);
+        self.add(cx.now(), change, Purpose::Stop, GIVEN_AWAY_WITHIN);
     }
 
     pub(crate) fn is_giving_vote(&self) -> bool {
@@ -151,14 +150,21 @@ impl Changes {
         if is_fulfilled(state, &pending.change) {
             return Some(Ok(()));
         }
-        if cx.now() >= pending.until {
+        let is_stop = pending.purpose == Purpose::Stop;
+        // If the whole cluster stops, its last nodes need not wait for a leader.
+        let is_in_vain = is_stop && state.leader.is_none() && !raft.configuration().is_quorum(|id| cx.reaches(id));
+        if cx.now() >= pending.until || is_in_vain {
             let late = || match state.leader {
                 None => format!("there is no leader: {}", missing_voters(cx, state, raft)),
                 Some(_) => "the leader has not made the change yet, and may still make it".to_owned(),
             };
             return Some(Err(pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused)));
         }
-        let leader = state.leader.filter(|_| pending.asked.is_none_or(|at| cx.now().since(at) >= ASK_AGAIN))?.id;
+        // The leader makes one change at a time, and a stop has little time for those of other nodes.
+        if !is_stop && pending.asked.is_some_and(|at| cx.now().since(at) < ASK_AGAIN) {
+            return None;
+        }
+        let leader = state.leader?.id;
         pending.asked = Some(cx.now());
         if leader == cx.id() {
             let refusal = self.fulfil(cx, state, transfers, leader, &pending.change).err()?;
@@ -294,20 +300,6 @@ impl Changes {
     }
 }
 
-/// Whether this node gives up its vote before it stops (rule 30).
-pub(crate) fn must_give_vote(cx: &Context, state: &State) -> bool {
-    let own = cx.id();
-    let Some(configuration) = state.raft.as_ref().map(Raft::configuration).filter(|found| found.is_voter(own)) else {
-        return false;
-    };
-    let has_learner = configuration.learners().next().is_some();
-    let is_needed = !configuration.is_quorum(|voter| voter != own);
-    if cx.options().returns {
-        return has_learner && is_needed && configuration.voters_wanted() > 0 && !mutant!(NeededVoteKept);
-    }
-    has_learner || cx.is_in_memory() && !has_lost_the_majority(cx, state) && configuration.voters().count() > 1
-}
-
 fn is_fulfilled(state: &State, change: &Change) -> bool {
     let Some(configuration) = state.raft.as_ref().and_then(Raft::committed_configuration) else { return false };
     match *change {
@@ -319,6 +311,7 @@ fn is_fulfilled(state: &State, change: &Change) -> bool {
         Change::Remove(node) => !configuration.contains(node),
         Change::Replace(node) => !configuration.is_voter(node),
         Change::Lead(node) => state.is_led_by(node),
+        Change::DoWithout(_) => false,
     }
 }
 

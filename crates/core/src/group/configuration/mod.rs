@@ -4,11 +4,13 @@
 //! says so. A stop changes the configuration only if the node will not return, or if the others need its vote.
 //!
 //! Reading order: `changes` (requests, on both sides), `survey` (what the leader knows about each node), `reconcile`
-//! (the next configuration, as a function of that).
+//! (the next configuration, as a function of that), `before_stop` (the votes of nodes that stop).
 
+mod before_stop;
 mod changes;
 mod reconcile;
 mod survey;
 
+pub(super) use before_stop::change_before_stop;
+pub(super) use changes::Changes;
 pub(crate) use changes::Departure;
-pub(super) use changes::{Changes, must_give_vote};

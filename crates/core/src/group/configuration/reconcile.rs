@@ -49,6 +49,8 @@ pub(super) enum Liveness {
 
 pub(super) struct View<'a> {
     pub(super) configuration: &'a Configuration,
+    pub(super) is_committed: bool,
+    pub(super) has_new_leader: bool,
     /// The leader.
     pub(super) own: NodeId,
     pub(super) known: VecMap<NodeId, Known>,
@@ -96,6 +98,7 @@ impl View<'_> {
             }
             Change::Voters(ref voters) => self.with_voters(voters),
             Change::Lead(_) => Ok(None),
+            Change::DoWithout(node) => self.do_without(node),
             Change::Remove(node) if !self.configuration.contains(node) => Ok(None),
             Change::Remove(node) => {
                 let next = self.filled(Some(node), wanted.max(1), |_| true).map_err(|_| {
@@ -166,19 +169,28 @@ impl View<'_> {
         self.liveness(id) <= Liveness::Doubtful
     }
 
-    /// A restored store may run under another name than it has in the log. That name must become free for its owner.
+    /// A store may run under a new name, for example in a recreated container. Operators know the node by that name, and
+    /// the old one must become free.
     fn rename(&self) -> Step {
-        let (Some(logged), Some(Known { name, .. })) = (self.configuration.get(self.own), self.known.get(&self.own))
-        else {
-            return Step::Nothing;
+        let nodes = self.configuration.nodes();
+        let running = nodes.iter().filter_map(|node| Some((node.id, self.known.get(&node.id)?.name.as_str())));
+        let mut renamed: VecMap<NodeId, &str> = running.filter(|(id, name)| self.name(*id) != *name).collect();
+        // All nodes change together, because two may have exchanged their names. A node waits if its name stays taken.
+        let taken = |renamed: &VecMap<NodeId, &str>| {
+            let name_of = |id| renamed.get(&id).copied().unwrap_or_else(|| self.name(id));
+            let is_taken = |id: &NodeId| nodes.iter().any(|other| other.id != *id && name_of(other.id) == name_of(*id));
+            renamed.keys().copied().find(is_taken)
         };
-        if self.configuration.nodes().iter().any(|node| node.name == *name) {
-            return Step::Nothing;
+        while let Some(id) = taken(&renamed) {
+            renamed.remove(&id);
         }
+        let Some((&first, name)) = renamed.iter().next() else { return Step::Nothing };
         let next = self.configuration.edited(|nodes| {
-            nodes.iter_mut().filter(|node| node.id == self.own).for_each(|node| node.name.clone_from(name));
+            for node in nodes {
+                node.name = renamed.get(&node.id).copied().unwrap_or(&node.name).to_owned();
+            }
         });
-        self.change(next, format!("{} is now named {name}", logged.name))
+        self.change(next, format!("{} is now named {name}", self.name(first)))
     }
 
     /// New nodes become learners.
@@ -193,7 +205,8 @@ impl View<'_> {
                 let name = &known.name;
                 let other = namesake.id;
                 waits = Step::Wait(format!(
-                    "a new node is named {name:?} like {other}, which may still run: give each node its own name"
+                    "a new node is named {name:?} like {other}, which may still run: give each node its own name \
+                     (SLIMCLUSTER_NAME)"
                 ));
                 continue;
             }
@@ -328,7 +341,7 @@ impl View<'_> {
     }
 
     /// The learners that may become voters.
-    fn heirs(&self, instead_of: Option<NodeId>) -> impl Iterator<Item = (NodeId, &Known)> {
+    pub(super) fn heirs(&self, instead_of: Option<NodeId>) -> impl Iterator<Item = (NodeId, &Known)> {
         let durability = self.voters().next().map(|node| node.durability);
         let learners = self.configuration.nodes().iter().filter(|node| node.standing == Standing::Learner);
         let known = learners.filter_map(|node| Some((node.id, self.known.get(&node.id)?)));
@@ -342,20 +355,20 @@ impl View<'_> {
         self.configuration.nodes().iter().filter(|node| node.standing == Standing::Voter)
     }
 
-    fn liveness(&self, id: NodeId) -> Liveness {
+    pub(super) fn liveness(&self, id: NodeId) -> Liveness {
         self.known.get(&id).map_or(Liveness::Doubtful, |known| known.liveness)
     }
 
-    fn intent(&self, id: NodeId) -> Intent {
+    pub(super) fn intent(&self, id: NodeId) -> Intent {
         self.known.get(&id).map_or(Intent::Stays, |known| known.intent)
     }
 
-    fn name(&self, id: NodeId) -> &str {
+    pub(super) fn name(&self, id: NodeId) -> &str {
         self.configuration.get(id).map_or("", |node| &node.name)
     }
 
     /// Whether the node can commit entries now.
-    fn works(&self, id: NodeId) -> bool {
+    pub(super) fn works(&self, id: NodeId) -> bool {
         id == self.own || self.known.get(&id).is_some_and(|known| known.is_caught_up)
     }
 
@@ -383,7 +396,7 @@ impl View<'_> {
     }
 }
 
-fn never(reason: String) -> ChangeRefusal {
+pub(super) fn never(reason: String) -> ChangeRefusal {
     ChangeRefusal { reason, may_pass: false }
 }
 
@@ -429,7 +442,14 @@ mod tests {
     impl Case {
         fn view(&self) -> View<'_> {
             let replace_after = Duration::from_secs(60);
-            View { configuration: &self.configuration, own: NodeId(1), known: self.known.clone(), replace_after }
+            View {
+                configuration: &self.configuration,
+                is_committed: true,
+                has_new_leader: false,
+                own: NodeId(1),
+                known: self.known.clone(),
+                replace_after,
+            }
         }
 
         /// The voters and learners after the next change, or what the leader waits for.
@@ -582,6 +602,41 @@ mod tests {
         assert!(case(&[&lost[..], &[(4, "d", None, HERE)]].concat()).next().ends_with("the cluster would stop"));
         let with_learner = case(&[&lost[..], &[(4, "d", LEARNER, HERE)]].concat());
         assert!(with_learner.after(Change::Replace(NodeId(1))).ends_with("the cluster would stop"));
+    }
+
+    #[test]
+    fn a_stop_moves_votes_only_if_the_majority_needs_it() {
+        let with = |third| {
+            case(&[
+                (1, "a", VOTER, HERE),
+                (2, "b", VOTER, HERE),
+                (3, "c", VOTER, third),
+                (4, "d", LEARNER, HERE),
+                (5, "e", LEARNER, HERE),
+            ])
+        };
+        let stop = |case: Case| case.after(Change::DoWithout(NodeId(2)));
+        let stops = |known: &mut Known| known.intent = Intent::Leaves;
+        assert_eq!(stop(with(HERE)), "the cluster does not need b");
+        assert_eq!(stop(with(silent(1))), "1 4 5 | 2 3");
+        assert_eq!(stop(with(HERE).with(3, stops)), "1 4 5 | 2 3");
+        assert_eq!(stop(with(HERE).with(3, |c| c.is_caught_up = false)), "1 3 4 | 2 5");
+        assert_eq!(stop(with(silent(1)).with(4, stops)), "1 2 5 | 3 4");
+        assert_eq!(stop(with(silent(1)).with(4, stops).with(5, |e| e.is_caught_up = false)), "nothing");
+        assert!(stop(with(silent(1)).with(4, stops).with(5, stops)).starts_with("no other node"));
+        assert_eq!(stop(with(silent(1)).wanted(0)), "the cluster does not need b");
+    }
+
+    #[test]
+    fn nodes_get_their_new_names_unless_these_are_taken() {
+        let renamed = |names: [&str; 3]| {
+            let mut case = case(&[(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, HERE)]);
+            case.known.values_mut().zip(names).for_each(|(known, name)| known.name = name.to_owned());
+            let next = case.view().plan().next.unwrap_or(case.configuration);
+            next.nodes().iter().map(|node| node.name.as_str()).collect::<String>()
+        };
+        let runs = [["x", "y", "z"], ["b", "a", "c"], ["b", "c", "c"], ["x", "c", "c"]];
+        assert_eq!(runs.map(renamed), ["xyz", "bac", "abc", "xbc"]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Collects what Raft, the members and bootstrap say about each node, for the decisions of the leader.
 
 use super::reconcile::{Intent, Known, Liveness, View};
-use crate::context::Context;
+use crate::context::{Activity, Context};
 use crate::group::state::State;
 use crate::io::{Member, MemberState};
 use crate::raft::Role;
@@ -48,6 +48,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
     let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now()) && may_be_odd(id);
     for (id, hello) in bootstrap.formed_with() {
         if let Some(known) = known.get_mut(&id) {
+            known.name.clone_from(&hello.name);
             known.may_vote = hello.may_vote && !is_odd(id);
             if hello.is_leaving && known.intent == Intent::Stays {
                 known.intent = Intent::Leaves;
@@ -65,10 +66,19 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, gives_vote_since: Option<
     if let Some(own) = known.get_mut(&own) {
         own.name.clone_from(&cx.options().name);
         (own.liveness, own.intent) = match (gives_vote_since.is_some(), cx.options().returns) {
+            (false, true) if cx.activity() == Activity::Stops => (Liveness::Here, Intent::Restarts),
+            (false, false) if cx.activity() == Activity::Stops => (Liveness::Here, Intent::Leaves),
             (false, _) => (Liveness::Here, Intent::Stays),
             (true, true) => (Liveness::Here, Intent::Restarts),
             (true, false) => (Liveness::Left, Intent::Leaves),
         };
     }
-    Some(View { configuration: raft.configuration(), own, known, replace_after: consensus.replace_after })
+    Some(View {
+        configuration: raft.configuration(),
+        is_committed: raft.committed_configuration().is_some(),
+        has_new_leader: cx.now().since(raft.leadership()?.elected) < raft.timeouts().catch_up(),
+        own,
+        known,
+        replace_after: consensus.replace_after,
+    })
 }

@@ -66,7 +66,12 @@ impl Links {
             let Some(&link) = self.outbound.get(&peer) else { continue };
             match step {
                 Step::Echo => self.send_on(link, Lane::Control, &PeerMessage::Echo(now)),
-                Step::Trial => self.begin_trial(now, link),
+                Step::Trial { is_first } => {
+                    if is_first {
+                        self.probe_inbound(peer);
+                    }
+                    self.begin_trial(now, link);
+                }
                 Step::Replace => {
                     self.count_drop("a link that was silent, although a new connection worked");
                     self.close(link);
@@ -76,6 +81,13 @@ impl Links {
         for (target, to) in self.due(now) {
             self.dial(now, target, to);
         }
+    }
+
+    /// The host of a silent peer may be gone. The transport notices that soon only on a link with unacknowledged bytes.
+    fn probe_inbound(&mut self, peer: NodeId) {
+        let is_of_peer = |link: &Link| matches!(&link.state, State::Inbound { hello, .. } if hello.from == peer);
+        let inbound = self.links.iter().find(|(_, link)| is_of_peer(link)).map(|(id, _)| *id);
+        inbound.into_iter().for_each(|link| self.send_on(link, Lane::Control, &PeerMessage::Receipt(0)));
     }
 
     fn begin_trial(&mut self, now: Instant, silent: LinkId) {

@@ -8,6 +8,9 @@ use crate::peers::message::{Hello, PROTOCOL_OF_ECHOES, Pace, PeerMessage, Refusa
 use crate::wire::decode_peer_message;
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
 
+/// Fewer bytes, such as a few heartbeats, hold up no echo. So they need no sign of life.
+const SIGN_AFTER_BYTES: usize = 1_024;
+
 /// The sender of a message, with the data of its greeting. This is a copy, because another process with the same id may
 /// greet before the message is handled.
 #[derive(Clone, Copy, Debug)]
@@ -32,13 +35,16 @@ impl Links {
     ) -> Option<(Sender, PeerMessage)> {
         // This node may have closed the link while the frame was on its way.
         let mut entry = self.links.get_mut(&link)?;
-        if let State::Inbound { hello, answered, .. } = &mut entry.state
+        if let State::Inbound { hello, answered, bytes_since, .. } = &mut entry.state
             && hello.protocol >= PROTOCOL_OF_ECHOES
-            && now.since(*answered) > self.echoes.sign_interval()
         {
-            *answered = now;
-            self.send_on(link, Lane::Control, &PeerMessage::Receipt(0));
-            entry = self.links.get_mut(&link)?;
+            *bytes_since = bytes_since.saturating_add(bytes.len());
+            if *bytes_since >= SIGN_AFTER_BYTES && now.since(*answered) > self.echoes.sign_interval() {
+                *answered = now;
+                *bytes_since = 0;
+                self.send_on(link, Lane::Control, &PeerMessage::Receipt(0));
+                entry = self.links.get_mut(&link)?;
+            }
         }
         let message = match entry.assembler.push(bytes).and_then(|done| done.map(decode_peer_message).transpose()) {
             Ok(Some(message)) => message,
@@ -76,7 +82,8 @@ impl Links {
                 self.echoes.on_trial_answered(now, *peer);
                 self.close(link);
             }
-            (State::Inbound { answered, .. }, PeerMessage::Echo(sent)) => {
+            (State::Inbound { answered, bytes_since, .. }, PeerMessage::Echo(sent)) => {
+                *bytes_since = 0;
                 *answered = now;
                 self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.answer(now)));
             }

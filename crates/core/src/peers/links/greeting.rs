@@ -57,7 +57,13 @@ impl Links {
         self.note(now, &hello, &own);
         self.book.retry_now(now, hello.from);
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = State::Inbound { hello: Box::new(hello.clone()), since: now, answered: now, unconfirmed: 0 };
+            entry.state = State::Inbound {
+                hello: Box::new(hello.clone()),
+                since: now,
+                answered: now,
+                bytes_since: 0,
+                unconfirmed: 0,
+            };
             entry.assembler = Assembler::default();
             entry.deadline = None;
         }

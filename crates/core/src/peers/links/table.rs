@@ -66,8 +66,8 @@ pub(super) enum State {
     /// copy of that.
     Accepted { source: IpAddr, has_opened: bool },
     /// The peer has proved itself with `hello`, and this node receives on the link. It last sent something back at
-    /// `answered`.
-    Inbound { hello: Box<Hello>, since: Instant, answered: Instant, unconfirmed: usize },
+    /// `answered`, and has got `bytes_since` after that.
+    Inbound { hello: Box<Hello>, since: Instant, answered: Instant, bytes_since: usize, unconfirmed: usize },
     /// Carries one echo to a peer whose outbound link is silent.
     Trial { peer: NodeId },
 }
@@ -125,10 +125,7 @@ impl Links {
         let Some(&link) = self.outbound.get(&to) else {
             return false;
         };
-        if message.since() > 0
-            && let Some(Link { state: State::Outbound { protocol, .. }, .. }) = self.links.get(&link)
-            && *protocol < message.since()
-        {
+        if message.since() > 0 && self.protocol_of(to) < Some(message.since()) {
             return false;
         }
         self.send_on(link, lane, message);
@@ -156,7 +153,16 @@ impl Links {
             && let Some(piece) = next()
         {
             *unconfirmed += piece.cost();
+            self.echoes.on_used(to);
             self.send_on(link, Lane::Messages, &PeerMessage::Piece(piece));
+        }
+    }
+
+    /// `None` without an outbound link.
+    pub(crate) fn protocol_of(&self, peer: NodeId) -> Option<u32> {
+        match self.links.get(self.outbound.get(&peer)?)?.state {
+            State::Outbound { protocol, .. } => Some(protocol),
+            _ => None,
         }
     }
 

@@ -37,6 +37,12 @@ pub enum Mishap {
     LatentDamage,
     /// The date of one node is wrong, and later those of all nodes differ.
     WrongDate,
+    /// A platform replaces, surges and scales nodes gracefully.
+    Deployments,
+    /// A zone of a cluster in memory is cut off, and DNS lists only some nodes.
+    PartialDns,
+    /// Empty nodes start at the addresses of former seeds.
+    RebuiltSeeds,
 }
 
 impl Mishap {
@@ -52,6 +58,9 @@ impl Mishap {
         Mishap::LatentDamage,
         Mishap::WrongDate,
     ];
+    /// `platform` has the scripts of this profile.
+    pub const PLATFORM: &'static [Mishap] =
+        &[Mishap::Deployments, Mishap::Deployments, Mishap::PartialDns, Mishap::RebuiltSeeds];
     /// These have a profile of their own. `slowness` has their scripts.
     pub const SLOW: &'static [Mishap] =
         &[Mishap::SlowNode, Mishap::SlowCluster, Mishap::SlowLeaders, Mishap::SilentLinks, Mishap::SlowEpisodes];

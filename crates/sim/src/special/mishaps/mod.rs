@@ -5,13 +5,15 @@
 //! and times, which says what must hold afterwards. Clients write to all nodes all the time.
 //!
 //! Reading order: `mishap` (the list), `goals` (what a script can wait for), `operator` (recovery and backups), `play`
-//! and `hidden` (the scripts), `stopwatch` (times requests), `slowness` and `episodes` (the scripts of slow worlds).
+//! and `hidden` (the scripts), `stopwatch` (times requests), `slowness` and `episodes` (the scripts of slow worlds),
+//! `platform` (those with new names).
 
 mod episodes;
 mod goals;
 mod hidden;
 pub(crate) mod mishap;
 mod operator;
+pub(super) mod platform;
 mod play;
 #[cfg(test)]
 mod round_trips;

@@ -35,6 +35,9 @@ impl Simulation for Fleet {
             Mishap::SlowCluster => self.slow_cluster(nodes.max(3)),
             Mishap::SlowLeaders => self.slow_leaders(nodes.max(3)),
             Mishap::SilentLinks => self.silent_links(nodes.max(3)),
+            Mishap::Deployments => self.deployments(nodes),
+            Mishap::PartialDns => self.partial_dns(),
+            Mishap::RebuiltSeeds => self.rebuilt_seeds(),
             Mishap::SlowEpisodes => self.slow_episodes(),
         }
     }
@@ -78,7 +81,7 @@ impl Fleet {
         self.warnings.first().map_or(Ok(pods), |text| Err(Violation::of("a healthy start is silent", text.clone())))
     }
 
-    fn shuffled(&mut self, pods: &[usize]) -> Vec<usize> {
+    pub(super) fn shuffled(&mut self, pods: &[usize]) -> Vec<usize> {
         let mut pods = pods.to_vec();
         self.rng.shuffle(&mut pods);
         pods
@@ -265,6 +268,10 @@ impl Fleet {
         self.pause(55 * SECOND)?;
         self.network.heal(self.now);
         self.serve(&pods, &kept)?;
+        self.had_one_cluster()
+    }
+
+    pub(super) fn had_one_cluster(&self) -> Verdict {
         match self.acknowledged.len() {
             1 => Ok(()),
             count => {

@@ -10,7 +10,7 @@ use slimcluster_core::situations::{Situation, sometimes};
 
 use super::network::{Arrival, ConnectionId, Endpoint, Network, Packet, REFUSED};
 
-/// The keep-alive of the transport: it probes a connection after 5 s of silence and gives up 10 s later.
+/// The transport gives a connection up 10 s after the next echo or probe.
 const KEEPALIVE: u64 = 15_000_000;
 
 #[derive(Clone, Debug)]

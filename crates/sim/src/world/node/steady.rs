@@ -45,6 +45,8 @@ pub(crate) struct SteadyNode {
     pub state_disk: SimDisk,
     /// No write ends while this is set.
     pub is_disk_stuck: bool,
+    /// The node expects to come back with its disk.
+    pub has_stable_identity: bool,
     /// The time that each batch of writes takes.
     pub sync: u64,
     /// How far the wall clock is ahead.
@@ -87,6 +89,7 @@ impl SteadyNode {
             disk,
             state_disk,
             is_disk_stuck: false,
+            has_stable_identity: true,
             sync: 0,
             date_error: 0,
             worst_date: 0,
@@ -195,7 +198,7 @@ impl SteadyNode {
             membership: if parameters.static_members { Membership::Static } else { Membership::Swim(swim) },
             announce: false,
             strangers_max: 256,
-            returns: !bootstrap.is_ephemeral(),
+            returns: self.has_stable_identity && !bootstrap.is_ephemeral(),
             restart_within: Duration::from_secs(10),
             consensus: Some(ConsensusOptions {
                 raft: raft::Options { cache_bytes_max: parameters.cache_bytes_max, ..raft::Options::lan() },

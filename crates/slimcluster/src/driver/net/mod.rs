@@ -6,6 +6,7 @@
 //! * `side_door` hands the streams for forwarded requests to other threads.
 //! * `resolve` asks the discovery sources; `address` finds the address that this node advertises.
 //! * `guess` chooses among the addresses of the host; `late_address` notices that the choice came too early.
+//! * `reach` finds addresses that cannot work with the seeds.
 //! * `rehearsal` tries the sockets of a start without a node, and `warnings` collects its log.
 
 mod address;
@@ -15,6 +16,7 @@ mod guess;
 mod late_address;
 mod links;
 mod network;
+mod reach;
 mod rehearsal;
 mod resolve;
 #[cfg(feature = "http")]
@@ -24,6 +26,7 @@ mod warnings;
 pub(super) use address::advertised;
 pub(super) use gate::{Gate, key_name};
 pub(super) use network::Network;
+pub(super) use reach::check_seeds;
 pub use rehearsal::rehearse;
 #[cfg(feature = "http")]
 pub(crate) use side_door::{Carrier, SideDoor, SideStream};

@@ -1,5 +1,6 @@
 //! The network as the event loop sees it: arrivals become inputs, and outputs become datagrams and frames.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use slimcluster_core::node::Node;
 
 use super::datagrams::{receive_announcements, receive_datagrams};
 use super::gate::Gate;
+use super::guess::local_address_towards;
 use super::late_address;
 use super::links::Links;
 use super::resolve::Sources;
@@ -38,9 +40,10 @@ impl Network {
         if let Some(multicast) = &multicast {
             spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&gate), arrivals.clone()));
         }
-        spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
-        spawn_local(late_address::watch(Arc::clone(arrivals.shared()), address, sources.clone()));
-        let sources = Sources::new(sources, Arc::clone(&streams), arrivals.clone());
+        let was_dialled = Rc::default();
+        spawn_local(accept(Arc::clone(&streams), arrivals.clone(), Rc::clone(&was_dialled)));
+        spawn_local(late_address::watch(Arc::clone(arrivals.shared()), address, sources.clone(), was_dialled));
+        let sources = Sources::new(sources, Arc::clone(&streams), address, arrivals.clone());
         #[cfg(feature = "http")]
         arrivals.shared().side_door.start(Arc::clone(&streams), Rc::clone(&gate));
         let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
@@ -104,10 +107,14 @@ impl Network {
     }
 }
 
-async fn accept(listener: Arc<dyn StreamListener>, arrivals: Arrivals) {
+async fn accept(listener: Arc<dyn StreamListener>, arrivals: Arrivals, was_dialled: Rc<Cell<bool>>) {
     loop {
         match poll_fn(|cx| listener.poll_accept(cx)).await {
-            Ok((stream, from)) => arrivals.push_stream(stream, from),
+            Ok((stream, from)) => {
+                // A health check from this host says nothing about the advertised address.
+                was_dialled.set(was_dialled.get() || local_address_towards(from) != Some(from.ip()));
+                arrivals.push_stream(stream, from);
+            }
             Err(error) => {
                 // The process has no file descriptors left, or the peer went away before it was accepted.
                 log!(DEBUG, "accepting a connection failed: {error}");

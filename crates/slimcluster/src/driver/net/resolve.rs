@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use slimcluster_core::io::Input;
 
+use super::reach::why_none_works;
 use crate::discovery::{Discover, wait_for_answers};
 use crate::driver::arrivals::Arrivals;
 use crate::log;
@@ -19,6 +20,7 @@ pub(super) struct Sources {
     sources: Rc<[Rc<Source>]>,
     running: Rc<Cell<bool>>,
     streams: Arc<dyn StreamListener>,
+    bound: SocketAddr,
     arrivals: Arrivals,
     /// When to name the addresses at which no node answers. `None` while this node is not alone.
     next_warning: Rc<Cell<Option<Instant>>>,
@@ -34,7 +36,12 @@ struct Source {
 }
 
 impl Sources {
-    pub fn new(sources: Vec<Arc<dyn Discover>>, streams: Arc<dyn StreamListener>, arrivals: Arrivals) -> Self {
+    pub fn new(
+        sources: Vec<Arc<dyn Discover>>,
+        streams: Arc<dyn StreamListener>,
+        bound: SocketAddr,
+        arrivals: Arrivals,
+    ) -> Self {
         let source = |discover| Source {
             discover,
             running: Rc::default(),
@@ -42,7 +49,7 @@ impl Sources {
             failing: RefCell::default(),
         };
         let sources = sources.into_iter().map(source).map(Rc::new).collect();
-        Sources { sources, running: Rc::default(), streams, arrivals, next_warning: Rc::default() }
+        Sources { sources, running: Rc::default(), streams, bound, arrivals, next_warning: Rc::default() }
     }
 
     /// Asks all sources at once. Their answers arrive as one input. Does nothing if an earlier call still waits.
@@ -54,6 +61,7 @@ impl Sources {
         let running = Rc::clone(&self.running);
         let arrivals = self.arrivals.clone();
         let streams = Arc::clone(&self.streams);
+        let bound = self.bound;
         let next_warning = Rc::clone(&self.next_warning);
         spawn_local(async move {
             let _running = Running(running);
@@ -72,7 +80,10 @@ impl Sources {
                 None => next_warning.set(Some(now + SILENT_FOR)),
                 Some(at) if at <= now => {
                     next_warning.set(Some(now + WARN_EVERY));
-                    spawn_local(async move { log!(WARN, "{}", explain(&silent, &*streams).await) });
+                    match why_none_works(&silent, bound, arrivals.shared().view.load().self_node.address) {
+                        Some(why) => log!(WARN, "no other node answers: {why}"),
+                        None => drop(spawn_local(async move { log!(WARN, "{}", explain(&silent, &*streams).await) })),
+                    }
                 }
                 Some(_) => {}
             }

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::gate::{Entered, Gate};
 use crate::spawn::spawn_local;
+use crate::transport::ip::KEEPALIVE;
 use crate::transport::{Stream, StreamListener};
 
 /// A stream after its handshake.
@@ -93,6 +94,8 @@ impl SideDoor {
         // A link ends if its peer takes no bytes for 10 s. But a client may pause a download for longer.
         #[cfg(target_os = "linux")]
         socket2::SockRef::from(&*tcp).set_tcp_user_timeout(None)?;
+        // Unlike a link, this stream has no echoes.
+        socket2::SockRef::from(&*tcp).set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE))?;
         Ok(SideStream { carrier: Carrier::Tcp(tcp.into_std()?), session, peer })
     }
 }

@@ -1,0 +1,122 @@
+//! The roll call: how the survivors learn quickly that most members are gone.
+//!
+//! If 17 of 20 members die, nearly every probe fails. Each survivor then doubts its own network, and finds at most one
+//! death per probe. That takes more than a minute. So after failed probes, a node pings many members at once. A few of
+//! those that answer become *witnesses*. In each further probe interval, it pings the witnesses and the absent members,
+//! and asks a witness to ping these, too. If a witness keeps answering, the fault is not in this node's network. The
+//! members that stay absent for twice the time of a suspicion are dead.
+//!
+//! These verdicts are not gossiped, because a minority behind a partition sees the same. Its gossip would declare the
+//! whole majority dead once the network heals. Each survivor makes its own roll call.
+
+use std::time::Duration;
+
+use super::dissemination::Lanes;
+use super::{Body, Key, MemberState, Seq, Swim, Update};
+use crate::{Instant, NodeId};
+
+#[derive(Debug)]
+pub(super) struct RollCall {
+    began: Instant,
+    /// Rounds count instead of time, so that a pause of this node proves nothing.
+    round: u32,
+    called: Vec<Called>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Called {
+    id: NodeId,
+    key: Key,
+    seq: Seq,
+    /// The member has answered, perhaps through a witness.
+    is_present: bool,
+    /// The number of rounds in which it has answered directly, and the last of them.
+    answers: u32,
+    answered_in: u32,
+}
+
+impl Swim {
+    /// Call this at the end of each probe.
+    pub(super) fn go_on_with_roll_call(&mut self) {
+        let Some(mut call) = self.roll_call.take().or_else(|| self.maybe_begin_roll_call()) else { return };
+        let absent: Vec<Called> = call.called.iter().filter(|it| self.is_absent(it, call.began)).copied().collect();
+        let is_witness = |it: &&Called| it.answers > 0 && it.answers + MISSES_MAX >= call.round;
+        let witnesses: Vec<Called> = call.called.iter().filter(is_witness).take(WITNESSES_MAX).copied().collect();
+        // The usual probes are quick enough for a minority. A useless call still takes its time, as a pause.
+        let is_useful = 2 * absent.len() > call.called.len() && (call.round == 0 || !witnesses.is_empty());
+        if call.round >= ROUNDS_MIN.max(2 * self.options.suspicion_mult) {
+            if is_useful {
+                absent.iter().for_each(|called| self.declare_dead_in_silence(called.id));
+            }
+            return;
+        }
+        if is_useful {
+            self.call_round(&absent, &witnesses);
+        } else {
+            call.called.clear();
+        }
+        call.round += 1;
+        self.roll_call = Some(call);
+    }
+
+    pub(super) fn on_roll_call_ack(&mut self, sender: NodeId, seq: Seq) {
+        let Some(call) = &mut self.roll_call else { return };
+        let Some(called) = call.called.iter_mut().find(|called| called.seq == seq) else { return };
+        called.is_present = true;
+        if called.id == sender && called.answered_in < call.round {
+            called.answers += 1;
+            called.answered_in = call.round;
+        }
+    }
+
+    fn maybe_begin_roll_call(&mut self) -> Option<RollCall> {
+        if self.probe.awareness < FAILED_PROBES_MIN || !self.has_many_others() {
+            return None;
+        }
+        let called = self.probe.order.sample(CALLED_MAX, &mut self.rng).into_iter().filter_map(|id| {
+            let key = self.table.get(id)?.known.key;
+            Some(Called { id, key, seq: self.next_seq(), is_present: false, answers: 0, answered_in: 0 })
+        });
+        Some(RollCall { called: called.collect(), began: self.now, round: 0 })
+    }
+
+    /// A refutation, a restart and any message are signs of life, too.
+    fn is_absent(&self, called: &Called, since: Instant) -> bool {
+        let Some(entry) = self.table.get(called.id) else { return false };
+        let has_refuted = entry.known.key > called.key.seen_as(MemberState::Dead);
+        let is_excused = entry.restarting_until.is_some_and(|until| until > self.now);
+        !called.is_present && entry.last_seen <= since && !has_refuted && !is_excused
+    }
+
+    fn call_round(&mut self, absent: &[Called], witnesses: &[Called]) {
+        for called in witnesses.iter().chain(absent) {
+            if let Some(to) = self.direct_address(called.id) {
+                self.ping(to, called.id, called.key.generation, called.seq);
+            }
+        }
+        for called in absent {
+            if let Some(witness) = self.rng.pick(witnesses)
+                && let Some(to) = self.direct_address(witness.id)
+            {
+                let lanes = Lanes { to: Some(witness.id), ..Lanes::default() };
+                self.send(to, Body::PingReq { seq: called.seq, target: called.id }, lanes);
+            }
+        }
+    }
+
+    fn declare_dead_in_silence(&mut self, id: NodeId) {
+        let Some(entry) = self.table.get(id).filter(|entry| entry.is_present()) else { return };
+        let key = entry.known.key.seen_as(MemberState::Dead);
+        self.learn_and(&Update { id, key, record: None, age: Duration::ZERO }, false);
+        self.queue.remove_member(id);
+    }
+}
+
+const FAILED_PROBES_MIN: u32 = 3;
+/// Limits the burst. A larger cluster takes several calls.
+const CALLED_MAX: usize = 64;
+const WITNESSES_MAX: usize = 3;
+/// A witness may miss this many of at least [`ROUNDS_MIN`] rounds. A node that loses half of its datagrams has a chance
+/// of 1 in 2,400 to keep one.
+const MISSES_MAX: u32 = 2;
+const ROUNDS_MIN: u32 = 10;

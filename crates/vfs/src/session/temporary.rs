@@ -1,0 +1,37 @@
+//! SQLite's temporary files: sorts, statement journals, temporary tables and `VACUUM`.
+//!
+//! They lie beside the database, because a container may have no other folder that takes writes. SQLite does not say
+//! for which connection it opens one. So the thread stands for the connection, both for the place and for a failure.
+
+use std::cell::{Cell, RefCell};
+use std::sync::{Arc, Weak};
+
+use super::journal::Journal;
+use crate::address;
+use crate::replica::Replica;
+
+thread_local! {
+    static LAST_USED: RefCell<Weak<Replica>> = const { RefCell::new(Weak::new()) };
+    static HAS_FAILED: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(super) fn on_transaction(replica: &Arc<Replica>) {
+    // This fails only while the thread ends.
+    let _ = LAST_USED.try_with(|last| last.replace(Arc::downgrade(replica)));
+}
+
+/// `None` if no node of this process runs.
+pub(crate) fn open() -> Option<Journal> {
+    let last = LAST_USED.try_with(|last| last.borrow().upgrade()).ok().flatten();
+    let last = last.filter(|replica| !replica.cluster().is_stopped());
+    last.or_else(|| address::running().pop()).map(Journal::new)
+}
+
+pub(crate) fn note_failure() {
+    HAS_FAILED.set(true);
+}
+
+/// Whether a temporary file has failed on this thread since the last call.
+pub(crate) fn take_failure() -> bool {
+    HAS_FAILED.take()
+}
