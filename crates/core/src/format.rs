@@ -9,6 +9,7 @@
 //! | 4 | 0.1.2 and later, from the first command for a machine on disk on | as before; codec 4 is for that machine |
 //! | 5 | 0.1.3 and later, from the first engine-free command for a machine on disk on | as before |
 //! | 6 | 0.1.3 and later, from a machine entry that asks for it on | as before |
+//! | 7 | 0.1.5 and later, in the same way, before the first secret | as before |
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 0.1.0 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
@@ -34,16 +35,24 @@ pub const FORMAT_ENGINE_FREE: u32 = 5;
 /// The version of a log after a machine entry that asks for it. A node asks after a recovery, and for the commands of
 /// queues that release 0.1.2 lacks.
 pub const FORMAT_RAISED: u32 = 6;
+/// The same for a log whose built-in state machine may hold secrets. It includes version 6.
+pub const FORMAT_SECRETS: u32 = 7;
 /// This build reads all versions up to this one.
-pub const FORMAT_MAX: u32 = FORMAT_RAISED;
+pub const FORMAT_MAX: u32 = FORMAT_SECRETS;
 
-/// The facts that only a log of version 6 has.
+/// The facts that only a log of version 6 or later has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Era {
-    /// The log has version 6.
-    pub is_raised: bool,
+    /// The highest of these versions that a machine entry has asked for, or 0.
+    pub raised_to: u32,
     /// See [`crate::recovery`].
     pub base: u64,
+}
+
+impl Era {
+    pub fn is_raised(self) -> bool {
+        self.raised_to >= FORMAT_RAISED
+    }
 }
 
 /// How the commands at some place of a log are encoded.

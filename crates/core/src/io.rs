@@ -141,8 +141,8 @@ pub enum Input {
     HandOver {
         request: RequestId,
     },
-    /// Asks the leader once for format 6, if all nodes read it. The builds of [`Input::Applied`] show the result.
-    RaiseFormat,
+    /// Asks the leader once for this format, if all nodes read it. The builds of [`Input::Applied`] show the result.
+    RaiseFormat(u32),
     /// Stops the node. The last output is [`Output::Stopped`]. A voter may first give its vote away (rule 30).
     Shutdown,
     /// Leaves the configuration and the membership, then stops. Answered by [`Output::Changed`]. If the cluster needs

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use slimcluster::Result;
 use slimcluster_queue::intake::JobText;
 use slimcluster_queue::{NewJob, Queue, QueueError};
-use slimcluster_vfs::{Commits, DatabaseFile, Failure};
+use slimcluster_vfs::{Cause, Commits, DatabaseFile, Failure};
 
 use crate::table::{Boxed, Sql, param_of};
 
@@ -129,4 +129,11 @@ impl Lazy {
         *kept = rows.is_ok().then_some(connection);
         rows
     }
+}
+
+/// Whether a statement of a [`Driver`] has not got the write lock, or has lost it.
+pub(crate) fn is_lock_taken(error: &slimcluster::Error) -> bool {
+    let slimcluster::Error::Io(error) = error else { return false };
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref()).map(Failure::cause);
+    matches!(cause, Some(Cause::Busy | Cause::Interrupted | Cause::TooSlow))
 }

@@ -2,14 +2,17 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use slimcluster::{Result, TaskError};
 use slimcluster_queue::Queues;
 use slimcluster_vfs::DatabaseFile;
 
-use crate::driver::Driver;
+use crate::driver::{Driver, is_lock_taken};
 use crate::relay;
 use crate::table::Table;
+
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// The outbox of one database, for all queues. Clones are cheap. The relay continues if this handle is dropped.
 #[derive(Clone)]
@@ -47,10 +50,17 @@ impl Outbox {
     /// Creates the table of the outbox, unless it exists. Call it before the first transaction with a job, and after an
     /// import. It is no migration, so it also works beside nodes with an older build.
     ///
+    /// With a [`DatabaseFile`], it waits as long as other nodes hold the write lock, for example for their migrations.
+    ///
     /// # Errors
     /// The database cannot be read or written now, as for any other statement. It is safe to try again.
     pub async fn ready(&self) -> Result<()> {
-        self.table.create().await
+        loop {
+            match self.table.create().await {
+                Err(error) if is_lock_taken(&error) => tokio::time::sleep(PAUSE).await,
+                created => return created,
+            }
+        }
     }
 
     fn start_relay(table: Table, queues: &Queues) -> Result<Outbox, TaskError> {

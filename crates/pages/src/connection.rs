@@ -1,6 +1,7 @@
 //! One transaction after the other: `begin`, reads, perhaps `reserve`, writes and `commit`, and then `end`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use slimcluster_core::machine::disk::Bookmark;
 
@@ -233,6 +234,13 @@ impl Connection {
     pub fn shorten_hold(&mut self) {
         if let Some(lock) = self.lock {
             self.pages.writers(|writers, _| writers.shorten_hold(lock));
+        }
+    }
+
+    /// The writing transaction may hold up others for `further` from now on, but at most for `in_all`.
+    pub fn allow_hold(&mut self, further: Duration, in_all: Duration) {
+        if let (Some(lock), State::Writing(..)) = (self.lock, &self.state) {
+            self.pages.writers(|writers, _| writers.allow_hold(lock, further, in_all));
         }
     }
 

@@ -353,6 +353,11 @@ impl Cluster {
         self.shared().stop.has_reached(StopPhase::Ended)
     }
 
+    /// The absolute path of the data directory. `None` if the storage has none, like [`Memory`](crate::Memory).
+    pub fn wal_directory(&self) -> Option<&std::path::Path> {
+        self.shared().settings.data_directory.as_deref()
+    }
+
     /// Stops the node without telling the other nodes, like a crash. For tests. Waits like [`Cluster::shutdown`].
     pub async fn abort(&self) {
         let _ = self.shared().inbox.push(Request::Abort);

@@ -1,9 +1,10 @@
-//! Format 6 of the log, which has the base of ids after a recovery.
+//! The formats of the log that a node must ask for: 6 has the base of ids after a recovery, and 7 has secrets.
 
 use std::time::{Duration, Instant};
 
 use slimcluster_core::NodeId;
-use slimcluster_core::format::Era;
+use slimcluster_core::format::{Era, FORMAT_MAX, FORMAT_RAISED};
+use slimcluster_core::machine::Builds;
 
 use crate::driver::Request;
 use crate::{Cluster, Refused};
@@ -16,8 +17,19 @@ const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct KnownFormat {
     pub era: Era,
-    /// The nodes that format 6 would stop.
-    pub older: Vec<NodeId>,
+    /// For each version from 6 on, the nodes that it would stop.
+    older: Vec<Vec<NodeId>>,
+}
+
+impl KnownFormat {
+    pub fn of(builds: &Builds) -> Self {
+        let older = (FORMAT_RAISED..=FORMAT_MAX).map(|version| builds.without_format(version)).collect();
+        KnownFormat { era: builds.era, older }
+    }
+
+    fn older_than(&self, version: u32) -> &[NodeId] {
+        self.older.get((version - FORMAT_RAISED) as usize).map_or(&[], Vec::as_slice)
+    }
 }
 
 impl Cluster {
@@ -28,7 +40,7 @@ impl Cluster {
 
     /// [`ApplyContext::has_format_6`](crate::ApplyContext::has_format_6) at the last entry that this node applied.
     pub fn has_format_6(&self) -> bool {
-        self.shared().format.load().era.is_raised
+        self.shared().format.load().era.is_raised()
     }
 
     /// Raises the log to format 6, unless it has that. This ends the way back to release 0.1.2. Only a state
@@ -37,18 +49,22 @@ impl Cluster {
     /// # Errors
     /// [`Refused::Unreadable`] names the nodes with an older build.
     pub async fn use_format_6(&self) -> Result<(), Refused> {
+        self.use_format(FORMAT_RAISED).await
+    }
+
+    pub(crate) async fn use_format(&self, version: u32) -> Result<(), Refused> {
         let shared = self.shared();
         let begin = Instant::now();
         loop {
             let format = shared.format.load();
-            if format.era.is_raised {
+            if format.era.raised_to >= version {
                 return Ok(());
-            } else if !format.older.is_empty() && begin.elapsed() >= ANNOUNCED_WITHIN {
-                return Err(Refused::Unreadable { nodes: shared.names_of(&format.older) });
+            } else if !format.older_than(version).is_empty() && begin.elapsed() >= ANNOUNCED_WITHIN {
+                return Err(Refused::Unreadable { nodes: shared.names_of(format.older_than(version)) });
             } else if begin.elapsed() >= shared.settings.request_timeout.now() {
                 return Err(Refused::NoLeader { reason: self.status().why_no_leader() });
             }
-            shared.inbox.push(Request::RaiseFormat).map_err(|_| Refused::ShuttingDown)?;
+            shared.inbox.push(Request::RaiseFormat(version)).map_err(|_| Refused::ShuttingDown)?;
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }

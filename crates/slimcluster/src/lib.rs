@@ -124,7 +124,7 @@ pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subs
 pub use serialization::{Json, Protobuf, Serialization};
 pub use services::{
     Change, Entry, Guard, Hold, HoldPart, Holder, Kv, Lock, LockError, Lost, Message, MessageError, RateError,
-    RateLimit, Shard, ShardError, Shards, Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
+    RateLimit, Secret, Shard, ShardError, Shards, Subscription, Task, TaskError, Tick, Watch, Write, WriteError,
 };
 pub use settings::builder::ClusterBuilder;
 pub use settings::consensus::Raft;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
@@ -10,10 +11,12 @@ use slimcluster::Cluster;
 use crate::replica::{Replica, lock};
 use crate::{Cause, Failure};
 
-/// No such directory exists. So an address that has lost its `vfs` fails, and creates no local file.
-pub(crate) const FOLDER: &str = "/slimcluster-vfs/";
+/// Only the name of a file tells that it is a shared database, so the folder is free for the program's own files.
+const EXTENSION: &str = ".slimcluster-db";
+/// No such directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
+pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
-/// A path is never used again, so that the pool of a stopped node cannot reach the database of another one.
+/// An id is never used again, so that the pool of a stopped node cannot reach the database of another one.
 static REPLICAS: Mutex<BTreeMap<String, Weak<Replica>>> = Mutex::new(BTreeMap::new());
 
 /// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
@@ -39,16 +42,33 @@ impl Reads {
     }
 }
 
-/// Gives a replica its path. That is its name, with a number if another node of this process had the name before.
+/// Gives a replica its id. That is its name, with a number if another node of this process had the name before.
 pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> Arc<Replica> {
     let mut replicas = lock(&REPLICAS);
-    let mut path = format!("{FOLDER}{name}");
-    if replicas.contains_key(&path) {
-        path = format!("{path}.{}", replicas.len());
-    }
-    let replica = Arc::new(replica(path.clone()));
-    replicas.insert(path, Arc::downgrade(&replica));
+    let id = if replicas.contains_key(name) { format!("{name}.{}", replicas.len()) } else { name.to_owned() };
+    let replica = Arc::new(replica(id.clone()));
+    replicas.insert(id, Arc::downgrade(&replica));
     replica
+}
+
+pub(crate) fn file_name(id: &str) -> String {
+    format!("{id}{EXTENSION}")
+}
+
+/// The address without its scheme. SQLite and sqlx both decode the percent signs.
+pub(crate) fn encoded(folder: &Path, id: &str, reads: Reads) -> String {
+    let encode = |byte: u8| match byte {
+        b'/' | b'-' | b'_' | b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let path: String = folder.join(file_name(id)).to_string_lossy().bytes().map(encode).collect();
+    format!("{path}?vfs={}", reads.vfs().to_string_lossy())
+}
+
+/// If this is a shared database or one of its journals, returns the path of the database and the suffix of the journal.
+pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
+    let (main, suffix) = path.split_at(path.rfind(EXTENSION)? + EXTENSION.len());
+    if matches!(suffix, "" | "-journal" | "-wal") || suffix.starts_with("-mj") { Some((main, suffix)) } else { None }
 }
 
 /// The databases of a running node.
@@ -62,14 +82,26 @@ pub(crate) fn running() -> Vec<Arc<Replica>> {
     all
 }
 
-/// With `cache=shared`, connections to an equal path would share their locks, and so read outdated versions.
-pub(crate) fn with_unique_end(path: &str) -> String {
-    static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
-    format!("{path}~{}", CONNECTIONS.fetch_add(1, Ordering::Relaxed))
+/// Gives each connection its own spelling of the path. Returns `None` for other files.
+///
+/// With `cache=shared`, connections to an equal path would share their locks, and so read outdated versions. The path
+/// must still lead to the same place for the program, so the number of the connection is written as `./` and `/`.
+pub(crate) fn unique(path: &str) -> Option<String> {
+    static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
+    let path = match split(path) {
+        Some((main, "")) => main.to_owned(),
+        None if path.starts_with(NO_FOLDER) => file_name(path),
+        _ => return None,
+    };
+    let plain: PathBuf = Path::new(&path).components().collect();
+    let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+    let spelling = format!("{number:b}").replace('0', "/").replace('1', "./");
+    Some(format!("{}/{spelling}{}", plain.parent()?.display(), plain.file_name()?.display()))
 }
 
 pub(crate) fn find(path: &str) -> Result<Arc<Replica>, Failure> {
-    let path = path.split_once('~').map_or(path, |(path, _)| path);
+    let id = split(path).and_then(|(main, _)| main.rsplit('/').next()?.strip_suffix(EXTENSION));
+    let path = id.unwrap_or(path);
     let stopped = || Failure::new(Cause::Unavailable, format!("the node of {path:?} has stopped"));
     let remedy = "after slimcluster_vfs::attach, give url() to sqlx and sea-orm, and uri() to diesel and rusqlite";
     let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));

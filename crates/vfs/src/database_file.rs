@@ -49,12 +49,18 @@ impl DatabaseFile {
 
     /// The address for sqlx and sea-orm. It works only in this process.
     pub fn url(&self) -> String {
-        format!("sqlite://{}", self.replica.address(self.reads))
+        format!("sqlite://{}", self.replica.address_for_drivers(self.reads))
     }
 
     /// The address for diesel and rusqlite. It works only in this process.
     pub fn uri(&self) -> String {
-        format!("file:{}", self.replica.address(self.reads))
+        format!("file:{}", self.replica.address_for_drivers(self.reads))
+    }
+
+    /// The folder in these addresses, for files that the program keeps beside its database. Each node has its own, in
+    /// its data directory. These files are neither replicated nor a part of backups.
+    pub fn folder(&self) -> &Path {
+        self.replica.folder()
     }
 
     /// Returns a handle whose addresses read without asking other nodes. Such reads work without a majority, also after

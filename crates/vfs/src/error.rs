@@ -79,7 +79,8 @@ impl std::fmt::Debug for Error {
     }
 }
 
-/// The status with which a handler should answer an error of sqlx or rusqlite, or an error that has one as its source.
+/// The status with which a handler should answer an error of sqlx, sea-orm or rusqlite, or an error that has one as its
+/// source.
 ///
 /// | Status | The transaction |
 /// |---|---|
@@ -105,9 +106,18 @@ fn cause_of(error: &(dyn std::error::Error + 'static)) -> Option<Cause> {
     if let Some(of_rusqlite) = error.downcast_ref::<libsqlite3_sys::Error>() {
         return Cause::of_code(of_rusqlite.extended_code.into());
     }
-    // This crate cannot name the types of sqlx. No text of a user comes before the code.
-    match error.to_string().as_str() {
-        "pool timed out while waiting for an open connection" => Some(Cause::Busy),
+    // This crate cannot name the types of sqlx and sea-orm, and the latter hides its sources. No text of a user comes
+    // before the code.
+    let prefixes = [
+        "Connection Error: ",
+        "Execution Error: ",
+        "Query Error: ",
+        "Failed to acquire connection from pool: ",
+        "error returned from database: ",
+    ];
+    let text = error.to_string();
+    match prefixes.iter().fold(text.as_str(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text)) {
+        "pool timed out while waiting for an open connection" | "Connection pool timed out" => Some(Cause::Busy),
         text => Cause::of_code(text.strip_prefix("(code: ")?.split_once(')')?.0.parse().ok()?),
     }
 }

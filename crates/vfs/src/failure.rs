@@ -92,10 +92,6 @@ impl Failure {
         Failure { cause, reason: reason.to_string() }
     }
 
-    pub(crate) fn is_on_thread() -> bool {
-        Failure::take_from_thread().map(Failure::leave_on_thread).is_some()
-    }
-
     pub(crate) fn leave_on_thread(self) {
         // This fails only while the thread ends.
         let _ = LAST.try_with(|last| last.set(Some(self)));

@@ -26,6 +26,10 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
+#[cfg(doctest)]
+#[doc = include_str!("../porting.md")]
+mod porting {}
+
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
 // that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`.
 mod address;
@@ -38,6 +42,7 @@ mod database_file;
 pub mod direct;
 mod error;
 mod failure;
+mod feed;
 #[allow(unsafe_code)]
 mod ffi;
 #[cfg(feature = "http")]

@@ -35,6 +35,8 @@ pub struct Instance {
     pub name: String,
     pub port: u16,
     pub http: SocketAddr,
+    /// A program with a server of its own may answer operators here.
+    pub ops: SocketAddr,
     pub state: State,
     pub is_cut: bool,
     number: usize,
@@ -49,7 +51,7 @@ impl Instance {
     /// `seeds` has the addresses at which the copies reach each other.
     pub fn new(
         number: usize,
-        (port, http): (u16, u16),
+        (port, http, ops): (u16, u16, u16),
         seeds: &[SocketAddr],
         data: PathBuf,
         command: &[OsString],
@@ -57,6 +59,7 @@ impl Instance {
     ) -> Self {
         let name = format!("n{}", number + 1);
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
+        let ops = SocketAddr::from((Ipv4Addr::LOCALHOST, ops));
         let all: Vec<String> = seeds.iter().map(SocketAddr::to_string).collect();
         let environment = vec![
             ("SLIMCLUSTER_CLUSTER", "dev".into()),
@@ -67,12 +70,14 @@ impl Instance {
             ("SLIMCLUSTER_ADVERTISE", all[number].clone().into()),
             ("SLIMCLUSTER_SEEDS", all.join(",").into()),
             ("SLIMCLUSTER_HTTP", http.to_string().into()),
+            ("OPS_ADDRESS", ops.to_string().into()),
         ];
         let command = command.to_vec();
         Instance {
             name,
             port,
             http,
+            ops,
             state: State::Ended,
             is_cut: false,
             number,

@@ -30,6 +30,8 @@ const LINES_WAITING: usize = 10_000;
 /// Colours of the terminal, one for each copy.
 const COLOURS: [u8; 9] = [36, 33, 35, 32, 34, 91, 96, 93, 95];
 
+const NO_LEADER: &str = "no leader is known. With a server of your own, call serve_ops with the variable OPS_ADDRESS";
+
 const HELP: &str = "\
 1-9  the keys are about this copy           k  kill it, or start it again
 l    the keys are about the leader          r  restart it gracefully
@@ -55,8 +57,8 @@ pub struct Options {
 struct Dev {
     copies: Vec<Instance>,
     cut: relay::Cut,
-    /// The copy that the keys are about.
-    chosen: usize,
+    /// The copy that the keys are about. `None` after a choice that named none, so that no key hits the wrong one.
+    chosen: Option<usize>,
     leader: Option<usize>,
     has_colours: bool,
 }
@@ -73,8 +75,9 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
     let (output, mut heard) = mpsc::channel(LINES_WAITING);
     let cut = watch::Sender::new(Vec::new());
     let count = usize::from(options.nodes);
-    let ports = free_ports(2 * count)?;
-    let (ports, relays) = ports.split_at(count);
+    let ports = free_ports(3 * count)?;
+    let (ports, others) = ports.split_at(count);
+    let (relays, ops) = others.split_at(count);
     let relays: Vec<SocketAddr> = relays.iter().map(|port| (Ipv4Addr::LOCALHOST, *port).into()).collect();
     let mut copies = Vec::new();
     for (number, port) in ports.iter().enumerate() {
@@ -83,18 +86,18 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
         TcpListener::bind((Ipv4Addr::LOCALHOST, http)).map_err(used)?;
         let data = data.join(format!("n{}", number + 1));
         let command = &options.command;
-        copies.push(Instance::new(number, (*port, http), &relays, data, command, output.clone()));
+        copies.push(Instance::new(number, (*port, http, ops[number]), &relays, data, command, output.clone()));
     }
     let relays: Vec<_> = relays.into_iter().zip(ports.iter().copied()).collect();
     relay::start(&relays, &cut).await.map_err(|error| format!("the network between the copies: {error}"))?;
-    let mut dev = Dev { copies, cut, chosen: 0, leader: None, has_colours: io::stdout().is_terminal() };
+    let mut dev = Dev { copies, cut, chosen: Some(0), leader: None, has_colours: io::stdout().is_terminal() };
     let mut keys = terminal::keys()?;
     dev.say(HELP);
     for number in 0..count {
         dev.copies[number].start()?;
         dev.say(format_args!("{} gets the HTTP address {}", dev.copies[number].name, dev.copies[number].http));
     }
-    let mut leaders = watch_leader(dev.copies.iter().map(|copy| copy.http).collect());
+    let mut leaders = watch_leader(dev.copies.iter().flat_map(|copy| [copy.http, copy.ops]).collect());
     let failed = |error: io::Error| error.to_string();
     let mut interrupted = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut terminated = signal(SignalKind::terminate()).map_err(failed)?;
@@ -176,12 +179,14 @@ impl Dev {
             'l' => self.leader,
             key => key.to_digit(10).and_then(|digit| (digit as usize).checked_sub(1)),
         };
-        if let Some(number) = number.filter(|number| *number < self.copies.len()) {
-            self.chosen = number;
-            self.say(format_args!("the keys are about {}", self.copies[number].name));
+        if key == 'l' || key.is_ascii_digit() {
+            self.chosen = number.filter(|number| *number < self.copies.len());
+            let unknown = || if key == 'l' { NO_LEADER.to_owned() } else { format!("there is no copy {key}") };
+            self.say(format_args!("the keys are about {}", self.copies[self.chosen.ok_or_else(unknown)?].name));
             return Ok(());
         }
-        let copy = &mut self.copies[self.chosen];
+        let chosen = self.chosen.ok_or("no copy is chosen: press its number, or l")?;
+        let copy = &mut self.copies[chosen];
         let done = match (key, copy.state) {
             ('k' | 'r', State::Ended) => {
                 copy.start()?;
@@ -193,8 +198,8 @@ impl Dev {
             }
             ('r', _) => {
                 copy.stop();
-                self.bury(self.chosen).await;
-                self.copies[self.chosen].start()?;
+                self.bury(chosen).await;
+                self.copies[chosen].start()?;
                 "starts again"
             }
             ('p', State::Ended) => "does not run",
@@ -217,12 +222,12 @@ impl Dev {
                 return Ok(());
             }
         };
-        self.say(format_args!("{} {done}", self.copies[self.chosen].name));
+        self.say(format_args!("{} {done}", self.copies[chosen].name));
         Ok(())
     }
 }
 
-/// Tells each change of the leader: its number, and a sentence.
+/// Tells each change of the leader: its number, and a sentence. `nodes` has two addresses for each copy.
 fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, String)> {
     let (said, heard) = watch::channel((None, String::new()));
     std::thread::spawn(move || {
@@ -232,7 +237,7 @@ fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, Strin
             // A former leader may not know yet that there is another one.
             let leaders = (0..).zip(&views).filter_map(|(number, view)| Some((view.as_ref().ok()?.leads()?, number)));
             let line = match leaders.max() {
-                Some(((term, name), number)) => (Some(number), format!("{} leads in term {term}", printable(name))),
+                Some(((term, name), number)) => (Some(number / 2), format!("{} leads in term {term}", printable(name))),
                 None => (None, "there is no leader".to_owned()),
             };
             if views.iter().any(Result::is_ok) {
@@ -247,7 +252,7 @@ fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, Strin
 /// Returns ports that are free for TCP and UDP. They are below the range for outgoing connections, so that none takes
 /// the port of a copy that is down.
 fn free_ports(count: usize) -> Result<Vec<u16>, String> {
-    let begin = std::process::id() % 500 * 20;
+    let begin = std::process::id() % 333 * 30;
     let ports = (begin..begin + 10_000).map(|at| 20_000 + (at % 10_000) as u16);
     let is_free = |port: &u16| {
         let address = (Ipv4Addr::LOCALHOST, *port);

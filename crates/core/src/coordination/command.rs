@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::presence::Owner;
 use super::rates::{Booking, Permits};
+use super::secrets::Hidden;
 use crate::{Index, LogTime, Term};
 
 /// A command of the built-in state machine. Commands about waiters and presences may be repeated, because a second copy
@@ -65,6 +66,8 @@ pub enum Command {
     /// Ends the presences of all earlier processes of this node. They are gone, because `owner` has their data
     /// directory.
     EndOlder { owner: Owner },
+    /// Stores a secret, unless one of this name exists. Only a log of format 7 may hold this command.
+    KeepSecret { name: String, value: Hidden },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use super::keys::{Entry, KeyEvent, Keys};
 use super::locks::{Lock, Seat};
 use super::presence::{Owner, Presence, Presences, Waiter};
 use super::rates::Rates;
+use super::secrets::Hidden;
 use super::shards;
 use crate::machine::{ApplyContext, Encoding, StateMachine};
 use crate::mutants::mutant;
@@ -48,6 +49,9 @@ pub struct Coordination {
     /// The last entry that granted a client lock.
     #[serde(default, rename = "leased")]
     pub(super) client_granted: Index,
+    /// Older releases refuse this field, so only a state of format 7 has it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) secrets: Vec<(String, Hidden)>,
     /// Each change of a lock of shards replaces this value, and so does a restore. Only its address matters.
     #[serde(skip)]
     pub(super) shards_stamp: Arc<()>,
@@ -113,6 +117,7 @@ impl StateMachine for Coordination {
             Command::Extend { lock, owner, token } => return self.extend(cx, &lock, &owner, token),
             Command::Return { lock, owner, token } => return self.release_for_client(cx, &lock, &owner, token),
             Command::GiveUp { lock, owner, since } => self.give_up(cx, &lock, &owner, since),
+            Command::KeepSecret { name, value } => return self.keep_secret(name, value),
             Command::TellTime => return Reply::Time(cx.log_time()),
             Command::EndOlder { owner } => {
                 while let Some(older) = self.presences.predecessor(owner) {

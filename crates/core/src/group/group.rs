@@ -157,9 +157,9 @@ impl Group {
         }
     }
 
-    pub(crate) fn raise_format(&mut self, cx: &mut Context) {
+    pub(crate) fn raise_format(&mut self, cx: &mut Context, version: u32) {
         let leader = self.state.reachable_leader(cx).filter(|_| self.registration.is_announced());
-        if let Some((leader, entry)) = leader.zip(self.state.builds.raising_entry(cx.id())) {
+        if let Some((leader, entry)) = leader.zip(self.state.builds.raising_entry(cx.id(), version)) {
             let run = Run::single(RunHeader::unplaced(self.state.id, RunKind::Machine, leader.term), entry.encode());
             let number = self.proposals.next_forward();
             self.forward(cx, leader.id, number, run);

@@ -13,7 +13,7 @@ use super::readable::{MARK_RAISED, ReadableCommands};
 use super::replicated::{BUILT_IN, Named, REGISTERS_WITHIN};
 use super::usage::Usage;
 use super::versions::Versions;
-use crate::format::{Era, FORMAT_RAISED};
+use crate::format::{Era, FORMAT_SECRETS};
 use crate::sorted::VecMap;
 use crate::{LogTime, MachineId, NodeId};
 
@@ -131,7 +131,9 @@ impl Builds {
     pub(crate) fn cannot_follow(&self, node: NodeId) -> bool {
         let is_needed = |machine: &&MachineBuilds| machine.is_registered && machine.named.is_used();
         self.machines.iter().filter(is_needed).any(|machine| !machine.is_on(node))
-            || self.era.is_raised && !self.built_in.readable_by.is_empty() && !self.reads_format(node)
+            || self.era.is_raised()
+                && !self.built_in.readable_by.is_empty()
+                && !self.reads_format(node, self.era.raised_to)
             || self.runs_another_program(node)
     }
 
@@ -194,20 +196,25 @@ impl Builds {
         self.voters().any(|voter| voter == node) && self.built_in.build_of(node).is_some()
     }
 
-    /// The nodes that format 6 would stop.
-    pub fn without_format(&self) -> Vec<NodeId> {
-        self.nodes().filter(|node| !self.reads_format(*node) && !self.cannot_follow(*node)).collect()
+    /// The nodes that this format version would stop.
+    pub fn without_format(&self, version: u32) -> Vec<NodeId> {
+        self.nodes().filter(|node| !self.reads_format(*node, version) && !self.cannot_follow(*node)).collect()
     }
 
-    fn reads_format(&self, node: NodeId) -> bool {
-        self.built_in.build_of(node).is_some_and(|build| build.codecs.contains(&MARK_RAISED))
+    fn reads_format(&self, node: NodeId, version: u32) -> bool {
+        let Some(build) = self.built_in.build_of(node) else { return false };
+        // The builds that read version 7 are those that know its command.
+        let knows_secrets = || build.variants.iter().any(|variant| variant == "KeepSecret");
+        build.codecs.contains(&MARK_RAISED) && (version < FORMAT_SECRETS || knows_secrets())
     }
 
-    /// The entry by which `own` raises the log to format 6. Returns `None` if that is needless or too early.
-    pub(crate) fn raising_entry(&self, own: NodeId) -> Option<MachineEntry> {
+    /// The entry by which `own` raises the log to `version`. Returns `None` if that is needless or too early.
+    pub(crate) fn raising_entry(&self, own: NodeId, version: u32) -> Option<MachineEntry> {
+        if self.era.raised_to >= version || !self.without_format(version).is_empty() {
+            return None;
+        }
         let readable = Some(self.built_in.build_of(own)?.clone());
-        let entry = MachineEntry { name: BUILT_IN.to_owned(), node: own, readable, format: Some(FORMAT_RAISED) };
-        (!self.era.is_raised && self.without_format().is_empty()).then_some(entry)
+        Some(MachineEntry { name: BUILT_IN.to_owned(), node: own, readable, format: Some(version) })
     }
 }
 

@@ -7,7 +7,7 @@ use super::entry::MachineEntry;
 use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
 use super::session::Sessions;
-use crate::format::{Era, FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_RAISED, LogFormat};
+use crate::format::{Era, FORMAT_CONVERTED, FORMAT_DISK, FORMAT_ENGINE_FREE, LogFormat};
 use crate::mutants::mutant;
 use crate::recovery::next_base;
 use crate::sorted::VecMap;
@@ -81,9 +81,9 @@ impl Replicated {
         self.machines.values().all(|named| named.readable_by.is_empty())
     }
 
-    /// Call this before the announcement that asks for format 6. The first one after a recovery also sets the base.
-    pub(super) fn raise_format(&mut self, now: WallTime) {
-        self.era.is_raised = true;
+    /// Call this before the announcement that asks for `version`. The first one after a recovery also sets the base.
+    pub(super) fn raise_format(&mut self, version: u32, now: WallTime) {
+        self.era.raised_to = self.era.raised_to.max(version);
         if self.has_no_builds() && !mutant!(NumbersRepeated) {
             self.era.base = next_base(self.era.base, now);
         }
@@ -119,8 +119,8 @@ impl Replicated {
 
     /// The lowest format version that can hold a snapshot of this state.
     pub(super) fn snapshot_version(&self) -> u32 {
-        if self.era.is_raised {
-            FORMAT_RAISED
+        if self.era.is_raised() {
+            self.era.raised_to
         } else if self.has_engine_free {
             FORMAT_ENGINE_FREE
         } else if self.needs_on_disk().is_empty() {

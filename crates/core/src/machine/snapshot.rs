@@ -343,7 +343,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     if head.base > COUNTER_MAX {
         return Err(MachineError::Malformed("a base out of range"));
     }
-    let era = Era { is_raised: head.version >= FORMAT_RAISED, base: head.base };
+    let era = Era { raised_to: if head.version >= FORMAT_RAISED { head.version } else { 0 }, base: head.base };
     let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, era, has_engine_free };
     replicated.compare_builds();
     Ok(Contents { replicated, states, bytes: snapshot.position })

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::encoding::Encoding;
 use super::journal::{LostEvent, StateEvent, Untyped};
-use crate::format::{Era, LogFormat};
+use crate::format::{Era, FORMAT_RAISED, LogFormat};
 use crate::random::Random;
 use crate::{CommandId, Index, LogTime, MachineId, RunHeader, Term, WallTime};
 
@@ -201,7 +201,7 @@ impl ApplyContext {
             command: CommandId::NONE,
             version: 1,
             format: LogFormat::default(),
-            era: Era { base: base.unwrap_or(0), is_raised: base.is_some() },
+            era: Era { base: base.unwrap_or(0), raised_to: if base.is_some() { FORMAT_RAISED } else { 0 } },
             is_own: false,
             draws: Cell::default(),
             emitted: AssertUnwindSafe::default(),
@@ -239,7 +239,7 @@ impl ApplyContext {
 
     /// Whether the log has format 6, so that no node of release 0.1.2 applies this command.
     pub fn has_format_6(&self) -> bool {
-        self.era.is_raised
+        self.era.is_raised()
     }
 
     pub(crate) fn term(&self) -> Term {

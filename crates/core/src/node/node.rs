@@ -183,7 +183,7 @@ impl Node {
             Input::LeaderTasks => group.tenures().want(),
             Input::TasksEnded => group.tenures().on_tasks_ended(),
             Input::TenureLost => group.tenures().lose(),
-            Input::RaiseFormat => group.raise_format(cx),
+            Input::RaiseFormat(version) => group.raise_format(cx, version),
             Input::HandOver { request } => group.drain(request),
             Input::Change { request, change } if change == Change::Remove(cx.id()) => self.leave(Some(request)),
             Input::Change { request, change } => group.change(cx, request, change),

@@ -22,6 +22,7 @@ pub(super) struct Stopping {
     /// Both waits count from this time. It moves while work ends, and while the node gives its vote away.
     since: Instant,
     has_tried_transfer: bool,
+    has_asked_again: bool,
     has_resigned: bool,
 }
 
@@ -34,7 +35,7 @@ pub(super) enum Step {
 
 impl Stopping {
     pub(super) fn new(now: Instant, group: &Group) -> Self {
-        Stopping { since: now, has_tried_transfer: false, has_resigned: group.raft().is_none() }
+        Stopping { since: now, has_tried_transfer: false, has_asked_again: false, has_resigned: group.raft().is_none() }
     }
 
     pub(super) fn deadline(&self, now: Instant) -> Instant {
@@ -66,6 +67,16 @@ impl Stopping {
             return Some(Step::TransferLeadership);
         }
         if self.has_tried_transfer && !self.has_resigned && !group.is_transferring_leadership() {
+            // The other voters may have begun to stop, too. Then only this leader can move their votes without a pause.
+            let still_leads = group.leader().is_some_and(|leader| leader.id == cx.id());
+            if still_leads
+                && !self.has_asked_again
+                && let Some(change) = group.change_before_stop(cx)
+            {
+                self.has_asked_again = true;
+                self.has_tried_transfer = false;
+                return Some(Step::GiveVoteAway(change));
+            }
             self.has_resigned = true;
             return Some(Step::Resign);
         }

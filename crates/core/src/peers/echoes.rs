@@ -5,8 +5,8 @@
 //! for example, a firewall has forgotten it.
 //!
 //! A link gets echoes as often as its use is worth: about three per second if commits need it, and one in 2.4 s if
-//! they may need it soon, or if it carries messages of the application. All other links together get one per second,
-//! so the cost of an idle node does not grow with its cluster.
+//! they may need it soon, or if it carries messages of the application. All other links together get about one per
+//! second, so the cost of an idle node does not grow with its cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::{Instant, NodeId, WallTime, timeouts};
 /// Links that no commit needs get an echo only in one of this many rounds.
 const ROUNDS_PER_RARE_ECHO: u64 = 8;
 /// Unused links wait this many rounds for each link of the node.
-const ROUNDS_PER_LINK: u64 = 3;
+const ROUNDS_PER_LINK: u64 = 4;
 /// That is 48 s. After a minute, TCP would send its own probes, and some firewalls forget a connection.
 const ROUNDS_MAX: u64 = 160;
 /// A new link that falls silent within this time counts as a relapse, which lengthens its timeout.

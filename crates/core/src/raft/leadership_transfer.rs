@@ -48,7 +48,10 @@ impl Leader {
             sometimes(Situation::LeadershipHandedOver);
             return self.resign(state, successor);
         }
-        if state.now >= until && !mutant!(HandoverWithoutEnd) {
+        // Writes wait during a transfer, so it ends as soon as no voter would take over.
+        let is_unfit = |id| self.peers.get(&id).is_none_or(|peer| peer.fitness == Fitness::Unfit);
+        let is_in_vain = successor.is_none() && state.log.configuration().voters().all(is_unfit);
+        if (state.now >= until || is_in_vain) && !mutant!(HandoverWithoutEnd) {
             sometimes(Situation::HandoverGivenUp);
             self.transfer = None;
         }

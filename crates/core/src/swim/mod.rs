@@ -47,9 +47,9 @@
 //! # The files, in reading order
 //!
 //! `member` (which opinion wins, the record), `message`, `options`, `table` (and its events), `swim` (inputs, outputs,
-//! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `roll_call`, `dissemination` (the content of a datagram),
-//! `answered` (limits on what is sent to addresses that never answered), `sync` (join, anti-entropy, reconnection),
-//! `foreigners` (members of other clusters), `goodbye`, `tags`, `invariants`.
+//! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `roll_call`, `dissemination` (the content of a
+//! datagram), `answered` (limits on what is sent to addresses that never answered), `sync` (join, anti-entropy,
+//! reconnection), `foreigners` (members of other clusters), `goodbye`, `tags`, `invariants`.
 //!
 //! # Deliberately absent
 //!

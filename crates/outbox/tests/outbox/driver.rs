@@ -93,3 +93,15 @@ async fn an_idle_relay_writes_nothing() {
     tokio::time::sleep(2 * SECOND).await;
     assert!(test.node(0).kv().put("mark", "").await.unwrap() <= before + 2);
 }
+
+#[tokio::test]
+async fn the_start_waits_for_a_long_writer_on_another_node() {
+    let test = TestCluster::start(2, |node| async move {
+        Ok((slimcluster_vfs::attach(&node, "shop").await?, Queues::attach(&node).await?))
+    });
+    let test = test.await.unwrap();
+    // This transaction keeps the write lock for the 10 s of `hold_max`, which is longer than a statement waits.
+    let writer = Connection::open(test[0].0.uri()).unwrap();
+    writer.execute_batch("CREATE TABLE t (a); BEGIN; INSERT INTO t VALUES (1)").unwrap();
+    Outbox::start_on_file(&test[1].0, &test[1].1).unwrap().ready().await.unwrap();
+}

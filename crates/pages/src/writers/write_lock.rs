@@ -128,6 +128,12 @@ impl WriteLock {
         }
     }
 
+    pub fn allow_hold(&mut self, id: LockId, further: Duration, in_all: Duration) {
+        if let Some(holder) = self.holder.as_mut().filter(|holder| holder.id == id && !holder.is_kept) {
+            holder.hold_max = holder.awaited_for.saturating_add(further).min(in_all);
+        }
+    }
+
     pub fn is_kept(&self) -> bool {
         self.holder.as_ref().is_some_and(|holder| holder.is_kept)
     }

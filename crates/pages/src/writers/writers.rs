@@ -115,6 +115,10 @@ impl Writers {
         self.lock.shorten_hold(holder);
     }
 
+    pub fn allow_hold(&mut self, holder: LockId, further: Duration, in_all: Duration) {
+        self.lock.allow_hold(holder, further, in_all);
+    }
+
     pub fn release(&mut self, holder: LockId) {
         self.lock.release(holder);
     }

@@ -72,8 +72,8 @@ impl Profile {
         (Profile::Damage, "damage", 10),
         (Profile::Ruin, "ruin", 4),
         (Profile::Churn, "churn", 4),
-        // These two, `Platform` and `Slow` have no phase of faults under load. With a larger share, a run would miss the medians of
-        // rule 43.
+        // These two, `Platform` and `Slow` have no phase of faults under load. With a larger share, a run would miss
+        // the medians of rule 43.
         (Profile::Gossip, "gossip", 4),
         (Profile::Mishaps, "mishaps", 4),
         // `Plan::draw` gives the page store to worlds that were drawn with other profiles.

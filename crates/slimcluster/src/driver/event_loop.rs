@@ -185,7 +185,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                 let request = answers.changes.add(answer);
                 self.node.handle(Input::HandOver { request });
             }
-            Request::RaiseFormat => self.node.handle(Input::RaiseFormat),
+            Request::RaiseFormat(version) => self.node.handle(Input::RaiseFormat(version)),
             Request::TakeSnapshot => self.carry_out(Output::TakeSnapshot { damaged: None }, services),
             Request::Backup { answer } => {
                 if let (Some(workers), Some((identity, baseline))) = (&self.workers, self.node.newest_snapshot())

@@ -42,7 +42,7 @@ pub(crate) enum Request {
     TransferLeadership {
         answer: oneshot::Sender<Result<(), io::Unchanged>>,
     },
-    RaiseFormat,
+    RaiseFormat(u32),
     /// Save the state now.
     TakeSnapshot,
     /// Ask for the newest snapshot. There is no answer without one.

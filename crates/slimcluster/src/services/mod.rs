@@ -14,7 +14,7 @@
 //!   folder, and a few lines to these two files.
 //! * `coordination` is the built-in state machine, and `owner` is this process in it.
 //! * `grant` is the right to work that the event loop extends; `hold` is its handle for the application.
-//! * `locks`, `keys`, `tasks`, `shards`, `rates` and `messages` are the services.
+//! * `locks`, `keys`, `tasks`, `shards`, `rates`, `secrets` and `messages` are the services.
 //! * `time_skip` lets a test advance the time of all of them.
 
 mod coordination;
@@ -28,6 +28,7 @@ mod messages;
 mod owner;
 pub(crate) mod rates;
 mod reported;
+mod secrets;
 mod shards;
 mod state;
 pub(crate) mod tasks;
@@ -41,6 +42,7 @@ pub use locks::{Guard, Holder, Lock, LockError};
 pub use messages::{Message, MessageError, Subscription};
 pub use rates::{RateError, RateLimit};
 pub use reported::ShownProblem;
+pub use secrets::Secret;
 pub use shards::{Shard, ShardError, Shards};
 pub(crate) use state::Services;
 pub use tasks::{Task, TaskError, Tick};

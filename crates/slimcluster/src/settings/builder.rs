@@ -289,6 +289,7 @@ impl ClusterBuilder {
         }
         let deployment = self.deployment.take();
         let claims = std::mem::take(&mut self.claims);
+        self.settings.data_directory = self.wal_directory().and_then(|path| std::path::absolute(path).ok());
         let (mut settings, plug_ins) = self.validated()?;
         claims.warn_of_others(&settings.node_name);
         // A second node of the process, in memory, is not the one that the environment means.

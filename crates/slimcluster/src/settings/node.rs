@@ -1,5 +1,6 @@
 //! The settings of one node, with their defaults. [`ClusterBuilder`](crate::ClusterBuilder) explains each of them.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ pub(crate) struct Settings {
     /// The id without the spaces or quotes that its variable has. The storage may have this one.
     pub tidy_cluster_id: Option<String>,
     pub node_name: String,
+    pub data_directory: Option<PathBuf>,
     pub advertise: Option<String>,
     /// The HTTP address and the tags at the start. The application may advertise others later.
     pub meta: Meta,
@@ -64,6 +66,7 @@ impl Settings {
             cluster_id,
             tidy_cluster_id: None,
             node_name: String::new(),
+            data_directory: None,
             advertise: None,
             meta: Meta::default(),
             http: None,

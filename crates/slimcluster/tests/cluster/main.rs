@@ -42,6 +42,7 @@ mod own_server;
 mod rate_limits;
 mod schedules;
 #[cfg(feature = "http")]
+mod secrets;
 mod serve_app;
 mod shards;
 mod signals;

@@ -16,16 +16,15 @@
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_uint, c_void};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::{ptr, slice};
 
 use libsqlite3_sys::*;
 
 use super::file::File;
-use super::hooks::Hooks;
+use super::hooks::{Hooks, release};
 use super::owner::{describe, running};
 use super::veto;
-use crate::Failure;
 
 const FAILING_TABLE: &CStr = c"slimcluster_flush";
 /// SQLite gives only a statement with several rows a savepoint.
@@ -65,9 +64,11 @@ pub(super) unsafe fn find_functions(routines: *const sqlite3_api_routines) {
 }
 
 impl Hooks {
-    pub(super) fn add_failing_table(&self) {
+    pub(super) fn add_failing_table(self: &Arc<Self>) {
         // SAFETY: see `Hooks`. The module is static, and a new connection has no page.
-        unsafe { sqlite3_create_module_v2(self.connection, FAILING_TABLE.as_ptr(), &MODULE, ptr::null_mut(), None) };
+        unsafe {
+            sqlite3_create_module_v2(self.connection, FAILING_TABLE.as_ptr(), &MODULE, self.share(), Some(release))
+        };
         self.early.empty_bytes.set(self.status(SQLITE_DBSTATUS_CACHE_USED));
     }
 
@@ -86,10 +87,9 @@ impl Hooks {
         // SAFETY: the statement runs.
         let facts = unsafe { describe(statement) };
         let Some(Some(page_bytes)) = self.with_session(|session| session.may_commit_early(facts)) else { return };
-        Failure::take_from_thread();
         let first_page = self.quietly(|| self.flush(functions, page_bytes));
         // A failure or an interrupt within those steps may have undone the statement.
-        let is_intact = !Failure::is_on_thread() && self.with_session(|session| session.is_writing()) == Some(true);
+        let is_intact = !self.is_write_lost() && self.with_session(|session| session.is_writing()) == Some(true);
         let commit = |file: &mut File| {
             file.call_session(SQLITE_IOERR, |session, owner| {
                 let Some(page) = first_page else { return Ok(()) };
@@ -109,6 +109,7 @@ impl Hooks {
         unsafe {
             !self.is_in_transaction()
                 && self.can_veto()
+                && self.veto.was_called()
                 && veto::callbacks().is_some_and(|callbacks| callbacks.commit.read(self.connection) == 0)
                 && self.status(SQLITE_DBSTATUS_DEFERRED_FKS) == 0
                 && running(self.connection).all(|other| other == statement || sqlite3_stmt_readonly(other) != 0)

@@ -17,6 +17,7 @@ use crate::{Cause, Failure};
 
 const ATTACHED: &str = "a local database cannot attach a shared one: open the shared one, and attach the local one";
 const ROLLED_BACK: &str = "an earlier failure has undone this transaction: roll it back, and run it again";
+const WITHOUT_HOOKS: &str = "SQLite has not run our extension for this connection: use a bundled SQLite";
 /// `SQLITE_FCNTL_PDB` of SQLite 3.15, which tells a file its connection.
 const FCNTL_CONNECTION: c_int = 30;
 
@@ -117,9 +118,12 @@ impl File {
         code
     }
 
-    /// Keeps the driver from mistaking the failure on this thread.
+    /// Keeps the driver from missing the failure.
     fn after_failure(&mut self) {
-        self.owner.hooks().inspect(|hooks| hooks.has_failed.set(true));
+        if let Some(hooks) = self.owner.hooks() {
+            hooks.has_failed.set(true);
+            hooks.has_failed_write.set(true);
+        }
         if let Content::Database(session) = &mut self.content
             && self.owner.ignores_commit_error()
             && !session.has_committed_all()
@@ -213,7 +217,11 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
 /// A failure here leaves an open transaction as it is, except for a full disk.
 unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
-    unsafe { File::of(file) }.call_session(SQLITE_CANTOPEN, |session, owner| {
+    let file = unsafe { File::of(file) };
+    if file.session().is_some() && file.owner.hooks().is_some_and(|hooks| hooks.veto.take_restart()) {
+        return SQLITE_SCHEMA;
+    }
+    file.call_session(SQLITE_CANTOPEN, |session, owner| {
         let needs_lock = level >= SQLITE_LOCK_RESERVED && !session.is_writing();
         if session.is_reading() && !needs_lock {
             return Ok(());
@@ -229,7 +237,10 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
             session.begin(statement, may_read_pending)?;
         }
         if needs_lock {
+            let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
             session.reserve(statement)?;
+            hooks.has_failed_write.set(false);
+            hooks.is_migrating.set(session.is_in_guessed_turn());
         }
         Ok(())
     })
@@ -238,8 +249,10 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
 unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
-    // The failure may have been one of a journal, which does not know its connection. Only a writer has a journal.
-    if file.session().is_some_and(|session| session.is_writing()) && Failure::is_on_thread() {
+    // The failure may have been one of a journal, which cannot reach the session.
+    if file.session().is_some_and(|session| session.is_writing())
+        && file.owner.hooks().is_some_and(Hooks::is_write_lost)
+    {
         file.after_failure();
     }
     file.call(SQLITE_IOERR, |content, owner| {
@@ -275,6 +288,13 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
         }),
         // SAFETY: this operation comes with such an array.
         SQLITE_FCNTL_PRAGMA => unsafe { pragmas::on_pragma(file, &mut *argument.cast()) },
+        // Both only tune a file in WAL mode. A program may check that they succeed.
+        SQLITE_FCNTL_CHUNK_SIZE => SQLITE_OK,
+        SQLITE_FCNTL_PERSIST_WAL => {
+            // SAFETY: this operation comes with a number, and -1 asks for the setting.
+            unsafe { *argument.cast::<c_int>() = argument.cast::<c_int>().read().max(0) };
+            SQLITE_OK
+        }
         FCNTL_CONNECTION => {
             // SAFETY: the argument points into the B-tree that owns this file.
             unsafe { file.owner.connect(argument.cast()) };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use libsqlite3_sys::*;
 
@@ -24,8 +24,8 @@ const ENDS: c_uint = 2;
 /// After a change of the schema, a statement ends and runs again without `BEGINS`. Only this event shows that.
 const HAS_ROW: c_uint = 4;
 
-/// By the path of the main file, which is unique. Each entry stays until its connection closes.
-static ALL: Mutex<BTreeMap<Vec<u8>, Arc<Hooks>>> = Mutex::new(BTreeMap::new());
+/// By the path of the main file, which is unique.
+static ALL: Mutex<BTreeMap<Vec<u8>, Weak<Hooks>>> = Mutex::new(BTreeMap::new());
 
 /// All methods run within calls of the connection. So it is open, and no other thread uses it.
 pub(super) struct Hooks {
@@ -33,7 +33,10 @@ pub(super) struct Hooks {
     path: Vec<u8>,
     pub veto: Veto,
     pub early: EarlyCommit,
-    pub wants_wal: Cell<bool>,
+    /// The open transaction belongs to guessed migrations.
+    pub is_migrating: Cell<bool>,
+    /// A file has failed since the transaction began to write.
+    pub has_failed_write: Cell<bool>,
     /// A file has failed the running statement.
     pub has_failed: Cell<bool>,
     /// This crate runs statements of its own.
@@ -48,13 +51,15 @@ unsafe impl Send for Hooks {}
 // SAFETY: see above.
 unsafe impl Sync for Hooks {}
 
+/// Lets SQLite call [`on_open`]. Returns false if it refuses. A repeated call changes nothing.
+pub(super) fn install() -> bool {
+    // SAFETY: the function has the signature of an extension.
+    unsafe { sqlite3_auto_extension(Some(on_open)) == SQLITE_OK }
+}
+
 /// SQLite calls this for each new connection of the process. The type of the message differs between the versions.
-pub(super) unsafe extern "C" fn on_open<M>(
-    connection: *mut sqlite3,
-    _: *mut M,
-    routines: *const sqlite3_api_routines,
-) -> c_int {
-    // SAFETY: the connection is open, and its name is null or a C string. `ALL` keeps the hooks until `on_close`.
+unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *const sqlite3_api_routines) -> c_int {
+    // SAFETY: the connection is open, and its name is null or a C string.
     unsafe {
         let path = sqlite3_db_filename(connection, c"main".as_ptr());
         if !is_ours(path) {
@@ -66,15 +71,18 @@ pub(super) unsafe extern "C" fn on_open<M>(
             path: CStr::from_ptr(path).to_bytes().to_vec(),
             veto: Veto::new(connection),
             early: Default::default(),
-            wants_wal: Default::default(),
+            is_migrating: Default::default(),
+            has_failed_write: Default::default(),
             has_failed: Default::default(),
             is_quiet: Default::default(),
             nesting: Default::default(),
             followed: Default::default(),
         });
-        lock(&ALL).insert(hooks.path.clone(), Arc::clone(&hooks));
-        let this = Arc::as_ptr(&hooks).cast_mut().cast();
-        // This function has only a destructor. Unlike a hook, a module or the main file, it lasts to the end.
+        lock(&ALL).insert(hooks.path.clone(), Arc::downgrade(&hooks));
+        // Callbacks have no destructor. So the main file, a module and a function each keep the hooks alive. A program
+        // can lose any of them while its connection is open, for example the file by `sqlite3_deserialize`.
+        hooks.with_file(|file| file.owner.hooks().is_some());
+        let this = hooks.share();
         let name = c"slimcluster_hooks".as_ptr();
         let code = sqlite3_create_function_v2(
             connection,
@@ -85,7 +93,7 @@ pub(super) unsafe extern "C" fn on_open<M>(
             Some(nothing),
             None,
             None,
-            Some(on_close),
+            Some(release),
         );
         if code == SQLITE_OK {
             sqlite3_trace_v2(connection, BEGINS | ENDS | HAS_ROW, Some(trace), this);
@@ -100,10 +108,15 @@ pub(super) unsafe extern "C" fn on_open<M>(
 
 extern "C" fn nothing(_: *mut sqlite3_context, _: c_int, _: *mut *mut sqlite3_value) {}
 
-unsafe extern "C" fn on_close(hooks: *mut c_void) {
-    // SAFETY: `on_open` has passed this value.
-    let path = unsafe { (*hooks.cast::<Hooks>()).path.clone() };
-    lock(&ALL).remove(&path);
+pub(super) unsafe extern "C" fn release(hooks: *mut c_void) {
+    // SAFETY: the value comes from `Hooks::share`, and SQLite calls a destructor once.
+    drop(unsafe { Arc::from_raw(hooks.cast::<Hooks>()) });
+}
+
+impl Drop for Hooks {
+    fn drop(&mut self) {
+        lock(&ALL).remove(&self.path);
+    }
 }
 
 #[inline(never)]
@@ -125,14 +138,23 @@ impl Hooks {
     /// # Safety
     /// The caller runs within a call of the connection that has this main file.
     pub unsafe fn of(path: &[u8]) -> Option<Arc<Hooks>> {
-        lock(&ALL).get(path).cloned()
+        lock(&ALL).get(path)?.upgrade()
     }
 
-    /// Whether the program has left both callbacks alone.
+    /// Keeps the hooks alive until [`release`].
+    pub fn share(self: &Arc<Self>) -> *mut c_void {
+        Arc::into_raw(Arc::clone(self)).cast_mut().cast()
+    }
+
+    pub fn is_write_lost(&self) -> bool {
+        self.has_failed_write.get() || temporary::has_failed()
+    }
+
+    /// Whether the program has left both callbacks alone, also at the beginning of the running write.
     pub fn can_veto(&self) -> bool {
         // SAFETY: see `Hooks`.
         let hook = veto::callbacks().map(|callbacks| unsafe { callbacks.trace.read(self.connection) });
-        hook == Some(trace as *const () as usize) && self.veto.is_armed()
+        hook == Some(trace as *const () as usize) && self.veto.is_planned()
     }
 
     pub fn is_followed(&self, statement: *mut sqlite3_stmt) -> bool {
@@ -183,10 +205,12 @@ impl Hooks {
             if self.has_failed.get() {
                 self.follow_transaction();
             }
+            self.note_activity(true);
             let has_rows = sqlite3_column_count(statement) > 0;
             let first = if has_rows { None } else { self.nesting.borrow_mut().before(CStr::from_ptr(sql).to_bytes()) };
             self.run_text(first);
             if sqlite3_stmt_readonly(statement) == 0 {
+                self.veto.on_write(statement, has_rows && !self.is_in_transaction());
                 let admit = |file: &mut File| {
                     file.call_session(SQLITE_IOERR, |it, _| it.on_write_statement(|| describe(statement)))
                 };
@@ -210,10 +234,11 @@ impl Hooks {
                 && !self.is_followed(statement)
             {
                 self.followed.borrow_mut().push(statement);
-                self.answer_journal_mode(statement);
+                self.answer_like_wal(statement);
                 self.commit_early(statement);
             }
         }
+        self.maybe_note_pause(statement);
     }
 
     fn on_end(&self, statement: *mut sqlite3_stmt) {
@@ -221,11 +246,30 @@ impl Hooks {
         self.veto.on_end(statement);
         if temporary::take_failure() {
             self.has_failed.set(true);
+            self.has_failed_write.set(true);
         }
-        // SAFETY: see `Hooks`.
-        let is_inner = || unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) };
-        if !(self.has_failed.get() && is_inner()) {
+        if !(self.has_failed.get() && self.is_inner(statement)) {
             self.follow_transaction();
+        }
+        self.maybe_note_pause(statement);
+    }
+
+    /// Whether the statement runs within a step of another one.
+    fn is_inner(&self, statement: *mut sqlite3_stmt) -> bool {
+        // SAFETY: see `Hooks`.
+        unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) }
+    }
+
+    /// A step of this statement returns.
+    fn maybe_note_pause(&self, statement: *mut sqlite3_stmt) {
+        if self.is_migrating.get() && !self.is_inner(statement) {
+            self.note_activity(false);
+        }
+    }
+
+    fn note_activity(&self, is_running: bool) {
+        if self.is_migrating.get() {
+            self.with_session(|session| session.on_migration_activity(is_running));
         }
     }
 

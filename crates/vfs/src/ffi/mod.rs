@@ -3,8 +3,9 @@
 //! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
 //! Reading order: `vfs` (names), `file` (open files), `pragmas`, `two_files`, `owner` (the connection of a file),
-//! `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `private_fields`,
-//! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`), `memory`.
+//! `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `wal_answers`,
+//! `private_fields`, `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of
+//! `Database`), `memory`.
 
 mod direct;
 mod early_commit;
@@ -19,6 +20,7 @@ mod private_fields;
 mod two_files;
 mod veto;
 mod vfs;
+mod wal_answers;
 
 pub(crate) use handle::{Handle, SqliteError};
 pub use memory::{count_memory, memory_used, set_room};

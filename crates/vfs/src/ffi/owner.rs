@@ -33,6 +33,13 @@ impl Owner {
         self.connection = connection;
     }
 
+    /// # Safety
+    /// The file is a journal of the connection with this main file.
+    pub unsafe fn belong_to(&mut self, main: &str) {
+        // SAFETY: see above.
+        self.hooks = unsafe { Hooks::of(main.as_bytes()) }.map(OnceCell::from).unwrap_or_default();
+    }
+
     pub fn hooks(&self) -> Option<&Hooks> {
         if self.hooks.get().is_none() {
             // SAFETY: see `connect`.

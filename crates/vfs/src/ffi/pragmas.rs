@@ -1,13 +1,11 @@
 //! The pragmas that a shared database refuses or answers in its own way.
 
 use std::ffi::{CStr, CString, c_char, c_int};
+use std::sync::atomic::Ordering;
 
 use libsqlite3_sys::*;
 
 use super::file::File;
-use super::hooks::Hooks;
-use super::private_fields::replace_text;
-use crate::session::without_comments;
 
 const EXCLUSIVE: &CStr =
     c"locking_mode=EXCLUSIVE cannot work, because other copies use this database too: remove the pragma";
@@ -36,31 +34,7 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
         return give(failure.code(SQLITE_CANTOPEN), &CString::new(failure.to_string()).unwrap_or_default());
     }
     if is(*name, c"journal_mode") && !value.is_null() {
-        file.owner.hooks().inspect(|hooks| hooks.wants_wal.set(is(*value, c"wal")));
+        file.session().inspect(|session| session.replica.wants_wal.store(is(*value, c"wal"), Ordering::Relaxed));
     }
     SQLITE_NOTFOUND
-}
-
-impl Hooks {
-    /// Readers and writers do not block each other, which is why a program asks for WAL. It may check the answer.
-    ///
-    /// A file could answer the pragma itself. But the column would lose its name, and attached files their mode.
-    ///
-    /// # Safety
-    /// The statement has its first row.
-    pub(super) unsafe fn answer_journal_mode(&self, statement: *mut sqlite3_stmt) {
-        // SAFETY: see above. Both texts are null or C strings.
-        unsafe {
-            let text = |text: *const c_char| text.as_ref().map(|_| CStr::from_ptr(text).to_string_lossy());
-            if !self.wants_wal.get() || text(sqlite3_column_name(statement, 0)).is_none_or(|it| it != "journal_mode") {
-                return;
-            }
-            let sql = text(sqlite3_sql(statement)).unwrap_or_default().to_ascii_lowercase();
-            let sql = String::from_utf8_lossy(without_comments(sql.as_bytes()));
-            let letters: String = sql.chars().filter(|it| it.is_alphanumeric() || *it == '.').collect();
-            if ["pragmajournalmode", "pragmamain.journalmode"].iter().any(|form| letters.starts_with(form)) {
-                replace_text(statement, c"wal");
-            }
-        }
-    }
 }

@@ -1,5 +1,5 @@
-//! The only code that touches private memory of SQLite. It has no table of offsets: it learns the value of a field
-//! through a public call, and looks where that value lies. If the place is not unique, the caller does without it.
+//! The only code that touches private memory of SQLite. It learns the value of a field through a public call, and
+//! checks where that value lies. If that fails, the caller does without the field.
 
 use std::ffi::{CStr, c_int, c_uint, c_void};
 use std::ptr;
@@ -36,7 +36,8 @@ impl Callbacks {
             let find = |address: usize, set: &dyn Fn(bool)| {
                 set(true);
                 let words = sqlite3_msize(connection.cast()) as usize / size_of::<usize>();
-                let slot = only((0..words).map(Slot).filter(|slot| slot.read(connection) == address));
+                // The search ends at the callback. The allocator may have added bytes that are not initialised.
+                let slot = (0..words).map(Slot).find(|slot| slot.read(connection) == address);
                 set(false);
                 slot.filter(|slot| slot.read(connection) == 0)
             };
@@ -62,28 +63,41 @@ impl Slot {
     }
 }
 
-/// Replaces the text in the first column of the present row.
+/// Replaces the text in the first column of the present row. Returns whether SQLite now gives the new text.
 ///
 /// # Safety
-/// The statement has a row that nobody has read yet, and this thread may use it. The text is a constant of SQLite.
-pub(super) unsafe fn replace_text(statement: *mut sqlite3_stmt, new: &'static CStr) {
-    /// Searches the 16 bytes after the number with which a value begins.
-    unsafe fn field<T: PartialEq>(value: *mut sqlite3_value, wanted: T) -> Option<*mut T> {
-        let places = (8..24).step_by(size_of::<T>()).map(|offset| value.wrapping_byte_add(offset).cast::<T>());
-        // SAFETY: a value has at least a number, a pointer, a length, flags and its connection.
-        only(places.filter(|place| unsafe { place.read() } == wanted))
-    }
-    // SAFETY: see above. SQLite frees no constant, and copies it before a change.
+/// The statement has a row that nobody has read yet, and this thread may use it. In a database with UTF-8, the text is
+/// a constant of SQLite.
+pub(super) unsafe fn replace_text(statement: *mut sqlite3_stmt, new: &'static CStr) -> bool {
+    // SAFETY: see above. A value has at least 24 bytes. SQLite frees no constant, and copies it before a change.
     unsafe {
+        let is_new = sqlite3_libversion_number() >= 3_039_000;
+        let (text_at, length_at) = if is_new { (8, 8 + size_of::<usize>()) } else { (16, 12) };
         let value = sqlite3_column_value(statement, 0);
-        let text = field(value, sqlite3_value_text(value));
-        if let (Some(text), Some(length)) = (text, field(value, sqlite3_value_bytes(value))) {
-            *text = new.as_ptr().cast();
-            *length = new.count_bytes() as c_int;
+        let text = value.byte_add(text_at).cast::<*const u8>();
+        let length = value.byte_add(length_at).cast::<c_int>();
+        // With UTF-16, the calls convert the text, which changes both fields. SQLite owns such a text.
+        let before = (*text, *length);
+        if before != (sqlite3_value_text(value), sqlite3_value_bytes(value)) {
+            return false;
         }
+        *text = new.as_ptr().cast();
+        *length = new.count_bytes() as c_int;
+        sqlite3_column_text(statement, 0) == new.as_ptr().cast()
     }
 }
 
-fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
-    items.next().filter(|_| items.next().is_none())
+/// Replaces an integer in the present row. Returns whether SQLite now gives the new one.
+///
+/// # Safety
+/// The statement has a row with an integer in this column, and this thread may use it.
+pub(super) unsafe fn replace_integer(statement: *mut sqlite3_stmt, column: c_int, new: i64) -> bool {
+    // SAFETY: see above. A value begins with its number.
+    unsafe {
+        let number = sqlite3_column_value(statement, column).cast::<i64>();
+        if *number == sqlite3_column_int64(statement, column) {
+            *number = new;
+        }
+        sqlite3_column_int64(statement, column) == new
+    }
 }

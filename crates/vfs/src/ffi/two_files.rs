@@ -11,18 +11,16 @@ use std::os::unix::ffi::OsStrExt as _;
 use libsqlite3_sys::SQLITE_IOERR;
 
 use super::hooks::Hooks;
-use crate::address::FOLDER;
+use crate::address;
 use crate::session::Statement;
 use crate::{Cause, Failure};
 
-/// SQLite appends this and a random number to the path of the main file.
-const MARK: &str = "-mj";
 /// A journal that is not in use is missing, is empty, or begins with this many zeros.
 const HEADER_BYTES: u64 = 28;
 
 /// The path of the main file, if this is a super-journal.
 pub(super) fn main_path(path: &str) -> Option<&str> {
-    path.rsplit_once(MARK).map(|(main, _)| main).filter(|main| main.contains('~'))
+    address::split(path).filter(|(_, suffix)| suffix.starts_with("-mj")).map(|(main, _)| main)
 }
 
 /// SQLite lists a journal. That of the main file comes first.
@@ -30,7 +28,7 @@ pub(super) fn check(main: &str, offset: u64, journal: &[u8]) -> Result<(), Failu
     let journal = journal.strip_suffix(b"\0").unwrap_or(journal);
     let is_allowed = match offset {
         0 => journal.strip_suffix(b"-journal") == Some(main.as_bytes()),
-        _ => !journal.starts_with(FOLDER.as_bytes()) && is_unused(OsStr::from_bytes(journal)),
+        _ => address::split(&String::from_utf8_lossy(journal)).is_none() && is_unused(OsStr::from_bytes(journal)),
     };
     let reason = "one transaction cannot write a shared database and another file: use a plain BEGIN, and commit each \
                   file alone";

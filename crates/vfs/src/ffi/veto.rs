@@ -2,7 +2,11 @@
 //!
 //! SQLite asks its progress handler once more before a step returns: after the trace of a row, and after the rollback
 //! of a failed statement. "Stop" then gives `SQLITE_INTERRUPT`. That rests on SQLite's source, so the first `attach`
-//! tries it. The handler must be set before the step begins, with an interval of one instruction.
+//! tries it.
+//!
+//! SQLite plans its calls when a step begins, so the handler must be set by then, with an interval of one instruction.
+//! A program that removes its own handler leaves none. A write that needs the veto then gets `SQLITE_SCHEMA` for its
+//! lock, before it has changed anything, and SQLite begins its step again.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
@@ -27,6 +31,11 @@ pub(super) struct Veto {
     /// The write outside a transaction that runs now.
     watched: Cell<*mut sqlite3_stmt>,
     is_cast: Cell<bool>,
+    /// The running write, if its step began without the handler.
+    unplanned: Cell<*mut sqlite3_stmt>,
+    must_restart: Cell<bool>,
+    /// SQLite has called the handler for the running write, and will call it again.
+    was_called: Cell<bool>,
     /// 0 while the handler does not count.
     calls_left: Cell<u32>,
     has_long_interval: Cell<bool>,
@@ -68,6 +77,9 @@ impl Veto {
             connection,
             watched: Cell::default(),
             is_cast: false.into(),
+            unplanned: Cell::default(),
+            must_restart: false.into(),
+            was_called: false.into(),
             calls_left: 0.into(),
             has_long_interval: false.into(),
         }
@@ -80,7 +92,29 @@ impl Veto {
         }
     }
 
-    pub fn is_armed(&self) -> bool {
+    /// A lock comes before the first call of the handler, so only this forecast is possible there.
+    pub fn is_planned(&self) -> bool {
+        self.is_armed() && self.unplanned.get().is_null()
+    }
+
+    pub fn was_called(&self) -> bool {
+        self.was_called.get()
+    }
+
+    /// The first step of a write begins.
+    pub fn on_write(&self, statement: *mut sqlite3_stmt, needs_veto: bool) {
+        self.was_called.set(false);
+        let was_armed = self.is_armed();
+        self.unplanned.set(if was_armed { ptr::null_mut() } else { statement });
+        self.arm();
+        self.must_restart.set(needs_veto && !was_armed && self.is_armed());
+    }
+
+    pub fn take_restart(&self) -> bool {
+        self.must_restart.take()
+    }
+
+    fn is_armed(&self) -> bool {
         self.handler() == Some(on_progress as *const () as usize) && !self.has_long_interval.get()
     }
 
@@ -101,6 +135,10 @@ impl Veto {
 
     pub fn on_end(&self, statement: *mut sqlite3_stmt) {
         self.calls_left.set(0);
+        if self.unplanned.get() == statement {
+            self.unplanned.take();
+            self.must_restart.take();
+        }
         if self.watched.get() == statement {
             self.watched.take();
             self.is_cast.take();
@@ -134,7 +172,8 @@ impl Veto {
                 return false;
             }
             self.is_cast.take();
-            // Otherwise the message would stay, such as "UNIQUE constraint failed".
+            // Otherwise the message would stay, such as "UNIQUE constraint failed". SQLite's documents forbid this
+            // call here, but nothing else erases a message. The trial checks that it works.
             if has_halted {
                 sqlite3_reset(statement);
             }
@@ -151,6 +190,7 @@ unsafe extern "C" fn on_progress(veto: *mut c_void) -> c_int {
         return veto.strike().into();
     }
     let calls_left = veto.calls_left.replace(veto.calls_left.get().saturating_sub(1));
+    veto.was_called.set(!veto.has_long_interval.get());
     if veto.has_long_interval.get() {
         // The running step has just planned its next call by the long interval. Later steps get the short one.
         veto.set_interval(1);

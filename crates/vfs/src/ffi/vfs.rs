@@ -1,4 +1,4 @@
-//! The VFS. It passes all paths outside its folder on to the system's: those of `ATTACH` and `VACUUM INTO`.
+//! The VFS. It passes all other paths on to the system's: those of `ATTACH` and `VACUUM INTO`.
 
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::catch_unwind;
@@ -10,10 +10,13 @@ use libsqlite3_sys::*;
 use slimcluster::log;
 
 use super::file::{Content, File};
-use super::{direct, hooks, memory, two_files, veto};
-use crate::address::{self, FOLDER, Reads};
+use super::{direct, hooks, memory, two_files, veto, wal_answers};
+use crate::address::{self, Reads};
 use crate::session::{Journal, Purpose, Session, defer_sleep, temporary};
 use crate::{Cause, Error, Failure};
+
+const NO_EXTENSIONS: &str = "this SQLite refuses sqlite3_auto_extension, as that of macOS does, so half a transaction \
+                             could commit: turn on the feature `bundled` of libsqlite3-sys or of your driver";
 
 /// Calls a method of the system's VFS.
 macro_rules! system {
@@ -25,15 +28,18 @@ macro_rules! system {
 
 /// Registers a VFS for each kind of reads. They stay for the life of the process, so no connection outlives its VFS.
 pub(crate) fn register() -> Result<(), Error> {
-    static IS_REGISTERED: OnceLock<bool> = OnceLock::new();
-    let is_registered = *IS_REGISTERED.get_or_init(|| {
+    static REGISTERED: OnceLock<Result<(), &str>> = OnceLock::new();
+    let registered = REGISTERED.get_or_init(|| {
         memory::count_memory();
+        if !hooks::install() {
+            return Err(NO_EXTENSIONS);
+        }
         veto::try_linked_sqlite();
-        // SAFETY: the function has the signature of an extension. Connections are safe without it too.
-        unsafe { sqlite3_auto_extension(Some(hooks::on_open)) };
-        Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base))) && register_one(direct::vfs)
+        wal_answers::try_linked_sqlite();
+        let has_all = Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base)));
+        if has_all && register_one(direct::vfs) { Ok(()) } else { Err("SQLite lacks its VFS \"unix\", or threads") }
     });
-    is_registered.then_some(()).ok_or_else(|| Error::System("SQLite lacks its VFS \"unix\", or threads".to_owned()))
+    registered.map_err(|reason| Error::System(reason.to_owned()))
 }
 
 fn for_drivers(reads: Reads, base: sqlite3_vfs) -> sqlite3_vfs {
@@ -61,7 +67,7 @@ fn register_one(from_base: impl FnOnce(sqlite3_vfs) -> sqlite3_vfs) -> bool {
 /// `name` is null or a C string.
 pub(super) unsafe fn is_ours(name: *const c_char) -> bool {
     // SAFETY: see above.
-    !name.is_null() && unsafe { CStr::from_ptr(name) }.to_bytes().starts_with(FOLDER.as_bytes())
+    !name.is_null() && unsafe { CStr::from_ptr(name) }.to_str().ok().and_then(address::split).is_some()
 }
 
 unsafe extern "C" fn open(
@@ -98,6 +104,12 @@ unsafe extern "C" fn open(
         match opened.unwrap_or(Err(SQLITE_CANTOPEN)) {
             Ok(content) => File::place(file, content),
             Err(code) => return code,
+        }
+        if is_main {
+            // The program may have reset the extensions. SQLite runs them after it has opened this file.
+            hooks::install();
+        } else if let (Some(journal), Some((main, _))) = (File::if_ours(file), address::split(&path)) {
+            journal.owner.belong_to(main);
         }
         granted.as_mut().into_iter().for_each(|granted| *granted = flags);
         SQLITE_OK
@@ -164,10 +176,10 @@ unsafe extern "C" fn access(_: *mut sqlite3_vfs, name: *const c_char, flags: c_i
 unsafe extern "C" fn full_pathname(_: *mut sqlite3_vfs, name: *const c_char, room: c_int, full: *mut c_char) -> c_int {
     // SAFETY: SQLite passes a C string, and `room` bytes for the result.
     unsafe {
-        if !is_ours(name) {
+        let Some(unique) = CStr::from_ptr(name).to_str().ok().and_then(address::unique) else {
             return system!(xFullPathname(name, room, full));
-        }
-        let unique = address::with_unique_end(&CStr::from_ptr(name).to_string_lossy()) + "\0";
+        };
+        let unique = unique + "\0";
         if unique.len() > room as usize {
             return SQLITE_CANTOPEN;
         }

@@ -8,6 +8,7 @@
 
 mod background;
 mod figures;
+mod folder;
 mod log;
 mod machine;
 #[allow(clippy::module_inception)]

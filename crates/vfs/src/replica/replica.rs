@@ -3,6 +3,7 @@
 use std::any::TypeId;
 use std::fmt::Display;
 use std::hash::{BuildHasher as _, RandomState};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -16,12 +17,14 @@ use tokio::time::sleep;
 
 use super::background::Background;
 use super::figures::Gauges;
+use super::folder::Folder;
 use super::log::{Log, Marked};
 use super::requests::Requests;
 use super::tasks::{self, Signals};
 use crate::address::{self, Reads};
 use crate::direct::Wrapper;
-use crate::session::{Forecast, Migrations};
+use crate::feed::Feeds;
+use crate::session::{Forecast, Migrations, Schemas};
 use crate::{Cause, Error, Failure, Options};
 
 /// A program ends if its first statements fail. So these wait while people start the other copies.
@@ -46,13 +49,18 @@ pub(crate) struct Replica {
     pub background: Background,
     pub migrations: Migrations,
     pub forecast: Forecast,
+    pub feeds: Feeds,
+    pub schemas: Schemas,
+    /// A connection has asked for WAL mode. In SQLite, that holds for all connections to a file.
+    pub wants_wal: AtomicBool,
     pub marked: Marked,
     pub gauges: Gauges,
     pub wrapper: OnceLock<Weak<dyn Wrapper>>,
     /// Does not keep the node running.
     pub(super) machine: Box<dyn Log>,
     pub(super) signals: Arc<Signals>,
-    path: String,
+    id: String,
+    folder: OnceLock<Folder>,
     has_found_state: Arc<AtomicBool>,
     has_started: AtomicBool,
     /// Each commit that must not be given up early has a clone.
@@ -83,7 +91,7 @@ impl Replica {
             async move { cluster.replicate_on_disk(name, machine).await }
         };
         let machine = background.run(attached).await??;
-        let replica = address::register(name, |path| Replica {
+        let replica = address::register(name, |id| Replica {
             pages,
             options: Mutex::new(options),
             has_own_machine: TypeId::of::<M>() == TypeId::of::<super::Machine>(),
@@ -96,7 +104,11 @@ impl Replica {
             wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
             signals,
-            path,
+            id,
+            folder: OnceLock::new(),
+            feeds: Feeds::default(),
+            schemas: Schemas::default(),
+            wants_wal: AtomicBool::default(),
             has_found_state,
             has_started: Default::default(),
             long_retries: Default::default(),
@@ -134,8 +146,17 @@ impl Replica {
         self.signals.now()
     }
 
+    /// The address for the connections of this crate.
     pub fn address(&self, reads: Reads) -> String {
-        format!("{}?vfs={}", self.path, reads.vfs().to_string_lossy())
+        address::encoded(address::NO_FOLDER.as_ref(), &self.id, reads)
+    }
+
+    pub fn address_for_drivers(&self, reads: Reads) -> String {
+        address::encoded(self.folder(), &self.id, reads)
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder.get_or_init(|| Folder::create(self.cluster(), &self.id)).path
     }
 
     /// Waits until this node can serve such reads for the first time. The next call reports any failure.

@@ -41,6 +41,8 @@ struct State {
     /// The statements that have begun a turn. Some programs repeat them on each new connection.
     known: Vec<u64>,
     turn: Option<Turn>,
+    /// A writing transaction waits for the program. From this time on, it counts as forgotten.
+    forgotten_at: Option<Instant>,
 }
 
 enum Turn {
@@ -151,6 +153,15 @@ impl Step {
         if self.exact.is_some() { Duration::MAX } else { GUESSED_MAX }
     }
 
+    pub fn is_exact(&self) -> bool {
+        self.exact.is_some()
+    }
+
+    /// `None` while a statement runs.
+    pub fn allow_pause(&self, time: Option<Duration>) {
+        lock(&self.replica.migrations.state).forgotten_at = time.map(|time| self.replica.now() + time.min(GUESSED_MAX));
+    }
+
     /// A long wait for the cluster does not use up the turn. A long read does, since a service has many.
     pub fn on_reading(&mut self) {
         if self.is_long() {
@@ -180,6 +191,9 @@ impl Step {
 
 impl Drop for Step {
     fn drop(&mut self) {
+        if self.keeps_turn.is_some() {
+            self.allow_pause(None);
+        }
         if self.is_progress {
             self.extend(Sign::Migration);
         } else if self.keeps_turn.is_some() && self.is_long() {
@@ -232,7 +246,8 @@ async fn release_at_rest(replica: Arc<Replica>, guard: Guard) {
         let mut state = lock(&replica.migrations.state);
         let Some(Turn::Guessed { ends, .. }) = state.turn else { return };
         let now = replica.now();
-        let is_at_rest = Arc::strong_count(&replica.migrations.open) == 1 && ends <= now;
+        let is_forgotten = state.forgotten_at.is_some_and(|at| at <= now);
+        let is_at_rest = (Arc::strong_count(&replica.migrations.open) == 1 || is_forgotten) && ends <= now;
         if is_at_rest || now.since(began) >= GUESSED_MAX || !guard.is_held() {
             state.turn = None;
             return;

@@ -32,5 +32,6 @@ pub(crate) use migrations::{ExactTurn, Migrations};
 pub(crate) use nesting::Nesting;
 pub(crate) use page_file::PageFile;
 pub(crate) use retry::defer_sleep;
+pub(crate) use same_schema::Schemas;
 pub(crate) use session::{Purpose, Session, WAIT_MIN};
 pub(crate) use statement::{Statement, without_comments};

@@ -1,34 +1,92 @@
-//! `PRAGMA slimcluster_same_schema`: a connection that must not meet another schema than its first one.
+//! `PRAGMA slimcluster_same_schema`: a connection that must not meet other columns than its first ones.
 //!
 //! sqlx keeps the columns of a statement, although SQLite compiles it again. After a new column, its worker panics,
-//! and the program gets no rows and no error.
+//! and the program gets no rows and no error. So the pool replaces a connection after each change of the schema. A
+//! connection that is in use at that moment goes on, if all tables and views that it knows are unchanged.
+
+use std::collections::BTreeSet;
+use std::ffi::CStr;
+use std::sync::{Arc, Mutex};
+
+use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_URI};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::statement::Statement;
+use crate::address::Reads;
+use crate::ffi::Handle;
+use crate::replica::{Replica, lock};
 use crate::{Cause, Failure};
+
+const DEFINITIONS: &CStr = c"SELECT group_concat(hex(sql), ' ') FROM sqlite_master WHERE type IN ('table', 'view')";
 
 #[derive(Default)]
 pub(super) struct SameSchema {
-    /// The number of the schema, from the first transaction on.
-    cookie: Option<u32>,
-    has_changed_it: bool,
+    /// The schema of the last transaction.
+    known: Option<Arc<Schema>>,
+    has_met_another: bool,
+}
+
+/// The latest schema that a connection of this node has asked for.
+#[derive(Default)]
+pub(crate) struct Schemas(Mutex<Option<Arc<Schema>>>);
+
+struct Schema {
+    /// SQLite's number for it.
+    cookie: u32,
+    /// A hash of each table and view. `None` if they could not be read.
+    definitions: Option<BTreeSet<u64>>,
 }
 
 impl SameSchema {
     /// Fails if the pool should replace the connection.
     pub fn check(&self, cookie: u32) -> Result<(), Failure> {
-        if self.has_changed_it || self.cookie.is_some_and(|known| known != cookie) { Err(changed()) } else { Ok(()) }
+        let is_other = self.known.as_ref().is_some_and(|known| known.cookie != cookie);
+        if self.has_met_another || is_other { Err(changed()) } else { Ok(()) }
     }
 
-    pub fn admit(&mut self, first: Statement, cookie: u32) -> Result<(), Failure> {
-        // The later statements of a transaction take no lock, so they cannot be refused.
-        let is_at_risk = first.has_star || first.is_of_transaction;
-        if *self.cookie.get_or_insert(cookie) != cookie && is_at_risk { Err(changed()) } else { Ok(()) }
+    pub fn admit(&mut self, replica: &Replica, first: Statement, cookie: u32) -> Result<(), Failure> {
+        let known = self.known.get_or_insert_with(|| Schema::with_cookie(replica, cookie));
+        if known.cookie == cookie {
+            return Ok(());
+        }
+        let present = Schema::with_cookie(replica, cookie);
+        self.has_met_another = true;
+        match (&known.definitions, &present.definitions) {
+            (Some(old), Some(new)) if old.is_subset(new) => *known = present,
+            // The later statements of a transaction take no lock, so they cannot be refused.
+            _ if first.has_star || first.is_of_transaction => return Err(changed()),
+            _ => {}
+        }
+        Ok(())
     }
 
     /// The migrations on this connection must go on.
     pub fn on_own_change(&mut self) {
-        *self = SameSchema { cookie: None, has_changed_it: true };
+        *self = SameSchema { known: None, has_met_another: true };
     }
+}
+
+impl Schema {
+    fn with_cookie(replica: &Replica, cookie: u32) -> Arc<Self> {
+        if let Some(latest) = lock(&replica.schemas.0).as_ref().filter(|latest| latest.cookie == cookie) {
+            return Arc::clone(latest);
+        }
+        let schema = Arc::new(Schema { cookie, definitions: definitions(replica, cookie) });
+        if schema.definitions.is_some() {
+            *lock(&replica.schemas.0) = Some(Arc::clone(&schema));
+        }
+        schema
+    }
+}
+
+/// The asking connection is within a call of its file, so another one must read. That may find a later schema.
+fn definitions(replica: &Replica, cookie: u32) -> Option<BTreeSet<u64>> {
+    let uri = format!("file:{}", replica.address(Reads::Local));
+    let reader = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
+    if reader.run(c"BEGIN; PRAGMA schema_version").ok()?.parse() != Ok(cookie.cast_signed()) {
+        return None;
+    }
+    Some(reader.run(DEFINITIONS).ok()?.split_whitespace().map(|sql| xxh3_64(sql.as_bytes())).collect())
 }
 
 fn changed() -> Failure {

@@ -128,6 +128,20 @@ impl Session {
         Ok(())
     }
 
+    pub fn is_in_guessed_turn(&self) -> bool {
+        self.purpose == Purpose::ReadWrite && self.migration.as_ref().is_some_and(|step| !step.is_exact())
+    }
+
+    /// A guessed migration may hold up other writers while its statements run. A pause between them gets only the usual
+    /// time, because the program may have forgotten the transaction.
+    pub fn on_migration_activity(&mut self, is_running: bool) {
+        let (Some(step), Stage::Writing(_)) = (&self.migration, &self.stage) else { return };
+        let usual = self.replica.options().hold_max;
+        let pause = if is_running { None } else { Some(usual) };
+        step.allow_pause(pause);
+        self.file.connection.allow_hold(pause.unwrap_or(Duration::MAX), step.hold_max().max(usual));
+    }
+
     /// Switches the check on. Fails if the connection has seen another schema than the present one.
     pub fn keep_schema(&mut self) -> Result<(), Failure> {
         let same_schema = self.same_schema.get_or_insert_default();
@@ -204,6 +218,14 @@ impl Session {
         }
         let first = retried.unwrap_or_else(|| self.attempt(statement));
         self.migration = Migrations::step(&replica, statement, &mut self.has_migrated);
+        // Older nodes write during a deployment. A migration that reads first would get `BUSY`, and end its program.
+        if intent == Intent::Read
+            && self.purpose == Purpose::ReadWrite
+            && statement.is_of_transaction
+            && self.migration.as_ref().is_some_and(Step::is_exact)
+        {
+            intent = Intent::WriteSettled;
+        }
         let mut times = self.times(first);
         times.hold_max = times.hold_max.min(HOLD_WITHOUT_WRITE);
         if intent == Intent::MayWrite {
@@ -232,7 +254,7 @@ impl Session {
 
     fn admit(&mut self, first: Statement) -> Result<(), Failure> {
         let Some(same_schema) = &mut self.same_schema else { return Ok(()) };
-        same_schema.admit(first, Header::of(&self.file.connection)?.schema_cookie())
+        same_schema.admit(&self.replica, first, Header::of(&self.file.connection)?.schema_cookie())
     }
 
     fn attempt(&self, statement: Statement) -> Attempt {
@@ -245,7 +267,11 @@ impl Session {
             (Purpose::Operator { hold_max }, step) => {
                 (WAIT_OF_A_MIGRATION, step.as_ref().map_or(hold_max, |step| step.hold_max().max(hold_max)))
             }
-            (_, Some(step)) => (WAIT_OF_A_MIGRATION, step.hold_max()),
+            // Other nodes probably have the same `hold_max`, and one of them may use it up.
+            (_, Some(step)) => (
+                self.replica.options().hold_max.saturating_mul(3).clamp(WAIT_OF_A_MIGRATION, IMPORT_MAX),
+                step.hold_max(),
+            ),
             _ => (WAIT_MIN, Duration::ZERO),
         };
         let hold_max = self.replica.options().hold_max.max(hold);

@@ -16,6 +16,7 @@ thread_local! {
 }
 
 pub(super) fn on_transaction(replica: &Arc<Replica>) {
+    HAS_FAILED.set(false);
     // This fails only while the thread ends.
     let _ = LAST_USED.try_with(|last| last.replace(Arc::downgrade(replica)));
 }
@@ -34,4 +35,8 @@ pub(crate) fn note_failure() {
 /// Whether a temporary file has failed on this thread since the last call.
 pub(crate) fn take_failure() -> bool {
     HAS_FAILED.take()
+}
+
+pub(crate) fn has_failed() -> bool {
+    HAS_FAILED.get()
 }

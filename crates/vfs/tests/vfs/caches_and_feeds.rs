@@ -58,3 +58,11 @@ async fn a_feed_gives_each_row_of_each_copy_once_and_ends_with_the_node() {
     copies.node(0).shutdown().await;
     assert!(feed.next().await.is_none());
 }
+
+#[tokio::test]
+async fn a_feed_ends_when_its_node_is_cut_off() {
+    let mut copies = copies(2).await;
+    let mut feed = copies[0].feed::<(), (), _>(0, |_| ready(Ok(Vec::new())));
+    copies.cut(0).unwrap();
+    assert_eq!(timeout(HANG, feed.next()).await, Ok(None));
+}

@@ -4,6 +4,7 @@
 
 mod answers;
 mod archive;
+mod as_a_file;
 mod between_rows;
 mod caches_and_feeds;
 mod failures;

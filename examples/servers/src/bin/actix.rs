@@ -35,6 +35,6 @@ async fn main() -> slimcluster::Result<()> {
     };
     let server = HttpServer::new(app)
         .shutdown_signal(cluster.stopping()) // instead of the signal handlers of actix-web
-        .bind(var("ADDRESS").unwrap_or("127.0.0.1:8081".into()))?;
+        .bind(var("ADDRESS").or(var("SLIMCLUSTER_HTTP")).unwrap_or("127.0.0.1:8081".into()))?;
     cluster.serve_with(server.run()).await
 }

@@ -33,7 +33,7 @@ impl Health for Readiness {
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let address = var("ADDRESS").unwrap_or("127.0.0.1:8081".into()).parse()?;
+    let address = var("ADDRESS").or(var("SLIMCLUSTER_HTTP")).unwrap_or("127.0.0.1:8081".into()).parse()?;
     let cluster = Cluster::from_env()?.start().await?;
     cluster.serve_ops(var("OPS_ADDRESS").unwrap_or("127.0.0.1:9090".into()), cluster.admin_router()).await?;
     let server = Server::builder()

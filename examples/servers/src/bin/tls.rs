@@ -11,7 +11,7 @@ async fn save(State(cluster): State<Cluster>, note: String) -> slimcluster::Resu
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let address: SocketAddr = var("ADDRESS").unwrap_or("127.0.0.1:8443".into()).parse()?;
+    let address: SocketAddr = var("ADDRESS").or(var("SLIMCLUSTER_HTTP")).unwrap_or("127.0.0.1:8443".into()).parse()?;
     let tls = RustlsConfig::from_pem_file("cert.pem", "key.pem").await;
     let tls = tls.map_err(|error| format!("cert.pem and key.pem: {error}"))?;
     let cluster = Cluster::from_env()?.start().await?;

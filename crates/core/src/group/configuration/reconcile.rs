@@ -169,8 +169,8 @@ impl View<'_> {
         self.liveness(id) <= Liveness::Doubtful
     }
 
-    /// A store may run under a new name, for example in a recreated container. Operators know the node by that name, and
-    /// the old one must become free.
+    /// A store may run under a new name, for example in a recreated container. Operators know the node by that name,
+    /// and the old one must become free.
     fn rename(&self) -> Step {
         let nodes = self.configuration.nodes();
         let running = nodes.iter().filter_map(|node| Some((node.id, self.known.get(&node.id)?.name.as_str())));

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Index;
+use crate::format::FORMAT_RAISED;
 use crate::machine::CODEC_MESSAGE_PACK;
 
 const LONG_AGO: LogTime = LogTime(0);
@@ -117,10 +118,10 @@ fn a_node_that_cannot_follow_delays_no_first_use() {
     let current = ReadableCommands { codecs: vec![MARK_RAISED], ..ReadableCommands::default() };
     builds.built_in.readable_by = [1, 2].map(|node| (NodeId(node), current.clone())).into_iter().collect();
     let awaited = |builds: &Builds| {
-        [builds.without_format().len(), builds.awaited_by(NodeId(1)).get(&MachineId(2)).unwrap().len()]
+        [builds.without_format(FORMAT_RAISED).len(), builds.awaited_by(NodeId(1)).get(&MachineId(2)).unwrap().len()]
     };
     assert_eq!(awaited(&builds), [1, 1]);
-    assert_eq!(awaited(&Builds { era: Era { is_raised: true, base: 0 }, ..builds.clone() }), [0, 0]);
+    assert_eq!(awaited(&Builds { era: Era { raised_to: FORMAT_RAISED, base: 0 }, ..builds.clone() }), [0, 0]);
     builds.machines[0].named.touched = true;
     assert_eq!(awaited(&builds), [0, 0]);
 }

@@ -25,8 +25,8 @@ impl Host {
         if let Some(Err(unknown)) = announced.format.map(format::check) {
             return Err(self.halt(entry.index, format!("the log after it {unknown}")));
         }
-        if announced.format == Some(FORMAT_RAISED) {
-            self.replicated.raise_format(header.wall_time);
+        if let Some(version @ FORMAT_RAISED..) = announced.format {
+            self.replicated.raise_format(version, header.wall_time);
         }
         if announced.readable.is_none() {
             // The node has gone back to an older build, so it has come with the right program.

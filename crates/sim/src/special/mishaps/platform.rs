@@ -51,7 +51,13 @@ impl Fleet {
             }
             let count = if self.rng.chance(1, 2) { surge } else { service.pods.len() - nodes };
             let gap = self.rng.pick(&[0, 10 * MILLISECOND, 200 * MILLISECOND]).copied().unwrap_or_default();
-            self.stop_oldest(&mut service, count, gap)?;
+            let slowest = self.stop_oldest(&mut service, count, gap)?;
+            if slowest > SECOND {
+                return Err(Violation::of(
+                    "a graceful stop pauses writes for at most 1 s",
+                    format!("one took {slowest} us"),
+                ));
+            }
         }
         // The last voter that has stopped may keep its vote for a minute.
         self.is_quiet = true;
@@ -208,12 +214,14 @@ mod tests {
     #[test]
     fn an_idle_cluster_is_quiet() {
         let packets = idle_packets(30, 0).unwrap();
-        assert!(packets <= 25.0, "{packets}");
+        println!("{packets} packets per second and node");
+        assert!(packets <= 25.0);
     }
 
     #[test]
     fn twenty_nodes_shrink_to_three() {
-        let pauses = [0, 1].map(|seed| pause_while_shrinking(20, seed).unwrap());
-        assert!(pauses.iter().all(|pause| *pause <= 1.0), "{pauses:?}");
+        let pauses = [0, 1, 2].map(|seed| pause_while_shrinking(20, seed).unwrap());
+        println!("{pauses:?} s");
+        assert!(pauses.iter().all(|pause| *pause <= 1.0));
     }
 }

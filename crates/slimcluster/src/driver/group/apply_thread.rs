@@ -261,7 +261,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
 
     fn publish(&self, applier: &mut Applier<O>, mut applied: Applied) {
         if let Some(builds) = &mut applied.builds {
-            self.shared.format.store(Arc::new(KnownFormat { era: builds.era, older: builds.without_format() }));
+            self.shared.format.store(Arc::new(KnownFormat::of(builds)));
             self.shared.change_versions(|known| known.update(std::mem::take(&mut builds.versions)));
         }
         let published = self.shared.applied.borrow().index;

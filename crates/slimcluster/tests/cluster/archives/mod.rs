@@ -106,6 +106,9 @@ impl Archive {
             let memos = self.memos.lock().unwrap().iter().rfind(is_own).unwrap().clone();
             assert_eq!(serde_json::to_value(&**memos.latest().await.unwrap()).unwrap(), expected, "{place}");
         }
+        if let Ok(expected) = fs::read(self.path("secret")) {
+            assert_eq!(cluster.secret("cookies").await.unwrap().as_bytes(), expected, "{place}");
+        }
         let Some(expected) = self.expected("services.json") else { return };
         assert_eq!(services::state(cluster).await, expected, "{place}");
         for round in services::ROUNDS {
@@ -219,7 +222,12 @@ async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
             let notes = archive.notes.lock().unwrap().last().unwrap().clone();
             assert_eq!(serde_json::to_value(&**notes.latest().await.unwrap()).unwrap(), expected);
             kill(joined).await;
-            assert_eq!(archive.version("n2"), FORMAT_RAISED, "{}: the new base needs this version", archive.name);
+            assert_eq!(
+                archive.version("n2"),
+                version.max(FORMAT_RAISED),
+                "{}: the new base needs this version",
+                archive.name
+            );
         }
         kill(nodes).await;
     })

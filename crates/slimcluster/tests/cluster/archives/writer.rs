@@ -53,7 +53,7 @@ async fn main() {
     }
     save("memos.json", &serde_json::to_vec(&**all[0].latest().await.unwrap()).unwrap());
 
-    nodes[0].0.use_format_6().await.unwrap();
+    save("secret", nodes[0].0.secret("cookies").await.unwrap().as_bytes());
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());
     save("backup", &services::call(&nodes[0].0, "GET", "/admin/backup", String::new()).await);

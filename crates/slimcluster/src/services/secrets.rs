@@ -1,0 +1,112 @@
+//! Random secrets that are equal on all nodes.
+
+use std::io::{self, ErrorKind};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rand::TryRng as _;
+use rand::rngs::SysRng;
+use slimcluster_core::coordination::{Command, Coordination, Hidden, Reply, SECRETS_MAX};
+use slimcluster_core::format::FORMAT_SECRETS;
+
+use crate::discovery::BoxFuture;
+use crate::error::{ReadError, Refused, SubmitError};
+use crate::{Cluster, Result};
+
+/// Enough for the keys of the crate `cookie`, which axum, actix-web and Rocket use.
+const SECRET_BYTES: usize = 64;
+const NAME_BYTES_MAX: usize = 256;
+const TRY_EVERY: Duration = Duration::from_millis(50);
+/// A node that has just started looks like an older one until it has announced its build.
+const OLDER_NODES_WAIT: Duration = Duration::from_secs(10);
+
+/// 64 random bytes from [`Cluster::secret`]. `Debug` does not show them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Secret(Hidden);
+
+impl Secret {
+    /// The 64 bytes. For a shorter key, take the first ones.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0.0
+    }
+}
+
+impl Cluster {
+    /// Returns the secret of this name, which is equal on all nodes. Use it to sign cookies and tokens, so that a login
+    /// holds on every node. The first call in the cluster creates it. To replace a secret, take a new name.
+    ///
+    /// ```no_run
+    /// # async fn example(cluster: slimcluster::Cluster) -> slimcluster::Result<()> {
+    /// let secret = cluster.secret("cookies").await?;
+    /// let key: &[u8] = secret.as_bytes();
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// A secret survives restarts, a change of the cluster's key, and a restore. Only the data directories and the
+    /// backups contain it. The first secret ends the way back to release 0.1.4.
+    ///
+    /// The call waits for a majority without a limit. Attach all databases, queues and state machines before it.
+    ///
+    /// # Errors
+    /// [`Refused::Unreadable`] names the nodes of an older release. [`Error::Io`](crate::Error::Io) says that the name
+    /// does not have 1 to 256 bytes, or that the cluster has 1,024 secrets. Or the node has no consensus, or stops.
+    pub async fn secret(&self, name: &str) -> Result<Secret> {
+        self.secret_boxed(name).await
+    }
+
+    fn secret_boxed<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Secret>> {
+        Box::pin(async move {
+            if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+                let text = format!("the name of a secret has {} bytes: give it 1 to {NAME_BYTES_MAX}", name.len());
+                return Err(io::Error::new(ErrorKind::InvalidInput, text).into());
+            }
+            let state = self.coordination()?;
+            let find = |state: &Coordination| state.secret(name).cloned();
+            let mut refused_since = None;
+            loop {
+                // A secret never changes, so a local read suffices. A node must catch up before it may miss one.
+                let found = match state.read_applied(find)? {
+                    None => state.read(find).await,
+                    found => Ok(found),
+                };
+                let created = match found {
+                    Ok(Some(value)) => return Ok(Secret(value)),
+                    Ok(None) => match self.use_format(FORMAT_SECRETS).await {
+                        Ok(()) => state.submit(Command::KeepSecret { name: name.to_owned(), value: random()? }).await,
+                        Err(refused) => Err(SubmitError::NotCommitted(refused)),
+                    },
+                    Err(ReadError::NoLeader { .. } | ReadError::Behind | ReadError::Overloaded) => Ok(Reply::Busy),
+                    Err(error) => return Err(error.into()),
+                };
+                match created {
+                    Ok(Reply::Full) => {
+                        let text = format!(
+                            "{name:?} is refused: a cluster has at most {SECRETS_MAX} secrets; derive keys from one"
+                        );
+                        return Err(io::Error::new(ErrorKind::QuotaExceeded, text).into());
+                    }
+                    Err(error) if !may_pass(&error, &mut refused_since) => return Err(error.into()),
+                    _ => tokio::time::sleep(TRY_EVERY).await,
+                }
+            }
+        })
+    }
+}
+
+fn may_pass(error: &SubmitError, refused_since: &mut Option<Instant>) -> bool {
+    match error {
+        SubmitError::NotCommitted(Refused::Unreadable { .. }) => {
+            refused_since.get_or_insert_with(Instant::now).elapsed() < OLDER_NODES_WAIT
+        }
+        SubmitError::NotCommitted(Refused::NoLeader { .. } | Refused::Overloaded) | SubmitError::Unknown { .. } => true,
+        _ => false,
+    }
+}
+
+fn random() -> io::Result<Hidden> {
+    let mut bytes = vec![0; SECRET_BYTES];
+    SysRng.try_fill_bytes(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(Hidden(Bytes::from(bytes)))
+}

@@ -1,0 +1,135 @@
+//! Live feeds: queries that run again after the commits of all nodes.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use slimcluster::discovery::BoxFuture;
+use slimcluster_pages::Instant;
+use tokio::time::Sleep;
+
+use crate::address::Reads;
+use crate::replica::{Replica, lock};
+use crate::{Commits, DatabaseFile};
+
+/// The time between the useless queries of all feeds together. A semaphore would not do: a feed with a slow client is
+/// not polled, and would keep its permit.
+const SPACING: Duration = Duration::from_millis(3);
+/// With more feeds, the spacing shrinks, so that each has its turn within this time.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+/// After this much silence, a feed checks that its node still follows the cluster.
+const CHECK_AFTER: Duration = Duration::from_secs(3);
+
+/// The state that the feeds of one database share. Each has a clone.
+#[derive(Clone, Default)]
+pub(crate) struct Feeds(Arc<Mutex<Times>>);
+
+#[derive(Default)]
+struct Times {
+    last_turn: Instant,
+    caught_up: Instant,
+}
+
+/// The waits of one feed.
+struct Waits {
+    replica: Arc<Replica>,
+    reads: Reads,
+    commits: Commits,
+    feeds: Feeds,
+}
+
+impl DatabaseFile {
+    /// A stream of the rows whose id is above `after`: first the present ones, and then those that any copy adds.
+    ///
+    /// `query` gets the last id, and returns the next rows with their ids. It runs again after each commit:
+    /// `SELECT id, item FROM orders WHERE id > ? ORDER BY id LIMIT 100`. The ids must rise with each insert, so use
+    /// `AUTOINCREMENT` if you delete rows.
+    ///
+    /// The stream ends after an error of `query`, when the node stops, and within about 10 s after the node has lost
+    /// its cluster, unless this handle is [local](DatabaseFile::local). A client then continues with its last id, on
+    /// any node.
+    ///
+    /// Feeds that a commit has woken in vain take turns, so that they do not slow the writes down. With hundreds of
+    /// feeds, a row can then be up to a second late.
+    pub fn feed<T, E, F>(
+        &self,
+        after: i64,
+        query: impl FnMut(i64) -> F + Send + 'static,
+    ) -> BoxStream<'static, Result<(i64, T), E>>
+    where
+        T: Send + 'static,
+        E: Send + 'static,
+        F: Future<Output = Result<Vec<(i64, T)>, E>> + Send + 'static,
+    {
+        let replica = Arc::clone(&self.replica);
+        let waits = Waits { feeds: replica.feeds.clone(), replica, reads: self.reads, commits: self.commits() };
+        let batches = stream::try_unfold((waits, query, after), |(mut waits, mut query, after)| async move {
+            let mut was_woken = false;
+            loop {
+                let mut rows = query(after).await?;
+                // A query that ignores its parameter must not repeat its rows endlessly.
+                rows.retain(|(id, _)| *id > after);
+                if let Some(last) = rows.iter().map(|(id, _)| *id).max() {
+                    return Ok(Some((stream::iter(rows).map(Ok), (waits, query, last))));
+                }
+                if !waits.next_commit(was_woken).await {
+                    return Ok::<_, E>(None);
+                }
+                was_woken = true;
+            }
+        });
+        batches.try_flatten().take_until(self.replica.cluster().stopping()).boxed()
+    }
+}
+
+impl Waits {
+    /// Returns false if the feed must end.
+    fn next_commit(&mut self, was_woken_in_vain: bool) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            // The pause comes first, so that a commit after a quiet time is not delayed.
+            if was_woken_in_vain {
+                self.sleep(self.take_turn()).await;
+            }
+            loop {
+                let silence = self.sleep(CHECK_AFTER);
+                tokio::select! {
+                    biased;
+                    changed = self.commits.changed() => return changed.is_ok(),
+                    () = silence => if !self.follows_cluster().await {
+                        return false;
+                    }
+                }
+            }
+        })
+    }
+
+    /// Returns the time until that turn.
+    fn take_turn(&self) -> Duration {
+        let now = self.replica.now();
+        let spacing = SPACING.min(DELAY_MAX / Arc::strong_count(&self.feeds.0) as u32);
+        let mut times = lock(&self.feeds.0);
+        times.last_turn = times.last_turn.clamp(now, now + DELAY_MAX) + spacing;
+        times.last_turn.since(now)
+    }
+
+    /// A load balancer leaves open connections alone, so only the end of its feed moves a client to another node.
+    async fn follows_cluster(&self) -> bool {
+        let now = self.replica.now();
+        if self.reads == Reads::Local || now.since(lock(&self.feeds.0).caught_up) < CHECK_AFTER {
+            return true;
+        }
+        let replica = Arc::clone(&self.replica);
+        let caught_up = self.replica.background.run(async move { replica.catch_up(Reads::Linearizable).await }).await;
+        let follows = matches!(caught_up, Ok(Ok(())));
+        if follows {
+            lock(&self.feeds.0).caught_up = now;
+        }
+        follows
+    }
+
+    /// The caller's executor may have no timers.
+    fn sleep(&self, time: Duration) -> Sleep {
+        let _timers = self.replica.background.runtime.enter();
+        tokio::time::sleep(time)
+    }
+}

@@ -1,0 +1,111 @@
+//! The things that a program expects of a local file in WAL mode.
+
+use super::*;
+
+#[tokio::test]
+async fn every_connection_answers_like_a_file_in_wal_mode() {
+    let folder = tempfile::tempdir().unwrap();
+    let copies = copies(1).await;
+    let answers = |address: String| {
+        let [first, second] = [(); 2].map(|()| Connection::open(&address).unwrap());
+        assert_eq!(one::<String>(&first, "PRAGMA journal_mode = WAL"), "wal");
+        run(&first, &fill(1));
+        let questions = [
+            "PRAGMA journal_mode",
+            "SELECT * FROM pragma_journal_mode",
+            "PRAGMA wal_checkpoint(TRUNCATE)",
+            "PRAGMA main.wal_checkpoint",
+            "PRAGMA wal_autocheckpoint = 7",
+            "PRAGMA journal_size_limit = 9",
+            "PRAGMA locking_mode",
+            "PRAGMA page_count",
+        ];
+        questions.map(|sql| second.query_row(sql, (), |row| Ok(format!("{row:?}"))).unwrap())
+    };
+    assert_eq!(answers(copies[0].uri()), answers(folder.path().join("local").display().to_string()));
+}
+
+#[tokio::test]
+async fn a_text_that_sqlite_owns_stays_as_it_is() {
+    let copies = copies(1).await;
+    let db = connect(&copies[0]);
+    run(&db, "PRAGMA encoding = 'UTF-16le'; CREATE TABLE t (a)");
+    assert_eq!(one::<String>(&db, "PRAGMA journal_mode = WAL"), "delete");
+}
+
+#[tokio::test]
+async fn the_folder_takes_files_but_no_local_database_takes_the_place_of_the_shared_one() {
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join("my däta?#%41");
+    let copies = copies_in(1, &data).await;
+    let db = connect(&copies[0]);
+    run(&db, &fill(1));
+    let path: String = one(&db, "SELECT file FROM pragma_database_list");
+    assert_eq!(Path::new(&path).parent(), Some(&*data.join("0/files")));
+    assert_eq!(copies[0].folder(), data.join("0/files"));
+    db.execute("VACUUM INTO ?", [format!("{path}.bak")]).unwrap();
+    assert_eq!(count(&Connection::open(format!("{path}.bak")).unwrap()), 1);
+    assert!(Connection::open(&path).is_err());
+    assert!(Connection::open(copies[0].uri().split_once('?').unwrap().0).is_err());
+
+    let id = Path::new(&path).file_stem().unwrap().display();
+    assert_eq!(count(&Connection::open(format!("file:/slimcluster-vfs/{id}?vfs=slimcluster")).unwrap()), 1);
+}
+
+#[tokio::test]
+async fn a_failed_temporary_file_fails_the_whole_transaction() {
+    const SORT: &str = "SELECT count(DISTINCT a || a || a) FROM t";
+    let data = tempfile::tempdir().unwrap();
+    let copies = copies_in(1, data.path()).await;
+    let db = connect(&copies[0]);
+    run(&db, &format!("{}; CREATE TABLE steps (a)", fill(1_500)));
+    assert_eq!(one::<i64>(&db, SORT), 1_500);
+    let folder = main_file(data.path(), 0).parent().unwrap().to_owned();
+    for first in ["INSERT INTO steps VALUES ('debit')", "SELECT * FROM steps"] {
+        run(&db, &format!("BEGIN; {first}"));
+        std::fs::rename(&folder, data.path().join("away")).unwrap();
+        let sorted = db.query_row(SORT, (), |_| Ok(()));
+        std::fs::rename(data.path().join("away"), &folder).unwrap();
+        assert!(cause(sorted).is_some());
+        assert_eq!(cause(db.execute_batch("INSERT INTO steps VALUES ('credit')")), Some(Cause::Interrupted));
+        assert!(db.execute_batch("COMMIT").is_err());
+    }
+    assert_eq!(one::<i64>(&db, "SELECT count(*) FROM steps"), 0);
+}
+
+#[tokio::test]
+async fn only_a_changed_table_fails_a_connection_with_the_same_schema() {
+    let copies = copies(1).await;
+    let (db, other) = (connect(&copies[0]), connect(&copies[0]));
+    run(&other, &fill(1));
+    run(&db, "PRAGMA slimcluster_same_schema");
+    count(&db);
+    run(&other, "CREATE TABLE new (a); CREATE INDEX by_a ON t (a); VACUUM");
+    run(&db, "BEGIN; INSERT INTO t SELECT * FROM new; COMMIT");
+    run(&other, "ALTER TABLE new ADD b");
+    assert_eq!(cause(db.execute_batch("SELECT * FROM new")), Some(Cause::Interrupted));
+}
+
+#[tokio::test]
+async fn a_forgotten_transaction_is_no_migration() {
+    let copies = copies_with(2, Options::default().hold_max(Duration::from_secs(2)), |_, node| node).await;
+    let (db, other) = (connect(&copies[0]), connect(&copies[1]));
+    run(&db, "CREATE TABLE t (a)");
+    one::<i64>(&db, "PRAGMA user_version");
+    run(&db, "BEGIN IMMEDIATE; INSERT INTO t VALUES (1)");
+    run(&other, "INSERT INTO t VALUES (2)");
+    one::<i64>(&other, "PRAGMA user_version");
+    assert!(cause(db.execute_batch("COMMIT")).is_some());
+}
+
+#[test]
+fn the_errors_of_sea_orm_have_their_status() {
+    let texts = [
+        "Execution Error: error returned from database: (code: 51210) disk I/O error",
+        "Query Error: error returned from database: (code: 5) database is locked",
+        "Failed to acquire connection from pool: Connection pool timed out",
+        "Execution Error: error returned from database: (code: 2067) UNIQUE constraint failed",
+        "Custom Error: (code: 5)",
+    ];
+    assert_eq!(texts.map(|text| slimcluster_vfs::http_status(&std::io::Error::other(text))), [504, 503, 503, 500, 500]);
+}
