@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::System;
 use crate::cluster::{Cluster, Result, status, until};
+use crate::counts::{self, Counter};
 use crate::growth::{self, COMMANDS_PER_GIB};
 use crate::load::{Client as _, KEYS, Put, Workload};
 use crate::node::Layout;
@@ -37,6 +38,9 @@ pub struct Plan {
     /// Leaves out all other systems.
     #[arg(long, value_delimiter = ',')]
     only: Vec<System>,
+    /// Also counts system calls, sleeps and syncs, which lowers the throughput. This needs root and `perf`.
+    #[arg(long)]
+    counts: bool,
 }
 
 impl Plan {
@@ -102,24 +106,31 @@ pub async fn throughput(
         let mut cluster = Cluster::start_as(system, layout).await?;
         if matches!(work, Workload::Get) {
             cluster.measure(256, plan.puts(), 1, is_outside).await?;
-        } else if matches!(system, System::Slimcluster | System::SubmitAll) && layout == Layout::Durable {
+        } else if matches!(system, System::Slimcluster | System::NotInline | System::SubmitAll)
+            && layout == Layout::Durable
+        {
             // A log that has run for a while uses its files again. The ceiling and openraft begin with a complete file.
             growth::write(&cluster, COMMANDS_PER_GIB / 4, 1).await?;
         }
         for &clients in &plan.clients {
             let measure = async |cluster: &mut Cluster| {
                 let (callers, work) = Plan::load(system, clients, work);
-                let before = cluster.total_processor_time()?;
+                let counter = plan.counts.then(Counter::start).transpose()?;
+                let before = counts::processor_time()?;
                 let got = cluster.measure(callers, work, plan.seconds, is_outside).await?;
                 // Both the time and `answered` include the warm-up.
-                let used = cluster.total_processor_time()? - before;
-                Ok(vec![
+                let used = counts::processor_time()? - before;
+                let mut row = vec![
                     ("per_second", got.per_second),
                     ("p50_ms", got.p50_ms),
                     ("p99_ms", got.p99_ms),
                     ("errors", got.errors as f64),
                     ("cpu_us_per_command", used.as_secs_f64() * 1e6 / got.answered as f64),
-                ])
+                ];
+                if let Some(counter) = counter {
+                    row.extend(counter.per_operation(got.answered)?);
+                }
+                Ok(row)
             };
             table.add(clients, system, with_costs(&mut cluster, measure).await?);
         }

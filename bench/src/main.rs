@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod compare;
 mod coordination;
+mod counts;
 mod etcd;
 mod growth;
 mod handover;
@@ -93,6 +94,10 @@ enum Args {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum System {
     Slimcluster,
+    /// SlimCluster, with the default of `StateMachine::INLINE`.
+    NotInline,
+    /// SlimCluster, with leased reads.
+    Leased,
     /// SlimCluster, with many commands per call.
     SubmitAll,
     /// SlimCluster, with queues.
@@ -122,10 +127,10 @@ enum System {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    use System::{Applying, Axum, Ceiling, Etcd, Openraft, Queue, Slimcluster, SubmitAll};
+    use System::{Applying, Axum, Ceiling, Etcd, Leased, NotInline, Openraft, Queue, Slimcluster, SubmitAll};
     match Args::parse() {
         Args::Durable(plan) => {
-            let systems = [Slimcluster, Ceiling, Applying, Openraft, Etcd];
+            let systems = [Slimcluster, NotInline, Ceiling, Applying, Openraft, Etcd];
             throughput(&plan, &systems, Layout::Durable, plan.puts(), false).await
         }
         Args::SubmitAll(plan) => compare::submit_all(plan).await,
@@ -139,7 +144,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             throughput(&plan, &[Slimcluster, Openraft], Layout::OneProcess, plan.puts(), false).await
         }
         Args::Reads(plan) => {
-            throughput(&plan, &[Slimcluster, Openraft, Etcd], Layout::Durable, Workload::Get, false).await
+            throughput(&plan, &[Slimcluster, Leased, Openraft, Etcd], Layout::Durable, Workload::Get, false).await
         }
         Args::Recovery(plan) => compare::recovery(&plan).await,
         Args::Idle(plan) => compare::idle(&plan).await,
@@ -158,8 +163,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Sql(plan) => sql::run(&plan).await,
         Args::Etcd(plan) => etcd::run(&plan),
         Args::Node { system, layout, number, folder } => match system {
-            Slimcluster | SubmitAll => slim::run(layout, number, &folder, false).await,
-            Queue => slim::run(layout, number, &folder, true).await,
+            Slimcluster | NotInline | Leased | SubmitAll | Queue => slim::run(system, layout, number, &folder).await,
             Ceiling => ceiling::run(layout, number, &folder, false).await,
             Applying => ceiling::run(layout, number, &folder, true).await,
             Axum => node::obey(number, ceiling::Plain::default()).await,

@@ -11,6 +11,7 @@ use serde_json::Value;
 use slimcluster::MemoryNetwork;
 use slimcluster::prelude::*;
 
+use crate::System;
 use crate::cluster::until;
 use crate::load::{Client, Put, Store};
 use crate::node::{self, Layout, Node, Order};
@@ -32,20 +33,36 @@ impl StateMachine for Store {
     }
 }
 
+/// One machine that is not `INLINE` moves all machines of its node to the apply thread.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct NotInline;
+
+impl StateMachine for NotInline {
+    type Command = ();
+    type Reply = ();
+
+    fn apply(&mut self, _: &ApplyContext, (): ()) {}
+
+    fn frozen(&self) -> Option<Self> {
+        Some(NotInline)
+    }
+}
+
 #[derive(Clone)]
 struct Slim {
+    system: System,
     cluster: Cluster,
     store: Replicated<Store>,
     jobs: Option<Arc<Jobs>>,
 }
 
-pub async fn run(layout: Layout, number: u16, folder: &Path, has_queues: bool) -> Result<(), Box<dyn Error>> {
+pub async fn run(system: System, layout: Layout, number: u16, folder: &Path) -> Result<(), Box<dyn Error>> {
     let network = MemoryNetwork::new();
     let start = async |number: u16| {
         let builder = Cluster::builder("bench")
             .node_name(format!("n{number}"))
             .seeds((1..=3).map(|number| node::peer_address(number).to_string()))
-            .consensus(Raft::nodes(3));
+            .consensus(if system == System::Leased { Raft::nodes(3).leases(0.1) } else { Raft::nodes(3) });
         let port = node::peer_address(number).port();
         let host = node::peer_address(number).ip();
         let builder = match layout {
@@ -59,8 +76,11 @@ pub async fn run(layout: Layout, number: u16, folder: &Path, has_queues: bool) -
             Layout::OneProcess => builder.transport(network.port(port)).storage(Memory),
         };
         let cluster = builder.start().await?;
-        let jobs = if has_queues { Some(Arc::new(Jobs::attach(&cluster).await?)) } else { None };
-        Ok::<_, Box<dyn Error>>(Slim { store: cluster.replicate("store").await?, cluster, jobs })
+        if system == System::NotInline {
+            cluster.replicate::<NotInline>("other").await?;
+        }
+        let jobs = if system == System::Queue { Some(Arc::new(Jobs::attach(&cluster).await?)) } else { None };
+        Ok::<_, Box<dyn Error>>(Slim { system, store: cluster.replicate("store").await?, cluster, jobs })
     };
     if layout != Layout::OneProcess {
         return node::obey(number, start(number).await?).await;
@@ -81,7 +101,10 @@ impl Client for Slim {
     }
 
     async fn get(&mut self, key: u32) -> Result<(), String> {
-        self.store.read(|store| store.0.get(&key).cloned()).await.map(drop).map_err(|error| error.to_string())
+        let get = |store: &Store| store.0.get(&key).cloned();
+        let value =
+            if self.system == System::Leased { self.store.read_leased(get).await } else { self.store.read(get).await };
+        value.map(drop).map_err(|error| error.to_string())
     }
 }
 

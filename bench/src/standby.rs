@@ -1,4 +1,5 @@
-//! Starts PostgreSQL with one synchronous standby. `bench/vfs` includes this file, too.
+//! Starts PostgreSQL with two standbys, of which any one must confirm a commit. Like three nodes, it then survives the
+//! loss of one host. `bench/vfs` includes this file, too.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -9,13 +10,15 @@ use crate::cluster::Result;
 use crate::hosts;
 use crate::servers::{Servers, write_secret};
 
-/// The defaults `fsync = on` and `synchronous_commit = on` stay: a commit waits for the disks of both servers.
+/// The defaults `fsync = on` and `synchronous_commit = on` stay: a commit waits for the disks of two servers.
 const SETTINGS: &str = "
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
-shared_buffers = 512MB
+shared_buffers = 2GB
 max_wal_size = 4GB
 jit = off
+synchronous_standby_names = 'ANY 1 (*)'
+wal_keep_size = 4GB
 ";
 
 /// The folder with the programs of the newest installed version.
@@ -26,7 +29,7 @@ pub fn programs() -> Result<PathBuf> {
 }
 
 /// `settings` are further lines of `postgresql.conf`. The user is `bench`, with the servers' secret as its password.
-pub async fn start([port, standby_port]: [u16; 2], settings: &str) -> Result<Servers> {
+pub async fn start([port, standby_ports @ ..]: [u16; 3], settings: &str) -> Result<Servers> {
     // SIGQUIT is the immediate shutdown of PostgreSQL.
     let mut servers = Servers::new("QUIT")?;
     let (programs, folder, secret) = (programs()?, servers.folder.clone(), servers.secret.clone());
@@ -52,13 +55,16 @@ pub async fn start([port, standby_port]: [u16; 2], settings: &str) -> Result<Ser
     run(program("initdb", "-D primary -U bench --auth scram-sha-256 --pwfile password"))?;
     fs::write(folder.join("primary/postgresql.conf"), [SETTINGS, settings].concat())?;
     fs::write(folder.join("primary/pg_hba.conf"), "host all,replication all samenet scram-sha-256\n")?;
-    let primary = format!("-D primary -h {address} -p {port} -c synchronous_standby_names=*");
+    let primary = format!("-D primary -h {address} -p {port}");
     servers.start("primary", &mut program("postgres", &primary))?;
     servers.until(async || expect_row("SELECT 1")).await?;
-    run(program("pg_basebackup", &format!("-D standby -h {address} -p {port} -U bench -R -c fast")))?;
-    servers.start("standby", &mut program_on(1, "postgres", &format!("-D standby -p {standby_port}")))?;
-    let standby = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' AND state = 'streaming'";
-    servers.until(async || expect_row(standby)).await?;
+    for (host, standby_port) in (1..).zip(standby_ports) {
+        let name = format!("standby-{host}");
+        run(program("pg_basebackup", &format!("-D {name} -h {address} -p {port} -U bench -R -c fast --no-sync")))?;
+        servers.start(&name, &mut program_on(host, "postgres", &format!("-D {name} -p {standby_port}")))?;
+    }
+    let both = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming' OFFSET 1";
+    servers.until(async || expect_row(both)).await?;
     Ok(servers)
 }
 

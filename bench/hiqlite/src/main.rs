@@ -1,14 +1,22 @@
-//! One node of hiqlite for the case `sql`. The benchmark starts it with a number and a folder, and directs it like its
-//! other nodes.
+//! One node of hiqlite for `bench sql` and for the row `mixed` of `bench/vfs`. The benchmark starts it with a number
+//! and a folder, and directs it like its other nodes.
 
+#[expect(dead_code, reason = "the benchmark uses the rest")]
+#[path = "../../src/hosts.rs"]
+mod hosts;
 #[expect(dead_code, reason = "the benchmark uses the rest")]
 #[path = "../../src/load.rs"]
 mod load;
 #[expect(dead_code, reason = "the benchmark uses the rest")]
 #[path = "../../src/sql/schema.rs"]
 mod schema;
+mod service;
+#[expect(dead_code, reason = "the benchmark uses the rest")]
+#[path = "../../vfs/src/shop.rs"]
+mod shop;
 
 use std::error::Error;
+use std::path::PathBuf;
 
 use hiqlite::{LogSync, Node, NodeConfig};
 use serde::Deserialize;
@@ -22,6 +30,10 @@ use load::{Client, Put, Workload};
 enum Order {
     AreYouLeader,
     Load { clients: usize, work: Workload, seconds: u64 },
+    Describe,
+    Connect {},
+    Execute(String),
+    Serve { socket: PathBuf },
 }
 
 #[derive(Clone)]
@@ -36,20 +48,29 @@ impl Client for Inserter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [number, folder] = args.as_slice() else { return Err("a number and a folder are required".into()) };
+    let [number, folder, flags @ ..] = args.as_slice() else { return Err("a number and a folder are required".into()) };
     let node_id = number.parse()?;
     std::fs::create_dir_all(folder)?;
-    let client = hiqlite::start_node(config(node_id, folder)).await?;
+    let mut config = config(node_id, folder);
+    if flags != ["--no-sync"] {
+        config.wal_sync = LogSync::Immediate;
+    }
+    let client = hiqlite::start_node(config).await?;
 
     let (mut orders, mut has_table) = (BufReader::new(tokio::io::stdin()).lines(), false);
     while let Some(line) = orders.next_line().await? {
+        let metrics = client.metrics_db().await?;
+        let is_leader = metrics.current_leader == Some(node_id);
+        // The first node leads alone until the others have joined, and would need no second disk.
+        let is_healthy = metrics.membership_config.membership().voter_ids().count() == 3;
         let answer = match serde_json::from_str(&line)? {
-            // The first node leads alone until the others have joined, and would need no second disk.
-            Order::AreYouLeader => {
-                let metrics = client.metrics_db().await?;
-                let members = metrics.membership_config.membership();
-                json!(metrics.current_leader == Some(node_id) && members.voter_ids().count() == 3)
+            Order::AreYouLeader => json!(is_leader && is_healthy),
+            Order::Describe => {
+                json!({ "is_healthy": is_healthy, "is_leader": is_leader, "term": metrics.current_term })
             }
+            Order::Connect {} => json!(()),
+            Order::Execute(sql) => json!(client.batch(sql).await?.into_iter().try_for_each(|done| done.map(drop))?),
+            Order::Serve { socket } => json!(service::start(&socket, client.clone())?),
             Order::Load { clients, work, seconds } => {
                 if !std::mem::replace(&mut has_table, true) {
                     client.execute(schema::CREATE, Vec::new()).await?;
@@ -62,17 +83,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The defaults of hiqlite, except that it syncs its log before it answers.
 fn config(node_id: u64, folder: &str) -> NodeConfig {
-    let address = |port: u64| format!("127.0.0.1:{port}");
-    let node = |id| Node { id, addr_raft: address(23_700 + id), addr_api: address(23_710 + id) };
+    let host = |id: u64| hosts::address(id as u16 - 1).to_string();
+    let address = |id, ports: u64| format!("{}:{}", host(id), ports + id);
+    let node = |id| Node { id, addr_raft: address(id, 23_700), addr_api: address(id, 23_710) };
     NodeConfig {
         node_id,
         nodes: (1..=3).map(node).collect(),
-        listen_addr_api: "127.0.0.1".into(),
-        listen_addr_raft: "127.0.0.1".into(),
+        listen_addr_api: host(node_id).into(),
+        listen_addr_raft: host(node_id).into(),
         data_dir: folder.to_owned().into(),
-        wal_sync: LogSync::Immediate,
+        // The other systems have as many connections, and copy no whole database during a measurement.
+        read_pool_size: 30,
+        raft_config: NodeConfig::default_raft_config(1_000_000),
         secret_raft: "only for the benchmark".to_owned(),
         secret_api: "only for the benchmark".to_owned(),
         ..NodeConfig::default()

@@ -1,30 +1,43 @@
-//! One connection to each peer, which carries one request at a time: a length, then the message in `postcard`'s format.
+//! One connection for each client of a peer. A frame is a length, then the message in `postcard`'s format.
+//!
+//! Replication is pipelined: the leader sends further entries before it has the answer to the last ones.
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::OnceLock;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
+};
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{BasicNode, OptionalSend};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{NO_SNAPSHOTS, Raft, Types};
 
 type RpcError = RPCError<Types>;
+type Connection = (BufReader<OwnedReadHalf>, OwnedWriteHalf);
+type Answers<'a> = BoxStream<'a, Result<StreamAppendResult<Types>, RpcError>>;
 
 /// Nodes in one process call each other directly.
 pub static LOCAL: OnceLock<[Raft; 3]> = OnceLock::new();
 
+/// The first frame of a connection.
 #[derive(Serialize, Deserialize)]
-enum Request {
-    Append(AppendEntriesRequest<Types>),
+enum Opening {
+    /// All further frames are requests to append.
+    Append,
     Vote(VoteRequest<Types>),
 }
 
@@ -34,30 +47,69 @@ impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, node: &BasicNode) -> Peer {
-        Peer { address: node.addr.clone(), connection: None, local: LOCAL.get().map(|nodes| &nodes[id as usize - 1]) }
+        Peer { address: node.addr.clone(), idle: None, local: LOCAL.get().map(|nodes| &nodes[id as usize - 1]) }
     }
 }
 
 pub struct Peer {
     address: String,
     local: Option<&'static Raft>,
-    connection: Option<BufReader<TcpStream>>,
+    /// Each heartbeat and each round of reads is a stream of one request, and must not pay for a new connection.
+    idle: Option<Connection>,
 }
 
 impl Peer {
-    async fn ask<A: DeserializeOwned>(&mut self, request: Request) -> Result<A, RpcError> {
-        // Take the connection out, so that a failed or cancelled request closes it.
-        let mut connection = match self.connection.take() {
+    async fn connect(&self, opening: Opening) -> Result<Connection, RpcError> {
+        let stream = TcpStream::connect(&self.address).await.map_err(|error| Unreachable::new(&error))?;
+        let mut connection = split(stream).map_err(failed)?;
+        write(&mut connection.1, &opening).await.map_err(failed)?;
+        Ok(connection)
+    }
+
+    async fn take_connection(&mut self) -> Result<Connection, RpcError> {
+        match self.idle.take() {
+            Some(connection) => Ok(connection),
+            None => self.connect(Opening::Append).await,
+        }
+    }
+}
+
+/// One stream of requests on a connection.
+struct Pipeline<'a, S> {
+    peer: &'a mut Peer,
+    requests: stream::Fuse<S>,
+    /// The peer has the connection while no answer is due. So a stream that is dropped earlier closes it.
+    busy: Option<Connection>,
+    unanswered: usize,
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
+    async fn next_answer(mut self) -> Result<Option<(StreamAppendResult<Types>, Self)>, RpcError> {
+        let (mut reader, mut writer) = match self.busy.take() {
             Some(connection) => connection,
-            None => connect(&self.address).await.map_err(|error| Unreachable::new(&error))?,
+            None => {
+                let Some(request) = self.requests.next().await else { return Ok(None) };
+                let mut connection = self.peer.take_connection().await?;
+                write(&mut connection.1, &request).await.map_err(failed)?;
+                self.unanswered = 1;
+                connection
+            }
         };
-        let answer = async {
-            write(&mut connection, &request).await?;
-            read(&mut connection).await
+        let answer: StreamAppendResult<Types> = {
+            let mut answer = pin!(read(&mut reader));
+            loop {
+                tokio::select! {
+                    answer = &mut answer => break answer.map_err(failed)?,
+                    Some(request) = self.requests.next() => write(&mut writer, &request).await.map_err(failed)?,
+                }
+                self.unanswered += 1;
+            }
         };
-        let answer = answer.await.map_err(|error: io::Error| NetworkError::new(&error))?;
-        self.connection = Some(connection);
-        Ok(answer)
+        self.unanswered -= 1;
+        // A follower ends its stream after a refusal.
+        let place = if self.unanswered == 0 && answer.is_ok() { &mut self.peer.idle } else { &mut self.busy };
+        *place = Some((reader, writer));
+        Ok(Some((answer, self)))
     }
 }
 
@@ -67,18 +119,31 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RpcError> {
-        match self.local {
-            Some(raft) => Ok(raft.append_entries(request).await.map_err(|error| Unreachable::new(&error))?),
-            None => self.ask(Request::Append(request)).await,
-        }
+        let answer = self.stream_append(stream::iter([request]), option).await?.next().await;
+        Ok(answer.ok_or_else(|| failed(io::ErrorKind::UnexpectedEof.into()))??.into())
+    }
+
+    fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
+        &'s mut self,
+        requests: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, Result<Answers<'s>, RpcError>> {
+        let answers = match self.local {
+            Some(raft) => raft.stream_append(requests).map(|it| it.map_err(|it| Unreachable::new(&it).into())).boxed(),
+            None => {
+                let pipeline = Pipeline { peer: self, requests: requests.fuse(), busy: None, unanswered: 0 };
+                stream::try_unfold(pipeline, Pipeline::next_answer).boxed()
+            }
+        };
+        Box::pin(std::future::ready(Ok(answers)))
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RpcError> {
         match self.local {
             Some(raft) => Ok(raft.vote(request).await.map_err(|error| Unreachable::new(&error))?),
-            None => self.ask(Request::Vote(request)).await,
+            None => read(&mut self.connect(Opening::Vote(request)).await?.0).await.map_err(failed),
         }
     }
 
@@ -101,30 +166,36 @@ pub async fn serve(address: SocketAddr, raft: Raft) {
 }
 
 async fn answer(stream: TcpStream, raft: Raft) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    stream.set_nodelay(true)?;
-    let mut connection = BufReader::new(stream);
-    loop {
-        match read(&mut connection).await? {
-            Request::Append(request) => write(&mut connection, &raft.append_entries(request).await?).await?,
-            Request::Vote(request) => write(&mut connection, &raft.vote(request).await?).await?,
-        }
+    let (mut reader, mut writer) = split(stream)?;
+    if let Opening::Vote(request) = read(&mut reader).await? {
+        return Ok(write(&mut writer, &raft.vote(request).await?).await?);
     }
+    let requests = stream::unfold(reader, |mut reader| async { Some((read(&mut reader).await.ok()?, reader)) });
+    let mut answers = pin!(raft.stream_append(requests));
+    while let Some(answer) = answers.next().await {
+        write(&mut writer, &answer?).await?;
+    }
+    Ok(())
 }
 
-async fn connect(address: &str) -> io::Result<BufReader<TcpStream>> {
-    let stream = TcpStream::connect(address).await?;
+fn split(stream: TcpStream) -> io::Result<Connection> {
     stream.set_nodelay(true)?;
-    Ok(BufReader::new(stream))
+    let (reader, writer) = stream.into_split();
+    Ok((BufReader::new(reader), writer))
 }
 
-async fn write(connection: &mut BufReader<TcpStream>, message: &impl Serialize) -> io::Result<()> {
+fn failed(error: io::Error) -> RpcError {
+    NetworkError::new(&error).into()
+}
+
+async fn write(connection: &mut OwnedWriteHalf, message: &impl Serialize) -> io::Result<()> {
     let mut frame = postcard::to_extend(message, vec![0; 4]).map_err(io::Error::other)?;
     let length = frame.len() as u32 - 4;
     frame[..4].copy_from_slice(&length.to_le_bytes());
     connection.write_all(&frame).await
 }
 
-async fn read<A: DeserializeOwned>(connection: &mut BufReader<TcpStream>) -> io::Result<A> {
+async fn read<A: DeserializeOwned>(connection: &mut BufReader<OwnedReadHalf>) -> io::Result<A> {
     let mut bytes = vec![0; connection.read_u32_le().await? as usize];
     connection.read_exact(&mut bytes).await?;
     postcard::from_bytes(&bytes).map_err(io::Error::other)

@@ -34,7 +34,7 @@ pub struct Postgresql(Servers);
 
 impl Postgresql {
     pub async fn start() -> Result<Postgresql> {
-        let servers = standby::start([1, 2].map(|number| client_address(number).port()), SETTINGS).await?;
+        let servers = standby::start([1, 2, 3].map(|number| client_address(number).port()), SETTINGS).await?;
         connect(&servers.secret).await?.batch_execute(TABLE).await?;
         Ok(Postgresql(servers))
     }

@@ -11,11 +11,11 @@ use serde::de::DeserializeOwned;
 use crate::load::{CREATE_EVENTS, Workload};
 use crate::node::{OTHER_DATABASE, Order, State};
 use crate::servers::{Servers, empty_folder};
-use crate::{hosts, standby};
+use crate::{Plan, hosts, standby};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-const POSTGRESQL_PORTS: [u16; 2] = [23_741, 23_742];
+const POSTGRESQL_PORTS: [u16; 3] = [23_741, 23_742, 23_743];
 const POSTGRESQL_SETTINGS: &str = "
 max_connections = 300
 plan_cache_mode = force_generic_plan
@@ -27,9 +27,15 @@ pub enum System {
     Leader,
     /// slimcluster-vfs, with the clients on a follower.
     Follower,
-    /// slimcluster-vfs with its layer, in the row `service`.
+    /// slimcluster-vfs with its layer, in the rows `service` and `mixed`.
     Layer,
-    /// PostgreSQL with a synchronous standby, over TCP.
+    /// An earlier release, with its layer or with the clients on its leader.
+    Earlier,
+    /// hiqlite, which syncs its log before it answers.
+    Hiqlite,
+    /// hiqlite with its default: a sync every 200 ms.
+    HiqliteNoSync,
+    /// PostgreSQL with two standbys, over TCP.
     Postgresql,
     /// A plain SQLite file in WAL mode, with synchronous=FULL.
     File,
@@ -41,6 +47,9 @@ impl System {
             System::Leader => "leader",
             System::Follower => "follower",
             System::Layer => "layer",
+            System::Earlier => "earlier release",
+            System::Hiqlite => "hiqlite",
+            System::HiqliteNoSync => "hiqlite, no sync",
             System::Postgresql => "postgresql",
             System::File => "file",
         }
@@ -59,10 +68,11 @@ pub struct Cluster {
 
 impl Cluster {
     /// Each copy then has one connection, and the table `events` exists.
-    pub async fn start(system: System) -> Result<Cluster> {
+    pub async fn start(plan: &Plan, system: System) -> Result<Cluster> {
         let mut cluster = Cluster { copies: Vec::new(), term: None, folder: empty_folder()?, postgresql: None };
         let url = match system {
-            System::Leader | System::Follower | System::Layer => None,
+            System::Leader | System::Follower | System::Layer | System::Earlier => None,
+            System::Hiqlite | System::HiqliteNoSync => None,
             System::File => Some(format!("sqlite:{}", cluster.folder.join("plain.db").display())),
             System::Postgresql => {
                 let servers = cluster.postgresql.insert(standby::start(POSTGRESQL_PORTS, POSTGRESQL_SETTINGS).await?);
@@ -74,8 +84,9 @@ impl Cluster {
                 ))
             }
         };
+        let program = plan.program(system).ok_or("the program of this system is missing")?;
         for number in 0..3 {
-            cluster.copies.push(Process::start(number, &cluster.folder, url.as_deref())?);
+            cluster.copies.push(Process::start(system, &program, number, &cluster.folder, url.as_deref())?);
         }
         if url.is_none() {
             let leader = cluster.find_leader().await?;
@@ -140,9 +151,20 @@ pub struct Process {
 }
 
 impl Process {
-    fn start(number: u16, folder: &Path, other_database: Option<&str>) -> Result<Process> {
-        let mut command = hosts::command(number, &std::env::current_exe()?, None);
-        command.args(["--node", &number.to_string(), "--data"]).arg(folder.join(number.to_string()));
+    fn start(
+        system: System,
+        program: &Path,
+        number: u16,
+        folder: &Path,
+        other_database: Option<&str>,
+    ) -> Result<Process> {
+        let mut command = hosts::command(number, program, None);
+        let data = folder.join(number.to_string());
+        match system {
+            System::Hiqlite => command.arg((number + 1).to_string()).arg(data),
+            System::HiqliteNoSync => command.arg((number + 1).to_string()).arg(data).arg("--no-sync"),
+            _ => command.args(["--node", &number.to_string(), "--data"]).arg(data),
+        };
         command.env_remove(OTHER_DATABASE).envs(other_database.map(|url| (OTHER_DATABASE, url)));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let orders = child.stdin.take().expect("the input is piped");

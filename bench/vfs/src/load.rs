@@ -10,6 +10,7 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection, SqliteConnection};
 use tokio::task::JoinSet;
 
 use crate::cluster::Result;
+use crate::table::median;
 
 pub const BODY_BYTES: usize = 256;
 pub const ITEMS: i32 = 100_000;
@@ -160,6 +161,10 @@ impl Client {
         on_either!(self, connection => sqlx::query_scalar(SELECT).bind(id).fetch_one(connection).await)
     }
 
+    async fn scan(&mut self) -> sqlx::Result<()> {
+        on_either!(self, connection => sqlx::query(SCAN).bind(1).fetch_one(connection).await.map(drop))
+    }
+
     async fn repeat(mut self, work: Workload, began: Instant, time: Duration) -> (Client, Samples) {
         let mut samples = Samples::default();
         loop {
@@ -169,7 +174,7 @@ impl Client {
                 Workload::Returning => self.insert(INSERT_RETURNING).await,
                 Workload::Plain => self.transact("BEGIN").await,
                 Workload::Immediate => self.transact("BEGIN IMMEDIATE").await,
-                Workload::Scan => on_either!(&mut self, it => sqlx::query(SCAN).bind(1).fetch_one(it).await.map(drop)),
+                Workload::Scan => self.scan().await,
                 Workload::Query | Workload::LocalQuery => self.query().await.map(drop),
             };
             samples.add(sent, outcome);
@@ -188,4 +193,21 @@ pub async fn run(clients: &mut Vec<Client>, work: Workload, time: Duration) -> S
     let samples: Vec<Samples>;
     (*clients, samples) = tasks.join_all().await.into_iter().unzip();
     samples.into_iter().fold(Samples::default(), Samples::merge)
+}
+
+/// One client inserts into another table, and then the other one scans until its own cache is warm. Returns the
+/// medians of the first and the last scan in µs.
+pub async fn rescan(clients: &mut [Client], time: Duration) -> Result<[f64; 2]> {
+    let [writer, reader] = clients else { return Err("two connections are required".into()) };
+    let (began, mut scans) = (Instant::now(), [const { Vec::new() }; 6]);
+    while began.elapsed() < time {
+        writer.insert(INSERT).await?;
+        for micros in &mut scans {
+            let sent = Instant::now();
+            reader.scan().await?;
+            micros.push(sent.elapsed().as_secs_f64() * 1e6);
+        }
+    }
+    let [first, .., last] = scans.map(median);
+    Ok([first, last])
 }

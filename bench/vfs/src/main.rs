@@ -1,4 +1,4 @@
-//! Measures `slimcluster-vfs` through sqlx, beside PostgreSQL with a synchronous standby and a plain SQLite file.
+//! Measures `slimcluster-vfs` through sqlx, beside PostgreSQL with two standbys, hiqlite and a plain SQLite file.
 //!
 //! ```sh
 //! cargo run --release --manifest-path bench/vfs/Cargo.toml                 # all rows
@@ -6,21 +6,23 @@
 //! ```
 
 mod cluster;
-mod costs;
+#[path = "../../src/counts.rs"]
+mod counts;
 mod goals;
 #[path = "../../src/hosts.rs"]
 mod hosts;
 mod load;
+mod mixed;
 mod node;
 mod requests;
 mod rows;
 #[path = "../../src/servers.rs"]
 mod servers;
 mod service;
+mod shop;
 #[path = "../../src/standby.rs"]
 mod standby;
 #[path = "../../src/table.rs"]
-#[expect(dead_code, reason = "the main benchmark needs more of it")]
 mod table;
 
 use std::path::PathBuf;
@@ -44,9 +46,21 @@ struct Plan {
     #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     connections: Vec<usize>,
-    /// The clients of the row `service`.
+    /// The clients of the rows `service` and `mixed`.
     #[arg(long, default_value_t = requests::CLIENTS)]
     clients: usize,
+    /// The sizes of the data in the row `mixed`.
+    #[arg(long, value_delimiter = ',', default_value = "100,1024", value_parser = value_parser!(u16).range(1..))]
+    mixed_mib: Vec<u16>,
+    /// The program of `bench/hiqlite`. It adds hiqlite to the row `mixed`.
+    #[arg(long)]
+    hiqlite: Option<PathBuf>,
+    /// This benchmark, built in a tree with an earlier release. It adds that release to most rows.
+    #[arg(long)]
+    earlier: Option<PathBuf>,
+    /// Also counts system calls, sleeps and syncs, which lowers the throughput. This needs root and `perf`.
+    #[arg(long)]
+    counts: bool,
     /// The row `large` always has one round.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     rounds: u64,
@@ -69,6 +83,10 @@ struct Plan {
 enum Case {
     /// Requests to three copies of a small service. Run this row under `torture zones`.
     Service,
+    /// The same with 90 % requests that read, and 10 % that write.
+    Mixed,
+    /// A query after the commit of another connection, against the same query without one.
+    Rescan,
     /// Commits on one copy.
     Commits,
     /// Explicit transactions, `RETURNING` and scans on one copy.
@@ -87,7 +105,15 @@ enum Case {
 
 impl Plan {
     fn wants(&self, system: System) -> bool {
-        self.only.is_empty() || self.only.contains(&system)
+        self.program(system).is_some() && (self.only.is_empty() || self.only.contains(&system))
+    }
+
+    fn program(&self, system: System) -> Option<PathBuf> {
+        match system {
+            System::Earlier => self.earlier.clone(),
+            System::Hiqlite | System::HiqliteNoSync => self.hiqlite.clone(),
+            _ => std::env::current_exe().ok(),
+        }
     }
 
     /// The systems alternate, so that a slow minute of the machine affects all of them.
@@ -110,6 +136,8 @@ async fn run(plan: &Plan) -> Result<()> {
         println!("\n## {}\n", format!("{case:?}").to_lowercase());
         match case {
             Case::Service => rows::service(plan, &mut goals).await?,
+            Case::Mixed => mixed::service(plan, &mut goals).await?,
+            Case::Rescan => mixed::rescan(plan, &mut goals).await?,
             Case::Commits => rows::commits(plan, &mut goals).await?,
             Case::Transactions => rows::transactions(plan).await?,
             Case::Spread => rows::spread(plan, &mut goals).await?,

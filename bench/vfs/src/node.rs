@@ -9,7 +9,7 @@ use slimcluster::{Cluster, IpTransport, Raft, Wal};
 
 use crate::cluster::Result;
 use crate::load::{self, Client, Workload};
-use crate::{costs, hosts, service};
+use crate::{hosts, service};
 
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
@@ -27,6 +27,8 @@ pub enum Order {
         work: Workload,
         time: Duration,
     },
+    /// The answer is that of [`load::rescan`].
+    Rescan(Duration),
     Execute(String),
     /// Starts the [`service`].
     Serve {
@@ -39,7 +41,8 @@ pub enum Order {
     Describe,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct State {
     pub is_healthy: bool,
     pub is_leader: bool,
@@ -75,6 +78,7 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
                 json!(())
             }
             Order::Run { work, time } => json!(load::run(&mut clients, work, time).await),
+            Order::Rescan(time) => json!(load::rescan(&mut clients, time).await?),
             Order::Execute(sql) => json!(first?.execute(sql).await?),
             Order::Serve { socket, has_layer } => {
                 json!(service::start(number, &socket, &url, node.as_ref().filter(|_| has_layer)).await?)
@@ -91,7 +95,7 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
                     is_leader: cluster?.is_leader(),
                     term: status.term.0,
                     holds_lock: guard.as_ref().is_some_and(|guard| guard.is_held()),
-                    memory_mib_max: costs::memory_mib_max()?,
+                    memory_mib_max: memory_mib_max()?,
                 })
             }
         };
@@ -110,4 +114,11 @@ async fn start(number: u16, data: &Path) -> Result<Cluster> {
         .allow_insecure()
         .storage(Wal::at(data));
     Ok(builder.start().await?)
+}
+
+/// The largest resident size of this process so far.
+fn memory_mib_max() -> Result<f64> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
+    Ok(kib.ok_or("the system does not say how much memory a process has")?.parse::<f64>()? / 1024.0)
 }

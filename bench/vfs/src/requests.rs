@@ -13,15 +13,15 @@ use crate::load::Samples;
 
 pub const CLIENTS: usize = 30;
 
-/// `request` is a method and a path.
-pub fn run(sockets: &[PathBuf], clients: usize, request: &str, time: Duration) -> Result<Samples> {
-    let request = format!("{request} HTTP/1.1\r\nhost: bench\r\n\r\n");
-    let tasks: JoinSet<_> = (0..clients).map(|first| repeat(sockets.to_vec(), first, request.clone(), time)).collect();
+/// A client draws each request at random from `mix`, which has methods with their paths.
+pub fn run(sockets: &[PathBuf], clients: usize, mix: &[&str], time: Duration) -> Result<Samples> {
+    let mix: Vec<_> = mix.iter().map(|request| format!("{request} HTTP/1.1\r\nhost: bench\r\n\r\n")).collect();
+    let tasks: JoinSet<_> = (0..clients).map(|first| repeat(sockets.to_vec(), first, mix.clone(), time)).collect();
     let results = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(tasks.join_all()));
     results.into_iter().try_fold(Samples::default(), |all, one| Ok(all.merge(one?)))
 }
 
-async fn repeat(sockets: Vec<PathBuf>, first: usize, request: String, time: Duration) -> io::Result<Samples> {
+async fn repeat(sockets: Vec<PathBuf>, first: usize, mix: Vec<String>, time: Duration) -> io::Result<Samples> {
     let mut copies = Vec::new();
     for socket in &sockets {
         copies.push(BufReader::new(UnixStream::connect(socket).await?));
@@ -29,7 +29,7 @@ async fn repeat(sockets: Vec<PathBuf>, first: usize, request: String, time: Dura
     let (began, mut samples) = (Instant::now(), Samples::default());
     for turn in (first..).take_while(|_| began.elapsed() < time) {
         let sent = Instant::now();
-        samples.add(sent, ask(&mut copies[turn % sockets.len()], &request).await);
+        samples.add(sent, ask(&mut copies[turn % sockets.len()], &mix[fastrand::usize(..mix.len())]).await);
     }
     Ok(Samples { time: began.elapsed(), ..samples })
 }

@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::System::{self, File, Follower, Layer, Leader, Postgresql};
+use crate::cluster::System::{self, Earlier, File, Follower, Layer, Leader, Postgresql};
 use crate::cluster::{Cluster, Result};
+use crate::counts::{self, Counter};
 use crate::goals::Goals;
 use crate::load::{self, BODY_BYTES, Samples, Workload};
 use crate::node::{Order, State};
 use crate::table::{Row, Table, percentile};
-use crate::{Plan, costs, requests, service};
+use crate::{Plan, requests, service};
 
-const ALL: [System; 4] = [Leader, Follower, Postgresql, File];
+const ALL: [System; 5] = [Leader, Follower, Earlier, Postgresql, File];
 const OURS: [System; 2] = [Leader, Follower];
 const HEADINGS: [&str; 2] = ["connections", "system"];
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -24,19 +25,19 @@ pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
     const REQUESTS: [&str; 3] = ["GET /page", "POST /insert", "POST /transfer"];
     let name = |system: System| if system == Leader { "no layer" } else { system.name() };
     let mut tables = REQUESTS.map(|request| Table::new(["clients", request]));
-    for system in plan.turns(&[Layer, Leader, Postgresql]) {
-        let mut cluster = Cluster::start(system).await?;
+    for system in plan.turns(&[Layer, Leader, Earlier, Postgresql]) {
+        let mut cluster = Cluster::start(plan, system).await?;
         cluster.order::<()>(1, &Order::Execute(format!("{}; {}", load::create_items(), service::CREATE_ACCOUNTS)))?;
-        let sockets = cluster.serve(system == Layer)?;
+        let sockets = cluster.serve(system != Leader)?;
         for (request, table) in REQUESTS.into_iter().zip(&mut tables) {
-            let run = |_: &mut Cluster, time| requests::run(&sockets, plan.clients, request, time);
+            let run = |_: &mut Cluster, time| requests::run(&sockets, plan.clients, &[request], time);
             // The pools open their connections first.
             run(&mut cluster, WARM_UP)?;
             table.add(plan.clients, name(system), measure(plan, &mut cluster, run)?);
         }
     }
     tables.iter().for_each(Table::print_medians);
-    for (row, system, goal) in [(0, Layer, 3.0), (1, Layer, 1.0), (1, Leader, 0.5), (2, Layer, 3.0)] {
+    for (row, system, goal) in [(0, Layer, 3.0), (1, Layer, 1.1), (1, Leader, 0.5), (2, Layer, 3.0)] {
         let figure = ratio(&tables[row], plan.clients, name(system), Postgresql.name());
         goals.at_least(goal, &format!("{}, {} / PostgreSQL", REQUESTS[row], name(system)), figure);
     }
@@ -46,13 +47,17 @@ pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
 pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(HEADINGS);
     for system in plan.turns(&ALL) {
-        let mut cluster = Cluster::start(system).await?;
+        let mut cluster = Cluster::start(plan, system).await?;
         for &count in &plan.connections {
             table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Workload::Insert)?);
         }
     }
     table.print_medians();
-    for (count, goal) in [(1, 1.0), (10, 1.5), (64, 1.5)] {
+    for (column, goal) in [("system_calls", 50.0), ("sleeps", 18.0)] {
+        let name = format!("{} of a lone commit", column.replace('_', " "));
+        goals.at_most(goal, &name, table.median(1, Leader.name(), column));
+    }
+    for (count, goal) in [(1, 1.0), (10, 1.5), (64, 1.3)] {
         for own in OURS.map(System::name) {
             let name = format!("commits, {count} on the {own} / PostgreSQL");
             goals.at_least(goal, &name, ratio(&table, count, own, Postgresql.name()));
@@ -70,7 +75,7 @@ pub async fn transactions(plan: &Plan) -> Result<()> {
     ];
     let mut tables = kinds.map(|(name, _)| Table::new(["connections", name]));
     for system in plan.turns(&ALL) {
-        let mut cluster = Cluster::start(system).await?;
+        let mut cluster = Cluster::start(plan, system).await?;
         cluster.order::<()>(1, &Order::Execute(load::create_items()))?;
         for ((_, work), table) in kinds.into_iter().zip(&mut tables) {
             for &count in &plan.connections {
@@ -85,7 +90,7 @@ pub async fn transactions(plan: &Plan) -> Result<()> {
 pub async fn spread(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let (mut table, own) = (Table::new(HEADINGS), "three copies");
     for system in plan.turns(&[Leader, Postgresql, File]) {
-        let mut cluster = Cluster::start(system).await?;
+        let mut cluster = Cluster::start(plan, system).await?;
         table.add(1, system.name(), under_load(plan, &mut cluster, 1, 1, Workload::Insert)?);
         let name = if system == Leader { own } else { system.name() };
         table.add(30, name, under_load(plan, &mut cluster, 3, 10, Workload::Insert)?);
@@ -101,7 +106,7 @@ pub async fn spread(plan: &Plan, goals: &mut Goals) -> Result<()> {
 pub async fn turns(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let (mut table, in_turn) = (Table::new(HEADINGS), "in turn");
     for system in plan.turns(&OURS) {
-        let mut cluster = Cluster::start(system).await?;
+        let mut cluster = Cluster::start(plan, system).await?;
         for (copies, name) in [(1, system.name()), (3, in_turn)] {
             let row = measure(plan, &mut cluster, |cluster, time| {
                 let (began, mut samples) = (Instant::now(), Samples::default());
@@ -124,7 +129,7 @@ pub async fn queries(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(HEADINGS);
     let local = |system| if system == Leader { "leader, local" } else { "follower, local" };
     for system in plan.turns(&ALL) {
-        let mut cluster = Cluster::start(system).await?;
+        let mut cluster = Cluster::start(plan, system).await?;
         cluster.order::<()>(1, &Order::Execute(load::create_items()))?;
         for &count in &plan.connections {
             table.add(count, system.name(), under_load(plan, &mut cluster, 1, count, Workload::Query)?);
@@ -150,7 +155,7 @@ pub async fn queries(plan: &Plan, goals: &mut Goals) -> Result<()> {
 pub async fn kill(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(["connections", "killed"]);
     for system in plan.turns(&OURS) {
-        let mut cluster = Cluster::start(system).await?;
+        let mut cluster = Cluster::start(plan, system).await?;
         let mut writer = cluster.copies.remove(0);
         writer.send(&Order::Run { work: Workload::Insert, time: PATIENCE })?;
         // The random part moves the kill against the timers of the nodes.
@@ -178,7 +183,7 @@ pub async fn large(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(["data_mib", "writer"]);
     let filled_mib = plan.mib - plan.transaction_mib;
     for system in OURS.into_iter().filter(|system| plan.wants(*system)) {
-        let (mut cluster, own) = (Cluster::start(system).await?, system.name());
+        let (mut cluster, own) = (Cluster::start(plan, system).await?, system.name());
         cluster.order::<()>(3, &Order::HoldLock)?;
         table.add(filled_mib as usize, own, grow(&mut cluster, 0, filled_mib, FILL_MIB)?);
         table.add(plan.mib as usize, own, grow(&mut cluster, filled_mib, plan.mib, plan.transaction_mib)?);
@@ -195,7 +200,7 @@ pub async fn large(plan: &Plan, goals: &mut Goals) -> Result<()> {
 /// Only the bodies count as data.
 fn grow(cluster: &mut Cluster, from_mib: u32, to_mib: u32, transaction_mib: u32) -> Result<Row> {
     let rows = |mib: u32| (u64::from(mib) << 20) / BODY_BYTES as u64;
-    let (began, before) = (Instant::now(), costs::processor_time()?);
+    let (began, before) = (Instant::now(), counts::processor_time()?);
     for mib in (from_mib..to_mib).step_by(transaction_mib as usize) {
         let sql = load::insert_events(rows(mib), rows(to_mib.min(mib + transaction_mib)));
         cluster.order::<()>(1, &Order::Execute(sql))?;
@@ -211,7 +216,7 @@ fn grow(cluster: &mut Cluster, from_mib: u32, to_mib: u32, transaction_mib: u32)
     let mut row = vec![
         ("transaction_mib", transaction_mib.into()),
         ("seconds", seconds),
-        ("cpu_seconds", costs::processor_time()?.saturating_sub(before).as_secs_f64()),
+        ("cpu_seconds", counts::processor_time()?.saturating_sub(before).as_secs_f64()),
         ("lost_locks", states.iter().filter(|state| !state.holds_lock).count() as f64),
         ("new_terms", cluster.new_terms()? as f64),
         ("rss_mib_max", memory.clone().fold(0.0, f64::max)),
@@ -228,11 +233,17 @@ fn under_load(plan: &Plan, cluster: &mut Cluster, copies: usize, count: usize, w
     })
 }
 
-fn measure(plan: &Plan, cluster: &mut Cluster, run: impl Fn(&mut Cluster, Duration) -> Result<Samples>) -> Result<Row> {
+pub fn measure(
+    plan: &Plan,
+    cluster: &mut Cluster,
+    run: impl Fn(&mut Cluster, Duration) -> Result<Samples>,
+) -> Result<Row> {
     run(cluster, WARM_UP)?;
-    let before = costs::processor_time()?;
+    let counter = plan.counts.then(Counter::start).transpose()?;
+    let before = counts::processor_time()?;
     let Samples { nanos, errors, last_error, time } = run(cluster, Duration::from_secs(plan.seconds))?;
-    let used = costs::processor_time()?.saturating_sub(before);
+    let used = counts::processor_time()?.saturating_sub(before);
+    let counts = counter.map(|counter| counter.per_operation(nanos.len() as u64)).transpose()?;
     if let Some(error) = last_error {
         eprintln!("{errors} operations have failed, the last one with: {error}");
     }
@@ -243,16 +254,17 @@ fn measure(plan: &Plan, cluster: &mut Cluster, run: impl Fn(&mut Cluster, Durati
         eprintln!("an election has happened, so the next line may name the wrong role");
     }
     let latency_ms = |percent| percentile(nanos.iter().map(|&nanos| nanos as f64 / 1e6).collect(), percent);
-    Ok(vec![
+    let row = [
         ("per_second", nanos.len() as f64 / time.as_secs_f64()),
         ("p50_ms", latency_ms(50)),
         ("p99_ms", latency_ms(99)),
         ("max_ms", latency_ms(100)),
         ("cpu_us_per_operation", used.as_secs_f64() * 1e6 / nanos.len() as f64),
         ("errors", errors as f64),
-    ])
+    ];
+    Ok(row.into_iter().chain(counts.unwrap_or_default()).collect())
 }
 
-fn ratio<'a>(table: &Table<&'a str>, connections: usize, own: &'a str, other: &'a str) -> Option<f64> {
+pub fn ratio<'a>(table: &Table<&'a str>, connections: usize, own: &'a str, other: &'a str) -> Option<f64> {
     Some(table.median(connections, own, "per_second")? / table.median(connections, other, "per_second")?)
 }

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{self, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use slimcluster::Cluster;
@@ -15,9 +15,9 @@ use sqlx::{Pool, Postgres, Sqlite};
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::cluster::Result;
-use crate::hosts;
 use crate::load::{INSERT, ITEMS, SELECT, new_event};
 use crate::requests::CLIENTS;
+use crate::{hosts, shop};
 
 pub const CREATE_ACCOUNTS: &str = "
     CREATE TABLE accounts (id INTEGER PRIMARY KEY, amount INTEGER NOT NULL);
@@ -72,9 +72,25 @@ macro_rules! routes {
             Ok(db.commit().await?)
         }
 
+        async fn browse(State(pool): State<Pool<$database>>, extract::Path(orders): extract::Path<i64>) -> Handled {
+            let mut db = pool.acquire().await?;
+            for (sql, key) in shop::queries(orders) {
+                let rows: Vec<(i64, String)> = sqlx::query_as(sql).bind(key).fetch_all(&mut *db).await?;
+                rows.first().ok_or(sqlx::Error::RowNotFound)?;
+            }
+            Ok(())
+        }
+
+        async fn buy(State(pool): State<Pool<$database>>, extract::Path(orders): extract::Path<i64>) -> Handled {
+            let ([id, customer, product], note) = shop::new_order(orders);
+            sqlx::query(shop::INSERT).bind(id).bind(customer).bind(product).bind(note).execute(&pool).await?;
+            Ok(())
+        }
+
         // No client waits for a connection, and PostgreSQL pays no round trip for a test of one.
         let pool = PoolOptions::<$database>::new().max_connections(CLIENTS as u32).test_before_acquire(false);
         let routes = Router::new().route("/page", get(page)).route("/insert", post(insert));
+        let routes = routes.route("/shop/{orders}", get(browse).post(buy));
         routes.route("/transfer", post(transfer)).with_state(pool.connect($url).await?)
     }};
 }

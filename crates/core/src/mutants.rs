@@ -325,6 +325,8 @@ mutants! {
     StagedBlocksNotExported = "pages-staged-blocks-not-exported",
     /// Pages: a checkpoint overwrites blocks that older readers still need.
     OldReadersNotSaved = "pages-old-readers-not-saved",
+    /// Pages: the cache keeps the old content of a block that a checkpoint overwrites.
+    CachedBlockKept = "pages-cached-block-kept",
     /// Pages: the checksum of a block is not verified when the block is read.
     BlockNotVerified = "pages-block-not-verified",
     /// Pages: a checkpoint deletes no files.

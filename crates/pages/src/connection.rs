@@ -10,9 +10,9 @@ use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, ZEROS};
 use crate::changes::Changes;
 use crate::command::CommitId;
 use crate::mutants::mutant;
-use crate::store::Pin;
+use crate::store::{CachedBlock, Pin, Source};
 use crate::writers::{Claim, LockId, LockTimes, Tip};
-use crate::{PageError, Pages};
+use crate::{Host, PageError, Pages};
 
 /// The caller's knowledge of a transaction at its beginning. Each kind of transaction may write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,8 +165,19 @@ impl Connection {
             State::Writing(_, changes) => Some(changes),
             State::Failed(_, error) => return Err(error.clone()),
         };
-        block::read_bytes(offset, within, |number, block| self.view()?.read(changes, number, block))?;
+        block::read_bytes(offset, within, |number, block| -> Result<(), PageError> {
+            self.view()?.read(changes, number, block)?;
+            // So each read of the simulator checks both ways.
+            debug_assert!(self.cached(number).is_none_or(|cached| cached.bytes == *block));
+            Ok(())
+        })?;
         Ok(length)
+    }
+
+    /// A block without a copy. With `None`, the caller must [read](Connection::read) it, which also reports errors.
+    pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
+        let State::Reading(View { pin, tip, committed: None }) = &self.state else { return None };
+        if tip.blocks.contains_key(&number) || number >= block::count_of(tip.bytes) { None } else { pin.cached(number) }
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), PageError> {
@@ -218,8 +229,9 @@ impl Connection {
         let lock = self.lock.ok_or(PageError::Displaced)?;
         self.lock.take_if(|_| !keeps_lock);
         self.rests_on = None;
-        let (id, answer) =
-            self.pages.writers(|writers, now| writers.commit(now, lock, Arc::clone(&changes), kind, keeps_lock))?;
+        let (id, answer) = self.pages.writers_then(Host::lend_thread_to_sender, |writers, now| {
+            writers.commit(now, lock, Arc::clone(&changes), kind, keeps_lock)
+        })?;
         answer.wait().await?;
         if let State::Reading(view) = &mut self.state {
             view.tip.id = id;
@@ -336,7 +348,7 @@ impl View {
         }
         match self.tip.blocks.get(&number) {
             Some(pending) => *block = **pending,
-            None => self.pin.read(number, block)?,
+            None => self.pin.read(Source::Cache, number, block)?,
         }
         Ok(())
     }

@@ -45,7 +45,7 @@ pub use limits::Limits;
 pub use pages::{Figures, Host, Pages};
 pub use slimcluster_core::Instant;
 pub use store::{
-    CONVERTED_FILE, CONVERTING_MAGIC, Draft, File, Folder, MAIN_FILE, MANIFEST, PlainCopy, StdFile, StdFolder,
-    StoppedStore, Store, bytes_in_image, old_bytes_in_image,
+    BlockCache, CONVERTED_FILE, CONVERTING_MAGIC, CachedBlock, Draft, File, Folder, MAIN_FILE, MANIFEST, PlainCopy,
+    StdFile, StdFolder, StoppedStore, Store, bytes_in_image, old_bytes_in_image,
 };
 pub use writers::LockTimes;

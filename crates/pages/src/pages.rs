@@ -7,7 +7,7 @@ use slimcluster_core::Instant;
 use slimcluster_core::health::SqlWrites;
 
 use crate::answer::{Answer, lock};
-use crate::store::{Checkpoints, Pin, Version, Versions};
+use crate::store::{BlockCache, Checkpoints, Pin, Version, Versions};
 use crate::writers::{LockId, Tip, Verdict, Writers};
 use crate::{Command, CommitId, File, Limits, PageError, WriterId};
 
@@ -17,6 +17,16 @@ pub trait Host: Send + Sync {
 
     /// The host must call [`Pages::poll_command`] and [`Pages::poll_timeout`] soon.
     fn wake_sender(&self);
+
+    /// The same, from a thread that will now wait for its commit. So the host may use this thread for these calls.
+    fn lend_thread_to_sender(&self) {
+        self.wake_sender();
+    }
+
+    /// The cache for a store that opens its files.
+    fn cache(&self) -> Option<Arc<BlockCache>> {
+        None
+    }
 
     /// The host must call [`Pages::step_checkpoint`] until that returns false.
     fn wake_checkpoint(&self);
@@ -45,6 +55,8 @@ pub struct Figures {
     pub has_token: bool,
     /// The process refuses writes, because it is slow.
     pub is_refusing: bool,
+    /// A connection of this process holds the write lock.
+    pub is_lock_held: bool,
     /// A writer of any process has waited for the present holder of the write lock.
     pub is_lock_awaited: bool,
     pub waiting_writers: u64,
@@ -179,16 +191,24 @@ impl Pages {
 
     /// Changes the writers, and then wakes everybody whom that concerns.
     pub(crate) fn writers<R>(&self, change: impl FnOnce(&mut Writers, Instant) -> R) -> R {
+        self.writers_then(Host::wake_sender, change)
+    }
+
+    pub(crate) fn writers_then<R>(
+        &self,
+        send: fn(&(dyn Host + 'static)),
+        change: impl FnOnce(&mut Writers, Instant) -> R,
+    ) -> R {
         let mut writers = lock(&self.writers);
         let now = self.host.now();
         let result = change(&mut writers, now);
         let answers = writers.advance(now);
         let needs_sender = writers.needs_sender(now);
         drop(writers);
-        if needs_sender {
-            self.host.wake_sender();
-        }
         answers.into_iter().for_each(|(answer, outcome)| answer.give(outcome));
+        if needs_sender {
+            send(&*self.host);
+        }
         result
     }
 }

@@ -214,6 +214,12 @@ impl Cluster {
         self.shared().memory.check()
     }
 
+    /// The [memory limit](crate::ClusterBuilder::memory_limit) in bytes that this node was given or has found. An
+    /// extension sizes its caches by it.
+    pub fn memory_limit(&self) -> Option<u64> {
+        self.shared().memory.usage().map(|usage| usage.limit.saturating_sub(usage.unusable))
+    }
+
     /// Attaches a state machine. All nodes that use the same name share its state.
     ///
     /// Returns immediately; submits and reads wait until the cluster has formed. Attach all state machines soon after

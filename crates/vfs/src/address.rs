@@ -1,6 +1,6 @@
 //! The paths by which SQLite finds the databases of this process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,13 +11,15 @@ use slimcluster::Cluster;
 use crate::replica::{Replica, lock};
 use crate::{Cause, Failure};
 
-/// Only the name of a file tells that it is a shared database, so the folder is free for the program's own files.
+/// Other files in the folder of a shared database belong to the program.
 const EXTENSION: &str = ".slimcluster-db";
 /// No such directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
 pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
 /// An id is never used again, so that the pool of a stopped node cannot reach the database of another one.
 static REPLICAS: Mutex<BTreeMap<String, Weak<Replica>>> = Mutex::new(BTreeMap::new());
+/// A file with the same name in any other folder is local, such as a backup.
+static FOLDERS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,10 @@ pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> A
     replica
 }
 
+pub(crate) fn register_folder(folder: &Path) {
+    lock(&FOLDERS).insert(folder.to_owned());
+}
+
 pub(crate) fn file_name(id: &str) -> String {
     format!("{id}{EXTENSION}")
 }
@@ -68,7 +74,18 @@ pub(crate) fn encoded(folder: &Path, id: &str, reads: Reads) -> String {
 /// If this is a shared database or one of its journals, returns the path of the database and the suffix of the journal.
 pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
     let (main, suffix) = path.split_at(path.rfind(EXTENSION)? + EXTENSION.len());
-    if matches!(suffix, "" | "-journal" | "-wal") || suffix.starts_with("-mj") { Some((main, suffix)) } else { None }
+    // SQLite asks before each statement, so the spelling of `unique` is cut off without parsing the path.
+    let mut folder = main.rsplit_once('/')?.0;
+    while let Some(shorter) = folder.strip_suffix('/').or_else(|| folder.strip_suffix("/.")) {
+        folder = shorter;
+    }
+    let folder = Path::new(folder);
+    let is_known_suffix = matches!(suffix, "" | "-journal" | "-wal") || suffix.starts_with("-mj");
+    if is_known_suffix && (folder == Path::new(NO_FOLDER) || lock(&FOLDERS).contains(folder)) {
+        Some((main, suffix))
+    } else {
+        None
+    }
 }
 
 /// The databases of a running node.

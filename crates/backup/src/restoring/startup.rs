@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use slimcluster::storage::StagedRestore;
-use slimcluster::{Cluster, ClusterBuilder, Result, Stage, Status};
+use slimcluster::{Cluster, ClusterBuilder, Problem, ProblemKind, Result, Stage, Status};
 use tokio::time::timeout;
 
 use super::choice::{ONLY_JOINS, TAG, UNKNOWN};
@@ -42,7 +42,11 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let founders = joining.forbid_founding();
     let cluster = joining.tag(TAG, if founders.is_some() { UNKNOWN } else { ONLY_JOINS }).start().await?;
     let restored = async {
-        let Some(founders) = founders else { return pending().await };
+        let Some(founders) = founders else {
+            let text = "this node only joins. If its cluster is lost, start the nodes without SLIMCLUSTER_JOIN";
+            let _shown = cluster.show_problem(Problem::new(ProblemKind::Restoring, text.to_owned()));
+            return pending().await;
+        };
         let reported = Default::default();
         let waiting = Waiting { cluster: cluster.unowned(), repository, directory, silence, founders, reported };
         waiting.report("it looks for its cluster, and for heartbeats in the backup target");

@@ -96,6 +96,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
     for number in 0..count {
         dev.copies[number].start()?;
         dev.say(format_args!("{} gets the HTTP address {}", dev.copies[number].name, dev.copies[number].http));
+        dev.say(format_args!("{} gets OPS_ADDRESS={}", dev.copies[number].name, dev.copies[number].ops));
     }
     let mut leaders = watch_leader(dev.copies.iter().flat_map(|copy| [copy.http, copy.ops]).collect());
     let failed = |error: io::Error| error.to_string();

@@ -104,7 +104,9 @@ pub fn restore(
 
 fn await_backup(node: &Node) -> Result<String, Failure> {
     let tables = ClusterView::fetch(node)?.tables;
-    let place = tables.place().ok_or_else(|| format!("{} makes no backups: set SLIMCLUSTER_BACKUP", node.url()))?;
+    let place = tables.place().ok_or_else(|| {
+        format!("{} makes no backups: set SLIMCLUSTER_BACKUP, and use slimcluster_backup::start", node.url())
+    })?;
     let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(place)), "", false)?;
     let last = BufReader::new(answer.into_reader()).lines().map_while(Result::ok).find(|line| !line.is_empty());
     let last: Value = last.and_then(|line| line.parse().ok()).unwrap_or_default();

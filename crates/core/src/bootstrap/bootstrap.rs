@@ -52,7 +52,7 @@ pub struct Bootstrap {
     other_cluster: Option<(ClusterUuid, Instant)>,
     /// The clusters that the seeds of this node belong to. `None` while the node waits for their answer.
     seeded: Option<Vec<ClusterUuid>>,
-    listens_until: Instant,
+    listens_until: Option<Instant>,
     resend_at: Instant,
     revision: u64,
     is_leaving: bool,
@@ -68,8 +68,9 @@ impl Bootstrap {
     pub fn new(options: BootstrapOptions, identity: Identity, rng_seed: u64, now: Instant) -> Self {
         sometimes_if(matches!(identity.phase, Phase::Promised(_)), Situation::PromiseResumed);
         let resend_at = now + options.resend;
+        let listens = !options.listen_first.is_zero() && !mutant!(FoundedAtOnce);
         let mut bootstrap = Bootstrap {
-            listens_until: if mutant!(FoundedAtOnce) { now } else { now + options.listen_first },
+            listens_until: if listens { Some(now + options.listen_first) } else { None },
             options,
             identity,
             writing: None,
@@ -133,11 +134,14 @@ impl Bootstrap {
         let release = self.missing.values().min().filter(|_| idle).map(|since| *since + self.options.release);
         let alone = self.alone_since.filter(|_| !self.is_alone).map(|since| since + self.options.release);
         let resend = (self.is_unsettled() && !self.peers.is_empty()).then_some(self.resend_at);
-        earliest([settle, release, alone, resend])
+        let listened = self.settling.as_ref().and(self.listens_until);
+        earliest([settle, listened, release, alone, resend])
     }
 
     pub fn hello(&self) -> Hello {
         let claim = match &self.identity.phase {
+            // A peer would promise the set seconds before this node can, and a replacement in between would block both.
+            Phase::Fresh if self.listens_until.is_some() => Claim::Fresh { sees: None },
             Phase::Fresh => Claim::Fresh { sees: self.settling.as_ref().map(|(set, _)| self.uuid_of(set)) },
             Phase::Promised(set) => Claim::Promised { uuid: self.uuid_of(set) },
             Phase::Formed { uuid, founders } => {
@@ -343,6 +347,10 @@ impl Bootstrap {
     }
 
     fn on_timeout(&mut self) {
+        if self.listens_until.take_if(|until| *until <= self.now).is_some() && self.settling.is_some() {
+            self.revision += 1;
+            self.broadcast();
+        }
         if self.is_unsettled() && self.now >= self.resend_at {
             self.resend_at = self.now + self.options.resend;
             self.broadcast();
@@ -378,7 +386,7 @@ impl Bootstrap {
     }
 
     fn promise_at(&self, unchanged_since: Instant) -> Instant {
-        self.listens_until.max(unchanged_since + self.options.settle_for())
+        self.listens_until.unwrap_or_default().max(unchanged_since + self.options.settle_for())
     }
 
     /// Decides everything that does not depend on a deadline.
@@ -439,10 +447,6 @@ impl Bootstrap {
             self.seen_before = Some(seen.clone());
         }
         let set = self.seen_before.clone().filter(|seen| self.is_half_promised(seen)).unwrap_or(set);
-        // With surplus nodes, two sets need not share a member. So a set waits while an outsider may form another one.
-        if self.peers.iter().any(|(id, peer)| matches!(peer.claim, Claim::Promised { .. }) && !set.contains(*id)) {
-            return Ok(());
-        }
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
         self.settling = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
@@ -481,7 +485,12 @@ impl Bootstrap {
     /// and give up sets in turns, forever. A surplus node only reports the set, so that no promise waits for it.
     fn all_see(&self, set: &Configuration) -> bool {
         let uuid = self.uuid_of(set);
+        // With surplus nodes, two sets need not share a member. So a set waits while an outsider may form another one.
+        // Its members still report it, because only that makes the outsider give up.
+        let has_rival =
+            self.peers.iter().any(|(id, peer)| matches!(peer.claim, Claim::Promised { .. }) && !set.contains(*id));
         set.contains(self.identity.node)
+            && !has_rival
             && set.nodes().iter().filter(|node| node.id != self.identity.node).all(|node| {
                 match self.peers.get(&node.id).map(|peer| &peer.claim) {
                     Some(Claim::Fresh { sees }) => *sees == Some(uuid),

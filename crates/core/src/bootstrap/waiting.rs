@@ -38,7 +38,8 @@ impl Bootstrap {
         }
         let node_count = self.options.node_count;
         if node_count == 0 {
-            return "waiting for a cluster to join; this node never forms one (SLIMCLUSTER_JOIN, SLIMCLUSTER_INITIAL_NAMES)".to_owned();
+            let causes = "SLIMCLUSTER_JOIN, SLIMCLUSTER_INITIAL_NAMES, or a wait for a restore";
+            return format!("waiting for a cluster to join; this node never forms one ({causes})");
         }
         let mut here: Vec<&str> = vec![&self.options.name];
         here.extend(

@@ -24,7 +24,7 @@ use crate::mutants::mutant;
 use crate::peers::links::Sender;
 use crate::peers::message::{Change, ChangeRefusal, Forward, ForwardResponse, PROTOCOL_OF_LEARNERS, PeerMessage};
 use crate::proposal::{Commands, Outcome, Refused};
-use crate::raft::{self, LeaderInfo, Raft, RecoveredLog};
+use crate::raft::{self, LeaderInfo, Raft, ReadMark, RecoveredLog};
 use crate::snapshots::Received;
 use crate::storage::{Baseline, Fetched, LatentDamage, StorageError, Write};
 use crate::time::earliest;
@@ -175,6 +175,14 @@ impl Group {
             Some(refused) => cx.output(Output::ReadReady { request, index: Err(refused) }),
             None => self.reads.read(cx.now(), request, by_lease),
         }
+    }
+
+    pub(crate) fn read_mark(&self, cx: &Context) -> ReadMark {
+        let mut mark = self.raft().map(Raft::read_mark).unwrap_or_default();
+        if mark.leased_until > cx.now() && self.refusal_unless_full(cx).is_some() {
+            mark.leased_until = Instant::ZERO;
+        }
+        mark
     }
 
     pub(crate) fn acquire(&mut self, cx: &mut Context, waiter: u64, request: LockRequest) {

@@ -22,7 +22,7 @@ use crate::peers::generations::Generations;
 use crate::peers::links::{Contact, LinkEvent, Links, Sender, WINDOW_BYTES};
 use crate::peers::message::{Hello, PeerMessage};
 use crate::peers::topics::Topics;
-use crate::raft::{Configuration, Raft, RecoveredLog};
+use crate::raft::{Configuration, Raft, ReadMark, RecoveredLog};
 use crate::random::Random;
 use crate::situations::{Situation, sometimes};
 use crate::storage::{Baseline, Identity, KnownPeer, Phase, Recovered};
@@ -249,6 +249,11 @@ impl Node {
 
     pub fn condition(&self) -> Condition {
         self.group.condition()
+    }
+
+    /// A node that refuses reads offers no lease here.
+    pub fn read_mark(&self) -> ReadMark {
+        self.group.read_mark(&self.cx)
     }
 
     pub fn is_handing_over(&self) -> bool {

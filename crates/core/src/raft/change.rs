@@ -54,7 +54,11 @@ impl Leader {
         let progress = self.peers.get(&id).filter(|_| state.log.configuration().contains(id))?;
         let is_in_contact = state.timeouts.answers(state.now, progress.contact());
         let has_all = progress.is_replicating() && progress.match_index() >= self.settled_before;
-        let is_caught_up = is_in_contact && has_all;
+        // A change waits for a learner that has not woken up. With long timeouts, that would outlast a graceful stop.
+        let oversleeps = progress.rest.is_contact_assumed
+            && state.now < self.learners_awake_until
+            && state.now > progress.contact() + state.options.heartbeat_interval;
+        let is_caught_up = is_in_contact && has_all && !oversleeps;
         Some(PeerState {
             contact: progress.contact(),
             is_caught_up,

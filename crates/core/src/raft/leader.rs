@@ -124,6 +124,7 @@ impl Leader {
             index: Some(state.commit()).filter(|commit| *commit >= self.opening && self.transfer.is_none()),
             term: self.term,
             heard: self.heard.unwrap_or_default(),
+            leased_until: self.leased_until(state),
             appended: state.log.last().index,
             committed: state.commit(),
             round_begun: self.round,

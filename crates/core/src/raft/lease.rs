@@ -17,13 +17,22 @@ const MILLION: u32 = 1_000_000;
 impl Leader {
     /// The index for a read, if this leader has a lease at `now`.
     pub(super) fn leased_index(&self, state: &State, now: Instant) -> Option<Index> {
-        state.options.lease_drift?;
-        let is_bound = |id: NodeId| {
-            id == state.id || self.peers.get(&id).is_some_and(|peer| now < peer.bound_until || mutant!(LeaseWithoutEnd))
-        };
         // Before its first commit, a leader may not know everything that is committed.
         let has_opened = state.commit() >= self.opening || mutant!(LeaseBeforeOwnCommit);
-        (has_opened && quorum::reached(state.log.configuration(), is_bound)).then(|| state.commit())
+        (has_opened && now < self.leased_until(state)).then(|| state.commit())
+    }
+
+    /// Until this time, a quorum is bound.
+    pub(super) fn leased_until(&self, state: &State) -> Instant {
+        if state.options.lease_drift.is_none() {
+            return Instant::ZERO;
+        }
+        quorum::highest(state.log.configuration(), |id: NodeId| {
+            if id == state.id || mutant!(LeaseWithoutEnd) {
+                return Instant::from_micros(u64::MAX);
+            }
+            self.peers.get(&id).map_or(Instant::ZERO, |peer| peer.bound_until)
+        })
     }
 }
 

@@ -10,6 +10,11 @@ use crate::{Index, NodeId};
 
 /// The highest index that a quorum holds. `matched` returns a voter's match index.
 pub fn committed(configuration: &Configuration, matched: impl Fn(NodeId) -> Index) -> Index {
+    highest(configuration, matched)
+}
+
+/// The highest value that a quorum has reached.
+pub(super) fn highest<T: Copy + Default + Ord>(configuration: &Configuration, matched: impl Fn(NodeId) -> T) -> T {
     let new = majority_match(configuration.voters().map(&matched));
     let old =
         if configuration.is_joint() { majority_match(configuration.outgoing_voters().map(&matched)) } else { None };
@@ -17,7 +22,7 @@ pub fn committed(configuration: &Configuration, matched: impl Fn(NodeId) -> Inde
         (Some(new), Some(old)) if !mutant!(OldVotersIgnored) => new.min(old),
         (Some(only), _) => only,
         // A configuration without voters commits nothing.
-        (None, _) => Index(0),
+        (None, _) => T::default(),
     }
 }
 
@@ -31,10 +36,10 @@ pub fn reached(configuration: &Configuration, agrees: impl Fn(NodeId) -> bool) -
     new && old
 }
 
-/// The highest index that a majority has reached. It is at position (n - 1) / 2 of the n sorted values, because n/2 + 1
+/// The highest value that a majority has reached. It is at position (n - 1) / 2 of the n sorted values, because n/2 + 1
 /// values are at least as high.
-fn majority_match(matched: impl Iterator<Item = Index>) -> Option<Index> {
-    let mut matched: SmallVec<[Index; 8]> = matched.collect();
+fn majority_match<T: Copy + Ord>(matched: impl Iterator<Item = T>) -> Option<T> {
+    let mut matched: SmallVec<[T; 8]> = matched.collect();
     matched.sort_unstable();
     let behind = if mutant!(HalfCommits) { 0 } else { 1 };
     matched.get(matched.len().checked_sub(behind)? / 2).copied()

@@ -36,6 +36,7 @@ pub struct ReadMark {
     pub term: Term,
     /// When the last round began that a quorum has answered.
     pub heard: Instant,
+    pub(crate) leased_until: Instant,
     pub(super) appended: Index,
     pub(super) committed: Index,
     pub(super) round_begun: u64,
@@ -43,6 +44,11 @@ pub struct ReadMark {
 }
 
 impl ReadMark {
+    /// The index for a leased read, which needs no confirmation. Take the mark and the time after the read has begun.
+    pub fn leased_index(&self, now: Instant) -> Option<Index> {
+        if now < self.leased_until { self.index } else { None }
+    }
+
     pub fn is_confirmed_by(&self, later: &ReadMark) -> bool {
         let round = self.round_begun + u64::from(!mutant!(MarkJoinsEarlierRound));
         later.term == self.term && (later.round_answered >= round || later.committed > self.appended)

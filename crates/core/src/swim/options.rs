@@ -142,7 +142,7 @@ impl Options {
         self.probe_interval * self.suspicion_mult
     }
 
-    /// A member reaches a seed that has just started within this time.
+    /// A member reaches a seed that has just started within this time, unless it has many dead seeds.
     pub fn finds_seed_within(&self) -> Duration {
         self.reconnect_interval * 3 / 2 + self.probe_timeout
     }

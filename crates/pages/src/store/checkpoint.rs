@@ -12,7 +12,7 @@ use super::manifest::{Manifest, Plan};
 use super::version::{Layer, Version};
 use super::versions::OldReaders;
 use crate::answer::lock;
-use crate::block::{ZEROS, offset_of};
+use crate::block::ZEROS;
 use crate::mutants::mutant;
 use crate::{Limits, Pages};
 
@@ -183,7 +183,7 @@ fn copy(version: &Version, numbers: &[u32]) -> Result<(), DiskError> {
     for neighbours in numbers.chunk_by(|before, after| before + 1 == *after) {
         blocks.resize(neighbours.len(), ZEROS);
         neighbours.iter().zip(&mut blocks).try_for_each(|(number, block)| version.read(*number, block))?;
-        version.main.file.write(offset_of(neighbours[0]), blocks.as_flattened())?;
+        version.main.write(neighbours[0], &blocks)?;
     }
     mutant!(MainFileNotSynced => return Ok(()));
     version.main.file.sync()

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::disk::{DiskError, Image};
 use slimcluster_core::situations::{Situation, sometimes};
 
+use super::Source;
 use super::block_file::{BlockFile, Entry, GrowingFile};
 use super::files::{File, Folder, JOURNAL, MANIFEST, number_of, read_block};
 use super::manifest::{Manifest, Plan};
@@ -54,7 +55,7 @@ impl Exported {
     fn read_block(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
         match (number.checked_sub(count_of(self.pin.bytes)), &self.staged) {
             (Some(place), Some(staged)) => staged.read(place as usize, block),
-            _ => self.pin.read(number, block).map_err(|error| match error {
+            _ => self.pin.read(Source::Disk, number, block).map_err(|error| match error {
                 PageError::Disk(error) => error,
                 expired => DiskError::Failed(expired.to_string()),
             }),

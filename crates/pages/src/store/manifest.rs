@@ -10,6 +10,7 @@ use slimcluster_core::machine::disk::DiskError;
 use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::block_file::{BlockFile, Entry, GrowingFile, Listing};
+use super::cache::CachedFile;
 use super::files::{Folder, JOURNAL, MAIN_FILE, MANIFEST, NEW_MANIFEST};
 use super::journal;
 use super::records::{FORMAT, RecordReader, RecordWriter};
@@ -94,7 +95,7 @@ impl Manifest {
 }
 
 /// Reads the newest version that the files hold. Writes nothing.
-pub(super) fn load(folder: &Arc<dyn Folder>) -> Result<Version, DiskError> {
+pub(super) fn load(folder: &Arc<dyn Folder>, cache: Option<CachedFile>) -> Result<Version, DiskError> {
     let manifest = folder.open(MANIFEST)?;
     let mut records = RecordReader::new(&*manifest, 0)?;
     records.expect_format()?;
@@ -115,7 +116,8 @@ pub(super) fn load(folder: &Arc<dyn Folder>) -> Result<Version, DiskError> {
     if plan.layers.is_empty() && count_of(file.bytes()?) < count_of(plan.position.ledger.bytes) {
         return Err(DiskError::Damaged(format!("{} is too short", file.name())));
     }
-    let main = MainFile { folder: Arc::clone(folder), file, checksums: Mutex::new(checksums), damage: OnceLock::new() };
+    let checksums = Mutex::new(checksums);
+    let main = MainFile { folder: Arc::clone(folder), file, checksums, cache, damage: OnceLock::new() };
     let layer = |listing| Ok(Layer::File(Arc::new(BlockFile::open(&**folder, listing)?)));
     let mut version = Version {
         position: plan.position,

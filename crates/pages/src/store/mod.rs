@@ -17,10 +17,12 @@
 //! 3. A record names a file of blocks only after these are synced.
 //! 4. A start appends to no old journal or manifest. Their ends may be torn, or only in the cache.
 //!
-//! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `spill`, `store`, `draft`, `journal`,
-//! `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`. Only tools use `stopped` and `plain_copy`.
+//! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `cache`, `spill`, `store`, `draft`,
+//! `journal`, `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`. Only tools use `stopped` and
+//! `plain_copy`.
 
 mod block_file;
+mod cache;
 mod checkpoint;
 mod draft;
 mod files;
@@ -38,6 +40,7 @@ mod store;
 mod version;
 mod versions;
 
+pub use cache::{BlockCache, CachedBlock};
 pub(crate) use checkpoint::Checkpoints;
 pub use draft::Draft;
 pub use files::{CONVERTED_FILE, File, Folder, MAIN_FILE, MANIFEST};
@@ -47,5 +50,5 @@ pub(crate) use spill::Spill;
 pub use std_files::{StdFile, StdFolder};
 pub use stopped::StoppedStore;
 pub use store::Store;
-pub(crate) use version::Version;
+pub(crate) use version::{Source, Version};
 pub(crate) use versions::{Pin, Versions};

@@ -22,7 +22,8 @@ impl PlainCopy {
     pub fn new(folder: Arc<dyn Folder>, source: Option<&StoppedStore>) -> Result<Self, DiskError> {
         let source = source.map(|source| &source.version);
         let file = folder.create(MAIN_FILE)?;
-        let main = Arc::new(MainFile { folder, file, checksums: Mutex::default(), damage: OnceLock::new() });
+        let main =
+            Arc::new(MainFile { folder, file, checksums: Mutex::default(), cache: None, damage: OnceLock::new() });
         source.map(|source| copy_blocks(source, 0..source.count(), &main)).transpose()?;
         let staged = source.and_then(|source| source.staged.as_ref());
         let staged = staged.map(|staged| copy_staged(&staged.complete(), &*main.folder)).transpose()?;

@@ -67,7 +67,7 @@ fn load_image(path: &Path, scratch: &Path) -> Result<Option<Version>, DiskError>
 }
 
 fn load(folder: &Path, main: PathBuf) -> Result<Version, DiskError> {
-    manifest::load(&(Arc::new(ReadOnly { path: folder.to_owned(), main }) as Arc<dyn Folder>))
+    manifest::load(&(Arc::new(ReadOnly { path: folder.to_owned(), main }) as Arc<dyn Folder>), None)
 }
 
 fn verify(version: &Version) -> Result<(), DiskError> {

@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
 
 use super::block_file::{BlockFile, Entry, GrowingFile};
+use super::cache::{CachedBlock, CachedFile};
 use super::files::{File, Folder, read_block};
 use crate::answer::lock;
-use crate::block::{BLOCK_BYTES, Block, BlockMap, ZEROS, checksum, count_of};
+use crate::block::{BLOCK_BYTES, Block, BlockMap, ZEROS, checksum, count_of, offset_of};
 use crate::ledger::Ledger;
+use crate::mutants::mutant;
 use crate::patch;
 
 #[derive(Clone)]
@@ -58,8 +60,19 @@ pub(crate) struct MainFile {
     pub folder: Arc<dyn Folder>,
     pub(super) file: Arc<dyn File>,
     pub(super) checksums: Mutex<Vec<u32>>,
+    /// Tools have none.
+    pub(super) cache: Option<CachedFile>,
     /// The first error of any reader. The store reports it to the node.
     pub(super) damage: OnceLock<DiskError>,
+}
+
+/// Where a read looks for the blocks of the main file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Transactions use the cache, and fill it.
+    Cache,
+    /// A scrub must find damage, and a backup must not evict the blocks of the queries.
+    Disk,
 }
 
 #[derive(Clone)]
@@ -75,7 +88,12 @@ impl Version {
 
     /// A block beyond the end has zeros.
     pub(super) fn read(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
-        self.read_within(self.count(), number, block)
+        self.read_within(Source::Disk, self.count(), number, block)
+    }
+
+    pub(super) fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
+        let is_replaced = self.recent.contains_key(&number) || self.layers.iter().any(|layer| layer.has(number));
+        if is_replaced || number >= self.count() { None } else { self.main.cache.as_ref()?.get(number) }
     }
 
     /// Applies a patch to a file that had `count` blocks.
@@ -83,7 +101,7 @@ impl Version {
         for patch in patch::parse(bytes).ok_or_else(|| DiskError::Damaged("a patch is malformed".to_owned()))? {
             let mut block = Arc::new(ZEROS);
             let content = Arc::make_mut(&mut block);
-            self.read_within(count, patch.number, content)?;
+            self.read_within(Source::Disk, count, patch.number, content)?;
             if !patch.apply(content) {
                 return Err(DiskError::Damaged(format!("block {} differs from that of the writer", patch.number)));
             }
@@ -127,14 +145,20 @@ impl Version {
         checksums
     }
 
-    fn read_within(&self, count: u32, number: u32, block: &mut Block) -> Result<(), DiskError> {
+    pub(super) fn read_within(
+        &self,
+        source: Source,
+        count: u32,
+        number: u32,
+        block: &mut Block,
+    ) -> Result<(), DiskError> {
         if number >= count {
             *block = ZEROS;
         } else if let Some(recent) = self.recent.get(&number) {
             *block = **recent;
         } else {
             let read = self.layers.iter().rev().find_map(|layer| layer.read(number, block));
-            let read = read.unwrap_or_else(|| self.main.read(number, block));
+            let read = read.unwrap_or_else(|| self.main.read(source, number, block));
             read.map_err(|error| self.main.damage.get_or_init(|| error).clone())?;
         }
         Ok(())
@@ -142,13 +166,38 @@ impl Version {
 }
 
 impl MainFile {
-    fn read(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
+    fn read(&self, source: Source, number: u32, block: &mut Block) -> Result<(), DiskError> {
+        let cache = if source == Source::Cache { self.cache.as_ref() } else { None };
+        if let Some(cached) = cache.and_then(|cache| cache.get(number)) {
+            *block = cached.bytes;
+            return Ok(());
+        }
         let expected = lock(&self.checksums).get(number as usize).copied().unwrap_or_default();
-        read_block(&*self.file, number, expected, block)
+        read_block(&*self.file, number, expected, block)?;
+        if let Some(cache) = cache {
+            cache.offer(number, block);
+        }
+        Ok(())
+    }
+
+    pub(super) fn write(&self, first: u32, blocks: &[Block]) -> Result<(), DiskError> {
+        if let Some(cache) = &self.cache
+            && !mutant!(CachedBlockKept)
+        {
+            blocks.iter().zip(first..).for_each(|(block, number)| cache.on_overwrite(number, block));
+        }
+        self.file.write(offset_of(first), blocks.as_flattened())
     }
 }
 
 impl Layer {
+    fn has(&self, number: u32) -> bool {
+        match self {
+            Layer::Memory(blocks) => blocks.contains_key(&number),
+            Layer::File(file) => file.place_of(number).is_some(),
+        }
+    }
+
     /// Returns `None` if the block is not here.
     fn read(&self, number: u32, block: &mut Block) -> Option<Result<(), DiskError>> {
         match self {

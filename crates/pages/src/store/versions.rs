@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use slimcluster_core::situations::{Situation, sometimes};
 
-use super::{Spill, Version};
+use super::{CachedBlock, Source, Spill, Version};
 use crate::PageError;
 use crate::answer::lock;
 use crate::block::{Block, BlockMap, ZEROS};
@@ -96,7 +96,13 @@ impl Pin {
         Ok(Bookmark::from_bytes(&pinned.version.position.bookmark)?)
     }
 
-    pub fn read(&self, number: u32, block: &mut Block) -> Result<(), PageError> {
+    pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
+        let reader = lock(&self.reader);
+        let Pinned { version, saved } = reader.as_ref().ok()?;
+        if saved.as_ref().is_some_and(|saved| saved.contains(number)) { None } else { version.cached(number) }
+    }
+
+    pub fn read(&self, source: Source, number: u32, block: &mut Block) -> Result<(), PageError> {
         let reader = lock(&self.reader);
         let Pinned { version, saved } = reader.as_ref().map_err(|why| PageError::Expired(why))?;
         match saved.as_ref().map_or(Ok(false), |saved| saved.read(number, block)) {
@@ -104,7 +110,7 @@ impl Pin {
                 sometimes(Situation::SavedBlockRead);
                 Ok(())
             }
-            Ok(false) => Ok(version.read(number, block)?),
+            Ok(false) => Ok(version.read_within(source, version.count(), number, block)?),
             Err(_) => Err(PageError::Expired("its temporary file is damaged")),
         }
     }

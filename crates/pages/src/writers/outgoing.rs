@@ -7,7 +7,7 @@ use crate::block::{Block, ZEROS, count_of};
 use crate::changes::Changes;
 use crate::command::{Action, Commit, CommitId, Content, Pass};
 use crate::mutants::mutant;
-use crate::store::Pin;
+use crate::store::{Pin, Source};
 use crate::{Command, Kind, PageError, WriterId, patch};
 
 pub(crate) struct Outgoing {
@@ -106,6 +106,6 @@ impl Group {
                 return Ok(());
             }
         }
-        committed.read(number, block)
+        committed.read(Source::Cache, number, block)
     }
 }

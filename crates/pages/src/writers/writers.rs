@@ -267,6 +267,7 @@ impl Writers {
             bytes: self.token.ledger.bytes,
             has_token: self.token.is_held(),
             is_refusing: self.restraint.has_refused,
+            is_lock_held: self.lock.is_held(),
             is_lock_awaited: self.lock.is_awaited(),
             waiting_writers: self.lock.waiting() as u64,
             commits: self.pending.commits,

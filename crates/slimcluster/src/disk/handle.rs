@@ -104,6 +104,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         };
         let outcome = refusal.map_or_else(|| self.attachment.send(kind, &mut bytes), Err)?;
         drop(bytes);
+        self.thread.wakers.batching.hurry();
         let (id, index, _) = self.attachment.committed(outcome.await.or(Err(SubmitError::NodeStopped))?)?;
         self.reply(id, index, deadline).await
     }
@@ -205,6 +206,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
                 return Ok(value);
             }
             running?;
+            self.thread.wakers.batching.hurry();
             changed.await;
         }
     }
@@ -275,6 +277,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
             return result;
         }
         let deadline = deadline.unwrap_or_else(|| self.cluster().shared().deadline());
+        self.thread.wakers.batching.hurry();
         let mut availability = self.thread.availability.subscribe();
         let reached = until(deadline, availability.wait_for(|availability| judge(availability).is_some())).await;
         reached.and_then(|availability| judge(&*availability.ok()?)).unwrap_or(Err(ReadError::Behind))

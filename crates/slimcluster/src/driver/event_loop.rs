@@ -6,7 +6,6 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use slimcluster_core::io::{Input, Output};
 use slimcluster_core::node::Node;
-use slimcluster_core::raft::Raft;
 use slimcluster_wal::backup::Head;
 
 use super::answers::{Answers, Callers};
@@ -152,7 +151,7 @@ impl<O: ApplyObserver> EventLoop<O> {
 
     fn poll_output(&mut self) -> Option<Output> {
         let output = self.node.poll_output();
-        let mark = self.node.raft().map(Raft::read_mark).unwrap_or_default();
+        let mark = self.node.read_mark();
         let [latest, earlier] = &mut *self.shared.read_marks.lock().unwrap_or_else(PoisonError::into_inner);
         if latest.term != mark.term {
             *earlier = *latest;

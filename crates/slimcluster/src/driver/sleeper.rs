@@ -4,6 +4,7 @@
 //! looks for it again and again (it spins). Between two looks, it offers its core to other threads.
 
 use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use slimcluster_core::Instant;
@@ -18,28 +19,35 @@ pub(super) struct Sleeper {
     pace: Pace,
     /// With fewer than two cores, spinning would take processor time from the application.
     has_cores: bool,
+    /// The last wait has not asked the kernel for news of the sockets.
+    has_skipped_poll: bool,
 }
 
 impl Sleeper {
     pub fn new(clock: Clock) -> Self {
         let has_cores = std::thread::available_parallelism().is_ok_and(|cores| cores.get() >= 2);
-        Sleeper { clock, has_cores, timer: Timer::new(clock), pace: Pace::default() }
+        Sleeper { clock, has_cores, timer: Timer::new(clock), pace: Pace::default(), has_skipped_poll: false }
     }
 
     /// Waits for work or for the deadline. The socket tasks run meanwhile, even if there is work already.
     pub async fn wait(&mut self, inbox: &Inbox, deadline: Option<Instant>) {
-        tokio::task::yield_now().await;
-        if inbox.has_work() {
-            return;
-        }
+        // The links write the frames of this turn first.
+        run_woken_tasks().await;
         let began = self.clock.now();
-        if !self.spin(inbox, deadline.into_iter().fold(began + SPIN_MAX, Instant::min)).await {
-            self.sleep(inbox, deadline).await;
+        let has_work = inbox.has_work();
+        if !has_work {
+            if !self.spin(inbox, deadline.into_iter().fold(began + SPIN_MAX, Instant::min)).await {
+                self.sleep(inbox, deadline).await;
+            }
+            self.pace.on_waited(self.clock.now().since(began));
         }
-        let now = self.clock.now();
-        self.pace.on_waited(now.since(began));
-        if deadline.is_some_and(|deadline| deadline <= now) {
-            // The election timeout must not expire while the leader's heartbeat is still unread in a socket.
+        // Spinning and sleeping poll the sockets. A turn often causes a second one, as after applying commands, and
+        // that needs no poll of its own. But a busy loop must not starve its sockets.
+        let is_starving = has_work && self.has_skipped_poll;
+        // The election timeout must not expire while the leader's heartbeat is still unread in a socket.
+        let must_poll = is_starving || deadline.is_some_and(|deadline| deadline <= self.clock.now());
+        self.has_skipped_poll = has_work && !must_poll;
+        if must_poll {
             tokio::task::yield_now().await;
         }
     }
@@ -73,6 +81,19 @@ impl Sleeper {
         // A later wake-up would end a `yield_now` before the sockets are read.
         inbox.forget_waker();
     }
+}
+
+/// Goes to the end of this thread's queue of tasks. Tokio's `yield_now` also polls the sockets, with a system call.
+async fn run_woken_tasks() {
+    let mut has_yielded = false;
+    let once = poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    });
+    once.await;
 }
 
 /// Decides whether spinning is useful.

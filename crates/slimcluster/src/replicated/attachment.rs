@@ -211,7 +211,10 @@ impl Attachment {
             match (next, running) {
                 (Ok(Some(event)), _) => return Ok(Emitted { event, position: *position }),
                 (Err(Missed), _) => return Err(EventError::Missed { after: *position }),
-                (Ok(None), Ok(())) => emitted.await,
+                (Ok(None), Ok(())) => {
+                    self.wakers.batching.hurry();
+                    emitted.await;
+                }
                 (Ok(None), Err(ReadError::Failed { reason })) => return Err(EventError::Stopped { reason }),
                 (Ok(None), Err(_)) => return Err(EventError::Stopped { reason: "the node has stopped".to_owned() }),
             }
@@ -230,8 +233,20 @@ impl Attachment {
 
 /// Asks the leader for the index that a linearizable read must wait for.
 async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Result<Index, io::Refused> {
+    if by_lease && let Some(index) = leased_index(shared) {
+        // A loop of such reads must let other tasks run.
+        tokio::task::coop::consume_budget().await;
+        return Ok(index);
+    }
     let index = shared.inbox.read(by_lease)?;
     until(deadline + MARGIN, index.wait()).await.unwrap_or(Err(io::Refused::NoLeader))
+}
+
+/// Spares a leader with a lease the way through its event loop.
+fn leased_index(shared: &Shared) -> Option<Index> {
+    let [mark, _] = *shared.read_marks.lock().unwrap_or_else(PoisonError::into_inner);
+    // A loop that has ended withdraws no mark, and the next node on its storage may lead within the old lease.
+    if shared.stop.has_reached(StopPhase::NodeEnds) { None } else { mark.leased_index(shared.pulse.clock.now()) }
 }
 
 async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Result<(), ReadError> {

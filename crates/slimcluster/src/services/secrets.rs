@@ -11,6 +11,7 @@ use slimcluster_core::format::FORMAT_SECRETS;
 
 use crate::discovery::BoxFuture;
 use crate::error::{ReadError, Refused, SubmitError};
+use crate::log;
 use crate::{Cluster, Result};
 
 /// Enough for the keys of the crate `cookie`, which axum, actix-web and Rocket use.
@@ -87,7 +88,13 @@ impl Cluster {
                         );
                         return Err(io::Error::new(ErrorKind::QuotaExceeded, text).into());
                     }
-                    Err(error) if !may_pass(&error, &mut refused_since) => return Err(error.into()),
+                    Err(error) if !may_pass(&error, &mut refused_since) => {
+                        if let SubmitError::NotCommitted(Refused::Unreadable { .. }) = error {
+                            let remedy = "upgrade or remove all older nodes first, and then deploy the call";
+                            log!(ERROR, node = self.node_name(), "the secret {name:?} needs release 0.1.5: {remedy}");
+                        }
+                        return Err(error.into());
+                    }
                     _ => tokio::time::sleep(TRY_EVERY).await,
                 }
             }

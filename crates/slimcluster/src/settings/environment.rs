@@ -240,7 +240,7 @@ fn initial_names(text: &str, nodes: usize) -> Result<Vec<String>, String> {
     if names.len() == nodes {
         Ok(names)
     } else {
-        Err(format!("give {nodes} different names, as SLIMCLUSTER_NODES says"))
+        Err(format!("give {nodes} different names, as SLIMCLUSTER_NODES says. A formed cluster needs none"))
     }
 }
 

@@ -40,9 +40,9 @@ pub(super) enum Content {
     SuperJournal(Arc<Replica>, String),
 }
 
-/// Version 1 has no shared memory. So SQLite keeps its rollback journal, and maps no file.
+/// Without the methods for shared memory, SQLite keeps its rollback journal.
 static METHODS: sqlite3_io_methods = sqlite3_io_methods {
-    iVersion: 1,
+    iVersion: 3,
     xClose: Some(close),
     xRead: Some(read),
     xWrite: Some(write),
@@ -55,6 +55,8 @@ static METHODS: sqlite3_io_methods = sqlite3_io_methods {
     xFileControl: Some(file_control),
     xSectorSize: Some(sector_size),
     xDeviceCharacteristics: Some(device_characteristics),
+    xFetch: Some(super::mapped::fetch),
+    xUnfetch: Some(super::mapped::unfetch),
     // SAFETY: the other fields are optional functions.
     ..unsafe { std::mem::zeroed() }
 };

@@ -66,6 +66,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             return SQLITE_OK;
         }
         early_commit::find_functions(routines);
+        super::mapped::enable(connection);
         let hooks = Arc::new(Hooks {
             connection,
             path: CStr::from_ptr(path).to_bytes().to_vec(),
@@ -238,7 +239,6 @@ impl Hooks {
                 self.commit_early(statement);
             }
         }
-        self.maybe_note_pause(statement);
     }
 
     fn on_end(&self, statement: *mut sqlite3_stmt) {
@@ -260,9 +260,10 @@ impl Hooks {
         unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) }
     }
 
-    /// A step of this statement returns.
+    /// This statement ends. SQLite does not say when an open query takes its next step, so that counts as running.
     fn maybe_note_pause(&self, statement: *mut sqlite3_stmt) {
-        if self.is_migrating.get() && !self.is_inner(statement) {
+        // SAFETY: see `Hooks`.
+        if self.is_migrating.get() && unsafe { running(self.connection).all(|it| it == statement) } {
             self.note_activity(false);
         }
     }

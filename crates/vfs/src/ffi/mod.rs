@@ -2,8 +2,8 @@
 //!
 //! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
-//! Reading order: `vfs` (names), `file` (open files), `pragmas`, `two_files`, `owner` (the connection of a file),
-//! `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `wal_answers`,
+//! Reading order: `vfs` (names), `file` (open files), `mapped`, `pragmas`, `two_files`, `owner` (the connection of a
+//! file), `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `wal_answers`,
 //! `private_fields`, `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of
 //! `Database`), `memory`.
 
@@ -12,6 +12,7 @@ mod early_commit;
 mod file;
 mod handle;
 mod hooks;
+mod mapped;
 mod memory;
 mod operator;
 mod owner;

@@ -1,7 +1,7 @@
 //! The folder in the address of a database. Programs check that it exists, and keep files of their own in it.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use slimcluster::{Cluster, log};
 use tempfile::TempDir;
@@ -14,33 +14,49 @@ const NAME: &str = "files";
 const PATH_BYTES_MAX: usize = 320;
 
 pub(super) struct Folder {
-    pub path: PathBuf,
+    path: PathBuf,
     /// For a node without a data directory.
     _temporary: Option<TempDir>,
 }
 
 impl Folder {
-    /// The database works without its folder, so a failure is only a warning.
-    pub fn create(cluster: &Cluster, id: &str) -> Self {
-        Folder::try_create(cluster, id).unwrap_or_else(|error| {
-            log!(WARN, node = cluster.node_name(), "the folder in the address of {id:?} does not exist: {error}");
+    pub fn choose(cluster: &Cluster, id: &str) -> Self {
+        let folder = Folder::try_choose(cluster).unwrap_or_else(|error| {
+            warn(cluster, id, &error);
             Folder { path: NO_FOLDER.into(), _temporary: None }
-        })
+        });
+        address::register_folder(&folder.path);
+        folder
     }
 
-    fn try_create(cluster: &Cluster, id: &str) -> io::Result<Self> {
-        let folder = match cluster.wal_directory() {
-            Some(data) => Folder { path: data.join(NAME), _temporary: None },
-            None => tempfile::tempdir().map(|it| Folder { path: it.path().to_owned(), _temporary: Some(it) })?,
+    /// The next call tries again after a failure, such as a full disk.
+    pub fn create(&self, cluster: &Cluster, id: &str) -> &Path {
+        // A directory stands at the place of the file. So an address that has lost its `vfs` fails, and so does a
+        // second process. Both would otherwise create a local database.
+        if self.path != Path::new(NO_FOLDER)
+            && let Err(error) = std::fs::create_dir_all(self.path.join(address::file_name(id)))
+        {
+            warn(cluster, id, &error);
+        }
+        &self.path
+    }
+
+    fn try_choose(cluster: &Cluster) -> io::Result<Self> {
+        let (path, _temporary) = match cluster.wal_directory() {
+            Some(data) => (data.join(NAME), None),
+            None => tempfile::tempdir().map(|it| (it.path().to_owned(), Some(it)))?,
         };
-        if folder.path.to_str().is_none_or(|path| path.len() > PATH_BYTES_MAX) {
+        if path.to_str().is_none_or(|path| path.len() > PATH_BYTES_MAX) {
             return Err(io::Error::other(format!(
                 "give the data directory a path of less than {PATH_BYTES_MAX} bytes of UTF-8"
             )));
         }
-        // A directory stands at the place of the file. So an address that has lost its `vfs` fails, and so does a
-        // second process. Both would otherwise create a local database.
-        std::fs::create_dir_all(folder.path.join(address::file_name(id)))?;
-        Ok(folder)
+        // In a URI, a leading `//` would begin the name of a host.
+        Ok(Folder { path: path.components().collect(), _temporary })
     }
+}
+
+/// The database works without its folder, so a failure is only a warning.
+fn warn(cluster: &Cluster, id: &str, error: &io::Error) {
+    log!(WARN, node = cluster.node_name(), "the folder in the address of {id:?} does not exist: {error}");
 }

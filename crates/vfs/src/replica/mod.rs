@@ -3,8 +3,8 @@
 //! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a replica
 //! runs on the program's runtime.
 //!
-//! Reading order: `replica`, `machine`, `log`, `tasks` (the commands and the checkpoints), `background` (their thread),
-//! `requests`, `figures` (the metrics).
+//! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`,
+//! `folder`, `figures` (the metrics).
 
 mod background;
 mod figures;
@@ -14,6 +14,8 @@ mod machine;
 #[allow(clippy::module_inception)]
 mod replica;
 mod requests;
+mod sender;
+mod signals;
 mod tasks;
 
 pub(crate) use background::{Background, block_on};

@@ -20,7 +20,8 @@ use super::figures::Gauges;
 use super::folder::Folder;
 use super::log::{Log, Marked};
 use super::requests::Requests;
-use super::tasks::{self, Signals};
+use super::signals::Signals;
+use super::tasks;
 use crate::address::{self, Reads};
 use crate::direct::Wrapper;
 use crate::feed::Feeds;
@@ -80,7 +81,7 @@ impl Replica {
     ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
         crate::ffi::register()?;
         let background = Background::start().await?;
-        let signals = Signals::new();
+        let signals = Signals::new(cluster);
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
         let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
         let has_found_state = Arc::default();
@@ -156,7 +157,7 @@ impl Replica {
     }
 
     pub fn folder(&self) -> &Path {
-        &self.folder.get_or_init(|| Folder::create(self.cluster(), &self.id)).path
+        self.folder.get_or_init(|| Folder::choose(self.cluster(), &self.id)).create(self.cluster(), &self.id)
     }
 
     /// Waits until this node can serve such reads for the first time. The next call reports any failure.

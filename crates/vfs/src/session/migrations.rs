@@ -41,8 +41,8 @@ struct State {
     /// The statements that have begun a turn. Some programs repeat them on each new connection.
     known: Vec<u64>,
     turn: Option<Turn>,
-    /// A writing transaction waits for the program. From this time on, it counts as forgotten.
-    forgotten_at: Option<Instant>,
+    /// A writing transaction waits for the program.
+    is_paused: bool,
 }
 
 enum Turn {
@@ -157,9 +157,8 @@ impl Step {
         self.exact.is_some()
     }
 
-    /// `None` while a statement runs.
-    pub fn allow_pause(&self, time: Option<Duration>) {
-        lock(&self.replica.migrations.state).forgotten_at = time.map(|time| self.replica.now() + time.min(GUESSED_MAX));
+    pub fn set_paused(&self, is_paused: bool) {
+        lock(&self.replica.migrations.state).is_paused = is_paused;
     }
 
     /// A long wait for the cluster does not use up the turn. A long read does, since a service has many.
@@ -192,7 +191,7 @@ impl Step {
 impl Drop for Step {
     fn drop(&mut self) {
         if self.keeps_turn.is_some() {
-            self.allow_pause(None);
+            self.set_paused(false);
         }
         if self.is_progress {
             self.extend(Sign::Migration);
@@ -246,8 +245,9 @@ async fn release_at_rest(replica: Arc<Replica>, guard: Guard) {
         let mut state = lock(&replica.migrations.state);
         let Some(Turn::Guessed { ends, .. }) = state.turn else { return };
         let now = replica.now();
-        let is_forgotten = state.forgotten_at.is_some_and(|at| at <= now);
-        let is_at_rest = (Arc::strong_count(&replica.migrations.open) == 1 || is_forgotten) && ends <= now;
+        // Only the loss of the write lock makes it certain that a forgotten transaction will not commit any more.
+        let forgotten = usize::from(state.is_paused && !replica.pages.figures().is_lock_held);
+        let is_at_rest = Arc::strong_count(&replica.migrations.open) <= 1 + forgotten && ends <= now;
         if is_at_rest || now.since(began) >= GUESSED_MAX || !guard.is_held() {
             state.turn = None;
             return;

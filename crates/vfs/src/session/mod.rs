@@ -11,10 +11,12 @@
 //! | unlock | drops them, and then the version |
 //!
 //! Reading order: `session`, `writing`, `statement`, `forecast` (which transactions will write), `retry` (SQLite's busy
-//! handler), `nesting` (savepoints after a failure), `migrations`, `same_schema`, `page_file`, `journal`, `temporary`.
+//! handler), `nesting` (savepoints after a failure), `migrations`, `same_schema`, `page_file`, `loans`, `journal`,
+//! `temporary`.
 
 mod forecast;
 mod journal;
+mod loans;
 mod migrations;
 mod nesting;
 mod page_file;

@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use slimcluster_pages::Connection;
+use slimcluster_pages::{CachedBlock, Connection};
 
+use super::loans::Loans;
 use crate::replica::{Replica, TransactionStart};
 use crate::{Cause, Failure};
 
@@ -29,6 +30,7 @@ pub(crate) struct PageFile {
     pub connection: Connection,
     pub is_cache_outdated: bool,
     pub start: TransactionStart,
+    loans: Loans,
     /// The header that SQLite has last read or written.
     header: Option<[u8; HEADER_BYTES]>,
 }
@@ -36,13 +38,22 @@ pub(crate) struct PageFile {
 impl PageFile {
     pub fn new(replica: &Replica) -> Self {
         let connection = Connection::new(Arc::clone(&replica.pages));
-        PageFile { connection, is_cache_outdated: false, start: replica.gauges.add_connection(), header: None }
+        PageFile {
+            connection,
+            is_cache_outdated: false,
+            start: replica.gauges.add_connection(),
+            loans: Loans::NONE,
+            header: None,
+        }
     }
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
     pub fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<usize, Failure> {
         if (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len()) {
-            self.header.take_if(|_| std::mem::take(&mut self.is_cache_outdated));
+            if self.header.is_some() && std::mem::take(&mut self.is_cache_outdated) {
+                self.header = None;
+                self.loans = Loans::NONE;
+            }
             // No database has the counters of this filler, so SQLite drops its cache.
             buffer.copy_from_slice(&self.header.unwrap_or([0xfe; HEADER_BYTES])[CHANGE_COUNTERS]);
             return Ok(buffer.len());
@@ -52,6 +63,10 @@ impl PageFile {
             self.header = buffer.first_chunk().copied();
         }
         Ok(length)
+    }
+
+    pub fn lend(&mut self, number: u32) -> Option<Arc<CachedBlock>> {
+        if self.loans.allow(number) { self.connection.cached(number) } else { None }
     }
 
     /// Whether this write brings another schema or page size.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster_pages::{Connection, Instant, Intent, Kind, LockTimes, PageError};
+use slimcluster_pages::{CachedBlock, Connection, Instant, Intent, Kind, LockTimes, PageError};
 
 use super::forecast::Guess;
 use super::migrations::{Migrations, Step};
@@ -137,9 +137,8 @@ impl Session {
     pub fn on_migration_activity(&mut self, is_running: bool) {
         let (Some(step), Stage::Writing(_)) = (&self.migration, &self.stage) else { return };
         let usual = self.replica.options().hold_max;
-        let pause = if is_running { None } else { Some(usual) };
-        step.allow_pause(pause);
-        self.file.connection.allow_hold(pause.unwrap_or(Duration::MAX), step.hold_max().max(usual));
+        step.set_paused(!is_running);
+        self.file.connection.allow_hold(if is_running { Duration::MAX } else { usual }, step.hold_max().max(usual));
     }
 
     /// Switches the check on. Fails if the connection has seen another schema than the present one.
@@ -163,6 +162,10 @@ impl Session {
             return Ok(reader.and_then(|reader| reader.read(offset, buffer)).unwrap_or(0));
         }
         self.file.read(offset, buffer)
+    }
+
+    pub fn lend(&mut self, number: u32) -> Option<Arc<CachedBlock>> {
+        if self.is_writing() { None } else { self.file.lend(number) }
     }
 
     /// Fails like [`Session::stop_writing`].
@@ -219,10 +222,12 @@ impl Session {
         let first = retried.unwrap_or_else(|| self.attempt(statement));
         self.migration = Migrations::step(&replica, statement, &mut self.has_migrated);
         // Older nodes write during a deployment. A migration that reads first would get `BUSY`, and end its program.
+        // But its query on a second connection must not wait for its own writer.
         if intent == Intent::Read
             && self.purpose == Purpose::ReadWrite
             && statement.is_of_transaction
             && self.migration.as_ref().is_some_and(Step::is_exact)
+            && !replica.pages.figures().is_lock_held
         {
             intent = Intent::WriteSettled;
         }

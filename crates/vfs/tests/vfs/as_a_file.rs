@@ -37,7 +37,7 @@ async fn a_text_that_sqlite_owns_stays_as_it_is() {
 async fn the_folder_takes_files_but_no_local_database_takes_the_place_of_the_shared_one() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("my däta?#%41");
-    let copies = copies_in(1, &data).await;
+    let copies = copies_in(1, Path::new(&format!("/{}", data.display()))).await;
     let db = connect(&copies[0]);
     run(&db, &fill(1));
     let path: String = one(&db, "SELECT file FROM pragma_database_list");
@@ -45,6 +45,8 @@ async fn the_folder_takes_files_but_no_local_database_takes_the_place_of_the_sha
     assert_eq!(copies[0].folder(), data.join("0/files"));
     db.execute("VACUUM INTO ?", [format!("{path}.bak")]).unwrap();
     assert_eq!(count(&Connection::open(format!("{path}.bak")).unwrap()), 1);
+    let backup = root.path().join(Path::new(&path).file_name().unwrap()).display().to_string();
+    run(&db, &format!("VACUUM INTO '{backup}'; ATTACH '{backup}' AS b; DELETE FROM b.t; DETACH b"));
     assert!(Connection::open(&path).is_err());
     assert!(Connection::open(copies[0].uri().split_once('?').unwrap().0).is_err());
 
@@ -96,6 +98,19 @@ async fn a_forgotten_transaction_is_no_migration() {
     run(&other, "INSERT INTO t VALUES (2)");
     one::<i64>(&other, "PRAGMA user_version");
     assert!(cause(db.execute_batch("COMMIT")).is_some());
+}
+
+#[tokio::test]
+async fn a_migration_that_can_still_commit_keeps_its_turn() {
+    let copies = copies_with(2, Options::default().hold_max(Duration::from_millis(100)), |_, node| node).await;
+    let (db, other) = (connect(&copies[0]), connect(&copies[1]));
+    one::<i64>(&db, "PRAGMA user_version");
+    run(&db, "BEGIN IMMEDIATE; CREATE TABLE t (a)");
+    let next = std::thread::spawn(move || one::<i64>(&other, "PRAGMA user_version"));
+    // This pause is longer than `hold_max`, and than the rest that ends a turn.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    run(&db, "PRAGMA user_version = 1; COMMIT");
+    assert_eq!(next.join().unwrap(), 1);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod answers;
 mod archive;
 mod as_a_file;
 mod between_rows;
+mod block_cache;
 mod caches_and_feeds;
 mod failures;
 mod files;

@@ -1,4 +1,3 @@
-use actix_web::body::BoxBody;
 use actix_web::cookie::{Cookie, CookieJar, Key};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::error::{ErrorUnauthorized, InternalError};
@@ -9,8 +8,8 @@ use actix_web::{App, Error, HttpRequest, HttpResponse, HttpServer, Result};
 use slimcluster::BoxError;
 use slimcluster_vfs::{DatabaseFile, http_status};
 
-/// The handler runs only if this node has caught up, and its answer leaves only if it is true.
-async fn confirm(db: Data<DatabaseFile>, request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse> {
+/// The handler runs only if this node has caught up, and its answer waits for the commits that it has read.
+async fn confirm<B>(db: Data<DatabaseFile>, request: ServiceRequest, next: Next<B>) -> Result<ServiceResponse<B>> {
     db.confirm(async { next.call(request).await }).await.map_err(|failure| with_status(failure.into()))?
 }
 

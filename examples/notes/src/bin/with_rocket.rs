@@ -4,8 +4,8 @@ use rocket::{Config, Data, Request, Route, State, get, post, routes};
 use slimcluster::BoxError;
 use slimcluster_vfs::{DatabaseFile, http_status};
 
-/// The handler runs only if this node has caught up, and its answer leaves only if it is true. A fairing cannot wrap a
-/// handler, so this type takes its place in the route.
+/// The handler runs only if this node has caught up, and its answer waits for the commits that it has read.
+/// A fairing cannot wrap a handler, so this type takes its place in the route.
 #[derive(Clone)]
 struct Confirmed(DatabaseFile, Box<dyn Handler>);
 

@@ -23,7 +23,7 @@ pub(crate) fn change_before_stop(cx: &Context, state: &State) -> Option<Change> 
     let is_voter = configuration.is_voter(own);
     let has_learner = configuration.learners().next().is_some() || configuration.is_joint();
     if is_voter && !cx.options().returns {
-        let may_shrink = cx.is_in_memory() && !has_lost_the_majority(cx, state) && configuration.voters().count() > 1;
+        let may_shrink = !has_lost_the_majority(cx, state) && configuration.voters().count() > 1;
         return if has_learner || may_shrink { Some(Change::Replace(own)) } else { None };
     }
     let may_vote = is_voter || configuration.contains(own) && cx.options().consensus.as_ref()?.bootstrap.may_vote;

@@ -1,7 +1,7 @@
 //! Decides how the leader should change the configuration next. It makes one change at a time.
 //!
 //! A voter counts as gone only if neither Raft nor the list of members hears of it. Voters that are gone never reduce
-//! the number of voters: they stay until another node can take their place. Only a voter in memory that stops in order
+//! the number of voters: they stay until another node can take their place. Only a voter that stops and never returns
 //! may ask for its removal without a replacement.
 
 use std::time::Duration;
@@ -149,12 +149,14 @@ impl View<'_> {
             .map_or(Ok(None), |next| self.workable(next))
     }
 
-    /// Voters in memory never come back. If they kept their votes, the rest would soon be no majority.
+    /// If voters that never come back kept their votes, the rest would soon be no majority.
     fn without_heir(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
-        let goes = |id: NodeId| id == node || self.intent(id) == Intent::Leaves;
         let is_in_memory = self.voters().all(|voter| voter.durability == Durability::Ephemeral);
+        // Another node with a disk may only restart. And with fixed voters, nothing would fill the place again.
+        let goes = |id: NodeId| id == node || is_in_memory && self.intent(id) == Intent::Leaves;
+        let may_shrink = is_in_memory || self.intent(node) == Intent::Leaves && self.configuration.voters_wanted() > 0;
         match self.configuration.edited(|nodes| nodes.retain(|node| !goes(node.id))) {
-            Ok(next) if is_in_memory => self.workable(next),
+            Ok(next) if may_shrink => self.workable(next),
             _ => Err(never(format!("no other node can take the place of {}", self.name(node)))),
         }
     }
@@ -617,6 +619,9 @@ mod tests {
         };
         let stop = |case: Case| case.after(Change::DoWithout(NodeId(2)));
         let stops = |known: &mut Known| known.intent = Intent::Leaves;
+        let without_learners = case(&[(1, "a", VOTER, HERE), (2, "b", VOTER, HERE)]).with(2, stops);
+        assert_eq!(without_learners.after(Change::Replace(NodeId(2))), "1 | ");
+        assert!(without_learners.wanted(0).after(Change::Replace(NodeId(2))).starts_with("no other node"));
         assert_eq!(stop(with(HERE)), "the cluster does not need b");
         assert_eq!(stop(with(silent(1))), "1 4 5 | 2 3");
         assert_eq!(stop(with(HERE).with(3, stops)), "1 4 5 | 2 3");

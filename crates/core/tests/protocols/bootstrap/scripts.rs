@@ -255,6 +255,7 @@ impl Runner for Script {
             // node NAME [called=NAME] [count=N] [names="A B C"] [memory=true] [alone=true]: starts a new node.
             // `called`: its name in the cluster, if different. `count`, `names`: how many members form the cluster (3
             // by default), and their names. `memory`: a crash erases its data. `alone`: it cannot discover others.
+            // `listens=SECONDS`: it first waits for a running cluster.
             "node" => {
                 let is = |value: Option<&str>| value == Some("true");
                 let count = args.take_key("count").map_or(Ok(3), str::parse)?;
@@ -262,6 +263,7 @@ impl Runner for Script {
                 let durability = if is(args.take_key("memory")) { Durability::Ephemeral } else { Durability::Fsync };
                 let options = BootstrapOptions {
                     initial_names: args.take_key("names").map(|names| names.split(' ').map(str::to_owned).collect()),
+                    listen_first: Duration::from_secs(args.take_key("listens").map_or(Ok(0), str::parse)?),
                     has_discovery: !is(args.take_key("alone")),
                     ..BootstrapOptions::new(called, count, durability)
                 };

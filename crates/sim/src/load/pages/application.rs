@@ -11,7 +11,7 @@ use std::task::Poll;
 use slimcluster_core::health::SqlWrites;
 use slimcluster_core::io::RequestId;
 use slimcluster_core::{Instant, LogId};
-use slimcluster_pages::{Host, PageError, Pages};
+use slimcluster_pages::{BLOCK_BYTES, BlockCache, Host, PageError, Pages};
 
 use super::{Model, PageParameters};
 
@@ -99,6 +99,11 @@ impl Host for Signals {
 
     fn wake_sender(&self) {
         self.sender.store(true, Ordering::Relaxed);
+    }
+
+    /// Small files fit, and larger ones have conflicts.
+    fn cache(&self) -> Option<Arc<BlockCache>> {
+        Some(BlockCache::new(8 * BLOCK_BYTES))
     }
 
     fn wake_checkpoint(&self) {

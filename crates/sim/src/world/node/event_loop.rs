@@ -145,7 +145,8 @@ impl World {
                 |process: &&Process| process.leads.is_some() && process.leads < self.places[elected].leads();
             let Some(process) = process.as_ref().filter(is_earlier) else { continue };
             sometimes(Situation::LeaseRanOutUnseen);
-            if process.node.raft().and_then(|raft| raft.leased_index(process.time(clock, self.now))).is_some() {
+            let (node, now) = (&process.node, process.time(clock, self.now));
+            if node.raft().and_then(|raft| raft.leased_index(now)).or(node.read_mark().leased_index(now)).is_some() {
                 return Err(Violation::of(
                     "one lease",
                     format!("n{} is elected while n{} has a lease", elected + 1, at + 1),

@@ -91,6 +91,7 @@ impl DiskThread {
 
     fn run(&self, mut replica: Replica, woken: &Receiver<()>, shared: &Shared) {
         let clock = shared.pulse.clock;
+        let mut last_batch = None;
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
             // This must be noted before a slow command, or else local reads would wait for that one.
             self.shown_before(shared);
@@ -99,6 +100,10 @@ impl DiskThread {
             self.health().busy_since = None;
             let Some(step) = step else {
                 self.look_for_need();
+                let applied = replica.readable();
+                if std::mem::replace(&mut last_batch, applied) != applied {
+                    self.wakers.batching.pause();
+                }
                 let _ = woken.recv_timeout(replica.poll_timeout().since(clock.now()));
                 continue;
             };

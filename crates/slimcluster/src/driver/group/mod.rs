@@ -3,9 +3,11 @@
 //! * `workers` owns the threads, and gives each output of the core to the right one.
 //! * `apply_thread` runs the state machines, and writes their snapshots.
 //! * `disks` has the machines on disk. Each runs in a `disk_thread`, and its callers wait in `disk_answers`.
+//!   `batching` lets commands gather while nobody waits.
 //! * `traced` gives each command a span for log lines, and tells `wakers` of each change.
 
 mod apply_thread;
+mod batching;
 mod disk_answers;
 mod disk_thread;
 mod disks;

@@ -2,10 +2,14 @@
 
 use tokio::sync::Notify;
 
+use super::batching::Batching;
+
 #[derive(Debug, Default)]
 pub(crate) struct Wakers {
     pub state: Notify,
     pub events: Notify,
+    /// Tells a machine on disk that a caller waits.
+    pub batching: Batching,
 }
 
 impl Wakers {

@@ -57,6 +57,10 @@ impl Links {
         self.links.contains_key(&link)
     }
 
+    pub fn is_accepted(link: LinkId) -> bool {
+        link.0.is_multiple_of(2)
+    }
+
     pub fn connect(&mut self, link: LinkId, to: SocketAddr) {
         let lanes = Rc::new(Lanes::default());
         let arrivals = self.arrivals.clone();

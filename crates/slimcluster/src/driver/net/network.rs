@@ -11,7 +11,6 @@ use slimcluster_core::node::Node;
 
 use super::datagrams::{receive_announcements, receive_datagrams};
 use super::gate::Gate;
-use super::guess::local_address_towards;
 use super::late_address;
 use super::links::Links;
 use super::resolve::Sources;
@@ -27,6 +26,8 @@ pub(in crate::driver) struct Network {
     datagrams: Arc<dyn DatagramSocket>,
     multicast: Option<Arc<dyn MulticastSocket>>,
     sources: Sources,
+    /// A peer has connected and sent a frame. A health check only connects, and says nothing about the address.
+    was_dialled: Rc<Cell<bool>>,
 }
 
 impl Network {
@@ -41,13 +42,18 @@ impl Network {
             spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&gate), arrivals.clone()));
         }
         let was_dialled = Rc::default();
-        spawn_local(accept(Arc::clone(&streams), arrivals.clone(), Rc::clone(&was_dialled)));
-        spawn_local(late_address::watch(Arc::clone(arrivals.shared()), address, sources.clone(), was_dialled));
+        spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
+        spawn_local(late_address::watch(
+            Arc::clone(arrivals.shared()),
+            address,
+            sources.clone(),
+            Rc::clone(&was_dialled),
+        ));
         let sources = Sources::new(sources, Arc::clone(&streams), address, arrivals.clone());
         #[cfg(feature = "http")]
         arrivals.shared().side_door.start(Arc::clone(&streams), Rc::clone(&gate));
         let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
-        Network { gate, links, datagrams, multicast, sources }
+        Network { gate, links, datagrams, multicast, sources, was_dialled }
     }
 
     pub fn gate(&self) -> &Gate {
@@ -58,7 +64,12 @@ impl Network {
         match arrival {
             // The core may have closed the link after this input arrived.
             Arrival::Input(Input::Frame { link, .. } | Input::Connected(link)) if !self.links.contains(link) => {}
-            Arrival::Input(input) => node.handle(input),
+            Arrival::Input(input) => {
+                if matches!(input, Input::Frame { link, .. } if Links::is_accepted(link)) {
+                    self.was_dialled.set(true);
+                }
+                node.handle(input);
+            }
             Arrival::Stream(stream, from) => {
                 let link = self.links.accept(stream, from);
                 node.handle(Input::Accepted { link, from });
@@ -107,14 +118,10 @@ impl Network {
     }
 }
 
-async fn accept(listener: Arc<dyn StreamListener>, arrivals: Arrivals, was_dialled: Rc<Cell<bool>>) {
+async fn accept(listener: Arc<dyn StreamListener>, arrivals: Arrivals) {
     loop {
         match poll_fn(|cx| listener.poll_accept(cx)).await {
-            Ok((stream, from)) => {
-                // A health check from this host says nothing about the advertised address.
-                was_dialled.set(was_dialled.get() || local_address_towards(from) != Some(from.ip()));
-                arrivals.push_stream(stream, from);
-            }
+            Ok((stream, from)) => arrivals.push_stream(stream, from),
             Err(error) => {
                 // The process has no file descriptors left, or the peer went away before it was accepted.
                 log!(DEBUG, "accepting a connection failed: {error}");

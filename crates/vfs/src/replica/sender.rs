@@ -1,0 +1,141 @@
+//! Brings the commands of the pages to the log.
+//!
+//! A usual commit never wakes the thread of the replica. The connection submits the command on its own thread, and the
+//! store tells it the verdict. The result of the submission matters only after a failure. So the task reads many
+//! results together, on a timer.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use slimcluster::{Refused, SubmitError};
+use slimcluster_pages::{Command, Instant, PageError};
+use tokio::runtime::Handle;
+use tokio::task::coop::unconstrained;
+use tokio::time::{sleep, timeout};
+
+use super::{Replica, lock};
+
+/// A command is tried again for this time, which covers several elections.
+const SUBMIT_FOR: Duration = Duration::from_secs(3);
+/// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
+const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(50);
+const RESULTS_READ_EVERY: Duration = Duration::from_millis(10);
+
+/// The submissions that nobody polls, with their times. The pages limit the commands under way.
+type Unread = VecDeque<(Instant, Pin<Box<dyn Future<Output = ()> + Send>>)>;
+
+pub(super) struct Sender {
+    replica: Arc<Replica>,
+    /// This lock also keeps the commands in order.
+    unread: Mutex<Unread>,
+}
+
+impl Sender {
+    pub async fn run(replica: Arc<Replica>) {
+        let sender = Arc::new(Sender { replica: Arc::clone(&replica), unread: Mutex::default() });
+        replica.signals.sender.get_or_init(|| Arc::downgrade(&sender));
+        loop {
+            let woken = replica.signals.commands.notified();
+            match sender.turn() {
+                Some(due) => drop(timeout(due.since(replica.now()), woken).await),
+                None => woken.await,
+            }
+        }
+    }
+
+    /// Sends the next command on the caller's thread. Returns false if that is not possible now.
+    pub fn try_send(&self) -> bool {
+        // The destructor of a thread-local value may commit. Tokio would then panic on this thread.
+        if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            return false;
+        }
+        let Ok(mut unread) = self.unread.try_lock() else { return false };
+        let _timers = self.replica.background.runtime.enter();
+        self.send_next(&mut unread);
+        true
+    }
+
+    /// Returns when the next turn is due. The pages ask for regular turns while a commit is pending.
+    fn turn(&self) -> Option<Instant> {
+        let mut unread = lock(&self.unread);
+        self.send_next(&mut unread);
+        let now = self.replica.now();
+        let old = unread.partition_point(|(sent, _)| now.since(*sent) >= RESULTS_READ_EVERY);
+        for (_, submission) in unread.drain(..old) {
+            tokio::spawn(submission);
+        }
+        let next_read = unread.front().map(|(sent, _)| *sent + 2 * RESULTS_READ_EVERY);
+        self.replica.pages.poll_timeout().into_iter().chain(next_read).min()
+    }
+
+    fn send_next(&self, unread: &mut Unread) {
+        let Some(command) = self.replica.pages.poll_command() else { return };
+        let is_result_awaited = command.mark.is_some();
+        let mut submission = Box::pin(unconstrained(submit(Arc::clone(&self.replica), command)));
+        // The first poll puts the command into the queue of the node.
+        if submission.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
+            return;
+        }
+        if is_result_awaited {
+            tokio::spawn(submission);
+        } else {
+            unread.push_back((self.replica.now(), submission));
+        }
+    }
+}
+
+/// After a success, the store has already told the writers.
+async fn submit(replica: Arc<Replica>, command: Command) {
+    let serial = command.serial;
+    let result = match command.mark.map(|mark| replica.marked.take(mark)) {
+        None => submit_unmarked(&replica, command).await,
+        Some(Some(submit)) => submit(command).await,
+        // Its owner has given it up. It must not go without its note and its fence.
+        Some(None) => Err(PageError::Displaced),
+    };
+    if let Err(error) = result {
+        replica.pages.on_failure(serial, &error);
+    }
+}
+
+async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), PageError> {
+    if replica.pages.figures().bytes == 0 {
+        wait_for_builds(replica).await?;
+    }
+    let began = replica.now();
+    let attempt = || replica.machine.submit_within(SUBMIT_FOR, command.clone());
+    let mut result = attempt().await;
+    while result.is_err() && replica.needs_long_retries() && replica.now().since(began) < LONG_RETRIES_FOR {
+        sleep(PAUSE).await;
+        result = match result {
+            Err(SubmitError::Unknown { id }) => replica.machine.resubmit(id).await,
+            Err(SubmitError::NotCommitted(_)) => attempt().await,
+            _ => break,
+        };
+    }
+    result.map_err(|error| match error {
+        SubmitError::NotCommitted(refused) => PageError::Unavailable(replica.with_problems(refused)),
+        SubmitError::Unknown { .. } => PageError::Unknown(replica.with_problems("no majority has answered in time")),
+        error => PageError::Unknown(error.to_string()),
+    })
+}
+
+/// Even a refused command would give the log a format that release 0.1.2 cannot open.
+async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
+    let began = replica.now();
+    loop {
+        let nodes = replica.machine.nodes_without_pages();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        if replica.now().since(began) >= SUBMIT_FOR {
+            replica.report_refusal(&nodes);
+            return Err(PageError::Unavailable(replica.with_problems(Refused::Unreadable { nodes })));
+        }
+        sleep(PAUSE).await;
+    }
+}
