@@ -226,6 +226,12 @@ async fn the_leadership_moves_only_to_a_voter_that_answers_and_lease_reads_follo
             assert_eq!(counter.read_leased(|counter| counter.value).await, Ok(sum));
         }
     }
+    // A leased read needs no other thread, but must still let other tasks run.
+    let other = tokio::spawn(async {});
+    for _ in 0..1_000 {
+        nodes[0].1.read_leased(|_| ()).await.unwrap();
+    }
+    assert!(other.is_finished());
     nodes[2].0.abort().await;
     add(&nodes[0], 5).await;
     for wanted in ["n3", "n4"] {

@@ -27,6 +27,8 @@ pub(super) struct File {
     base: sqlite3_file,
     pub owner: Owner,
     content: Content,
+    /// Only for the answer of `PRAGMA mmap_size`.
+    mmap_size: i64,
 }
 
 const _: () = assert!(align_of::<File>() <= 8);
@@ -65,7 +67,7 @@ impl File {
     /// # Safety
     /// `memory` has room for a `File`.
     pub unsafe fn place(memory: *mut sqlite3_file, content: Content) {
-        let file = File { base: sqlite3_file { pMethods: &METHODS }, owner: Owner::default(), content };
+        let file = File { base: sqlite3_file { pMethods: &METHODS }, owner: Owner::default(), content, mmap_size: 0 };
         // SAFETY: see above.
         unsafe { memory.cast::<File>().write(file) }
     }
@@ -295,6 +297,14 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
         SQLITE_FCNTL_PERSIST_WAL => {
             // SAFETY: this operation comes with a number, and -1 asks for the setting.
             unsafe { *argument.cast::<c_int>() = argument.cast::<c_int>().read().max(0) };
+            SQLITE_OK
+        }
+        SQLITE_FCNTL_MMAP_SIZE if file.session().is_some() => {
+            // SAFETY: this operation comes with the new size, and gets the old one. A negative size only asks.
+            let new = unsafe { argument.cast::<i64>().replace(file.mmap_size) };
+            if new >= 0 {
+                file.mmap_size = new;
+            }
             SQLITE_OK
         }
         FCNTL_CONNECTION => {

@@ -17,6 +17,7 @@ async fn every_connection_answers_like_a_file_in_wal_mode() {
             "PRAGMA main.wal_checkpoint",
             "PRAGMA wal_autocheckpoint = 7",
             "PRAGMA journal_size_limit = 9",
+            "PRAGMA mmap_size = 8192",
             "PRAGMA locking_mode",
             "PRAGMA page_count",
         ];
