@@ -60,7 +60,7 @@ pub async fn start([port, standby_ports @ ..]: [u16; 3], settings: &str) -> Resu
     servers.until(async || expect_row("SELECT 1")).await?;
     for (host, standby_port) in (1..).zip(standby_ports) {
         let name = format!("standby-{host}");
-        run(program("pg_basebackup", &format!("-D {name} -h {address} -p {port} -U bench -R -c fast --no-sync")))?;
+        run(program("pg_basebackup", &format!("-D {name} -h {address} -p {port} -U bench -R -c fast")))?;
         servers.start(&name, &mut program_on(host, "postgres", &format!("-D {name} -p {standby_port}")))?;
     }
     let both = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming' OFFSET 1";

@@ -69,7 +69,7 @@ impl<S: Copy + Display + Ord> Table<S> {
             return;
         }
         let names: String = others.iter().map(|other| format!(" {subject} / {other} |")).collect();
-        println!("\n| clients |{names}\n| --: |{}", " --: |".repeat(others.len()));
+        println!("\n| {} |{names}\n| --: |{}", self.headings[0].replace('_', " "), " --: |".repeat(others.len()));
         for clients in own {
             let cell = |other: &S| match rate(clients, subject).zip(rate(clients, *other)) {
                 Some((own, other)) => format!(" {:.2} |", own / other),

@@ -8,13 +8,14 @@
 //! by itself. For a segment or a snapshot, it asks the node for a new snapshot.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::PoisonError;
 
 use slimcluster_core::Index;
 use slimcluster_core::snapshots::PIECE_BYTES;
 use slimcluster_core::storage::LatentDamage;
 
-use crate::device::{Window, or_full};
+use crate::device::{StoreFile, Window, or_full};
 use crate::identity::IdentityFile;
 use crate::record::{self, Link};
 use crate::{Wal, WalError, segment, snapshots};
@@ -26,12 +27,25 @@ const STEP_BYTES: usize = PIECE_BYTES;
 pub(crate) struct Scrub {
     /// The rest of the present pass. New files wait for the next one, so a busy log cannot keep the scrub to itself.
     plan: VecDeque<Step>,
+    passes: u64,
     /// The newest segment with damage. Segments are freed in order, so the older ones go before it.
     segment: Option<(u64, String)>,
     pub snapshot: Option<(Index, String)>,
 }
 
 impl Scrub {
+    /// An open also reads the unused part of a segment, in search of later records. Its content does not matter, but a
+    /// bad sector there does. Each pass tries only one piece of it, so that the records do not wait.
+    fn read_unused(&self, file: &StoreFile, unused: Range<u64>) -> Result<(), WalError> {
+        let pieces = unused.end.saturating_sub(unused.start).div_ceil(STEP_BYTES as u64);
+        let Some(piece) = self.passes.checked_rem(pieces) else { return Ok(()) };
+        let start = unused.start + piece * STEP_BYTES as u64;
+        let end = unused.end.min(start + STEP_BYTES as u64);
+        // The read brings the pages back. Otherwise each of the next writes would have to read its page first.
+        file.drop_cached(start..end)?;
+        Window::new(file, end, STEP_BYTES).bytes(start, 1).map(drop)
+    }
+
     /// Whether the file of this segment may have damage, and so must not be used again.
     pub fn distrusts(&self, segment: u64) -> bool {
         self.segment.as_ref().is_some_and(|(damaged, _)| segment <= *damaged)
@@ -67,6 +81,7 @@ impl Wal {
     fn take_step(&mut self) -> Result<Option<LatentDamage>, WalError> {
         if self.parts.scrub.plan.is_empty() {
             self.parts.scrub.plan = self.plan_pass();
+            self.parts.scrub.passes += 1;
         }
         let Some(step) = self.parts.scrub.plan.pop_front() else { return Ok(None) };
         let reason = match self.read(step).map_err(or_full) {
@@ -97,7 +112,7 @@ impl Wal {
     }
 
     fn plan_pass(&self) -> VecDeque<Step> {
-        let numbers = self.oldest_segment()..=self.parts.current.number;
+        let numbers = self.oldest_segment()..=self.parts.current.number + u64::from(self.parts.next.is_some());
         let segments = numbers.map(|number| Step::Segment { number, offset: 0, link: None });
         let snapshots = self.parts.kept.indices().map(|index| Step::Snapshot { index, piece: 0 });
         segments.chain(snapshots).chain([Step::Identity, Step::HardState, Step::Beginning]).collect()
@@ -111,6 +126,11 @@ impl Wal {
             Step::HardState => parts.hard_state.verify(&parts.directory)?,
             Step::Beginning if self.oldest_segment() > 1 => {
                 snapshots::read_beginning(&parts.directory, &[snapshots::BEGINNING.to_owned()])?;
+            }
+            Step::Segment { number, .. } if number > parts.current.number => {
+                if let Some(next) = &parts.next {
+                    parts.scrub.read_unused(&next.file, 0..next.length)?;
+                }
             }
             Step::Segment { number, offset, link } if number >= self.oldest_segment() => {
                 return self.read_records(number, offset, link);
@@ -131,7 +151,6 @@ impl Wal {
         let used = parts.closed.iter().find(|closed| closed.number == number).map_or(parts.current.used, |it| it.used);
         let end = used.min(offset + STEP_BYTES as u64);
         let file = parts.directory.open(&segment::name(number))?;
-        // The pages after `used` must stay cached, or each of the next writes would have to read its page first.
         file.drop_cached(offset..end)?;
         let mut window = Window::new(&file, used, STEP_BYTES);
         if offset == 0 {
@@ -151,7 +170,10 @@ impl Wal {
             link = Some(Link::after(&header));
             offset = header.end();
         }
-        Ok(if offset < used { Some(Step::Segment { number, offset, link }) } else { None })
+        if offset < used {
+            return Ok(Some(Step::Segment { number, offset, link }));
+        }
+        parts.scrub.read_unused(&file, used..file.len()?).map(|()| None)
     }
 
     /// Notes the failures of readers. Only a closed segment can be freed, so this also ends a damaged current one.

@@ -93,3 +93,11 @@ fn lies_break_a_cluster_without_a_key_and_no_other() {
         assert_eq!(result.is_ok(), holds, "{:?}", result.map(|report| report.stats));
     }
 }
+
+/// In this world, the unused part of a segment gets a bad sector, and its node restarts a minute later.
+#[test]
+fn the_scrub_finds_a_bad_sector_after_the_end_of_the_log() {
+    if let Err(failure) = run_seed(276_199_635_799_619, RunOptions::default()) {
+        panic!("{failure}");
+    }
+}
