@@ -84,11 +84,6 @@ impl Cluster {
         Ok(Duration::from_nanos(fs::read_dir(format!("/proc/{process}/task"))?.flatten().filter_map(nanos).sum()))
     }
 
-    /// The processor time of all nodes and of this process, which may run the clients.
-    pub fn total_processor_time(&self) -> Result<Duration> {
-        Ok(self.nodes_processor_time()? + own_processor_time()?)
-    }
-
     pub fn nodes_processor_time(&self) -> Result<Duration> {
         self.nodes.iter().map(|node| processor_time_of(node.child.id())).sum()
     }

@@ -6,6 +6,7 @@ use super::inserter::Order;
 use super::{Goal, OWN, Plan, files, row};
 use crate::System;
 use crate::cluster::{Cluster, HIQLITE_PROGRAM, Result};
+use crate::counts::processor_time;
 use crate::load::{Figures, Workload};
 use crate::table::{Row, Table};
 
@@ -69,9 +70,9 @@ async fn measure(shape: Shape, clients: usize, seconds: u64) -> Result<Row> {
         _ if number == leader => clients,
         _ => 0,
     };
-    let before = cluster.total_processor_time()?;
+    let before = processor_time()?;
     let figures = sum(&cluster.order_each(|number| Order::Insert { has_index, clients: share(number), seconds })?);
-    let used = cluster.total_processor_time()? - before;
+    let used = processor_time()? - before;
 
     let rows: u64 = cluster.order(leader, Order::Count)?;
     if !(figures.answered..=figures.answered + figures.errors).contains(&rows) {
