@@ -16,7 +16,7 @@ pub enum PageError {
          Options::hold_max"
     )]
     TooSlow(Duration),
-    #[error("this copy has lost the write lock, or a commit before this one has failed: run the transaction again")]
+    #[error("this node has lost the write lock, or a commit before this one has failed: run the transaction again")]
     Displaced,
     #[error("the transaction changes more than {0} bytes: split it, or raise Options::transaction_bytes_max")]
     TooLarge(u64),
@@ -37,7 +37,7 @@ impl PageError {
 
     pub fn slow_copy() -> Self {
         PageError::Unavailable(
-            "this copy is much slower than the others, and would hold up their writes: use another one".to_owned(),
+            "this node is much slower than the others, and would hold up their writes: use another one".to_owned(),
         )
     }
 

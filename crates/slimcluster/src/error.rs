@@ -253,7 +253,7 @@ pub enum Refused {
         reason: String,
     },
     /// This node is much slower than the others, and would hold up their writes to a database. Use another node.
-    #[error("this copy is much slower than the others, and would hold up their writes: use another one")]
+    #[error("this node is much slower than the others, and would hold up their writes: use another one")]
     SlowWriter,
 }
 

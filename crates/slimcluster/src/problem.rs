@@ -121,14 +121,14 @@ kinds! {
     Restoring = "restoring", true, "The node goes on by itself as soon as it can";
     /// This node is much slower than a majority of the others, because of its disk, its links or its processor.
     SlowNode = "slow_node", false,
-        "Repair that part, or move the copy. If the difference is intended, raise the election timeout on all copies";
+        "Repair that part, or move the node. If the difference is intended, raise the election timeout on all nodes";
     /// A voter is much slower than a majority of the others.
     VoterSlow = "voter_slow", false,
-        "Repair that part, or move that copy. If the difference is intended, raise the election timeout on all copies";
+        "Repair that part, or move that node. If the difference is intended, raise the election timeout on all nodes";
     /// The disk of this node needs more than a second for a write, and the cluster cannot do without it.
     SlowDisk = "slow_disk", false, "Check whether the volume is throttled, or whether another program keeps it busy";
     /// This node refuses writes to a database, because it is slow and would hold up those of the other nodes.
-    SlowWriter = "slow_writer", true, "Send the writes to another copy. This one takes them again when it is quick";
+    SlowWriter = "slow_writer", true, "Send the writes to another node. This one takes them again when it is quick";
     /// A variable has a place or a key for backups, but the program makes none.
     NoBackups = "no_backups", false,
         "Check SLIMCLUSTER_BACKUP, and start the node with `slimcluster_backup::start(builder).await?`";

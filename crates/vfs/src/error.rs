@@ -33,7 +33,7 @@ pub enum Error {
     },
     /// The database has data that no import brought. Nothing changed.
     #[error(
-        "the database is not empty, and an import must come before any copy connects or migrates: move the file away \
+        "the database is not empty, and an import must come before any node connects or migrates: move the file away \
          to keep the present rows, or attach under a new name. Under `cargo run`, deleting .slimcluster empties it"
     )]
     NotEmpty,

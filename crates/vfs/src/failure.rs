@@ -66,7 +66,7 @@ impl fmt::Display for Cause {
         f.write_str(match self {
             Cause::Busy => "not committed: another transaction came first",
             Cause::Unknown => "the commit may have happened, or may still happen",
-            Cause::Unavailable => "not committed: this copy reaches no majority, repairs its files, or has stopped",
+            Cause::Unavailable => "not committed: this node reaches no majority, repairs its files, or has stopped",
             Cause::Interrupted => "not committed: the transaction has lost its write lock or its version",
             Cause::TooSlow => "not committed: the transaction has held up other writers for too long",
             Cause::TooLarge => "not committed: the transaction changes too much",

@@ -73,7 +73,7 @@ impl Confirm {
 fn forwarding(replica: &Replica) -> DelegateToLeader {
     let cluster = replica.cluster().clone();
     if let Err(error) = cluster.tag(TAG.0, TAG.1) {
-        log!(WARN, node = cluster.node_name(), "other copies will not forward their writes to this one: {error}");
+        log!(WARN, node = cluster.node_name(), "other nodes will not forward their writes to this one: {error}");
     }
     replica.requests.are_forwarded.send_replace(true);
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);

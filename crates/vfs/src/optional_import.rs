@@ -57,7 +57,7 @@ impl DatabaseFile {
                 () = all_lack_file(replica) => {
                     let node = replica.cluster().node_name();
                     let file = std::path::absolute(file).map_err(transfer::at(file))?;
-                    log!(WARN, node, "no copy has {}, so the database {:?} begins empty", file.display(), self.name());
+                    log!(WARN, node, "no node has {}, so the database {:?} begins empty", file.display(), self.name());
                 }
             }
             Ok(false)
@@ -96,8 +96,8 @@ async fn all_lack_file(replica: &Replica) {
     let mut shown = None;
     while let Some(node) = first_silent(cluster, &topic(replica)).await {
         if replica.now().since(began) > WAIT_SHOWN_AFTER && shown.as_ref().is_none_or(|(last, _)| *last != node) {
-            let text = format!("this copy waits for {node}, which may have the file for {:?}", replica.name());
-            let remedy = "Start this build under that name, with the file or without it. Or give this copy the file";
+            let text = format!("this node waits for {node}, which may have the file for {:?}", replica.name());
+            let remedy = "Start this build under that name, with the file or without it. Or give this node the file";
             shown = Some((node, cluster.show_problem(Problem::custom("import_waits", text, remedy))));
         }
         sleep(ASK_EVERY).await;

@@ -57,7 +57,7 @@ fn import_lock(replica: &Replica) -> Lock {
 /// Often only one copy has the file. It needs the others for a majority, so they must not end with an error.
 fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
     let node = replica.cluster().node_name();
-    log!(INFO, node, "{} does not exist here, so this copy waits for the import of another one", path.display());
+    log!(INFO, node, "{} does not exist here, so this node waits for the import of another one", path.display());
     let lock = import_lock(replica);
     let mut seen = replica.now();
     while replica.now().since(seen) < OTHERS_BEGIN_WITHIN && !replica.pages.is_imported() {

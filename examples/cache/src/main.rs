@@ -84,7 +84,7 @@ fn main() -> ExitCode {
     let program = Program {
         name: "cache",
         about: "Prices in a local cache, which the other copies of this program keep fresh",
-        first_steps: "slimcluster dev -- cache    three copies\ncache --help                every option of one node\n",
+        first_steps: "slimcluster dev -- cache    three nodes\ncache --help                every option of one node\n",
     };
     slimcluster_options::run(program, serve)
 }

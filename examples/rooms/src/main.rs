@@ -71,7 +71,7 @@ async fn listen(
     upgrade.on_upgrade(async move |mut socket| {
         let (code, reason) = tokio::select! {
             biased;
-            () = cluster.stopping() => (close_code::RESTART, "this copy stops"),
+            () = cluster.stopping() => (close_code::RESTART, "this node stops"),
             () = shard.lost() => (close_code::RESTART, "the room has moved"),
             () = relay(room, &mut socket) => (close_code::AGAIN, "the listener is too slow"),
         };
@@ -116,7 +116,7 @@ fn main() -> ExitCode {
     let program = Program {
         name: "rooms",
         about: "Chat rooms, each of which lives on one copy of this program",
-        first_steps: "slimcluster dev -- rooms    three copies\nrooms --help                every option of one node\n",
+        first_steps: "slimcluster dev -- rooms    three nodes\nrooms --help                every option of one node\n",
     };
     slimcluster_options::run(program, serve)
 }

@@ -33,7 +33,7 @@ const COLOURS: [u8; 9] = [36, 33, 35, 32, 34, 91, 96, 93, 95];
 const NO_LEADER: &str = "no leader is known. With a server of your own, call serve_ops with the variable OPS_ADDRESS";
 
 const HELP: &str = "\
-1-9  the keys are about this copy           k  kill it, or start it again
+1-9  the keys are about this node           k  kill it, or start it again
 l    the keys are about the leader          r  restart it gracefully
 p    let it stand still, or go on           q  stop everything
 c    cut it off from the others, or not";
@@ -89,7 +89,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
         copies.push(Instance::new(number, (*port, http, ops[number]), &relays, data, command, output.clone()));
     }
     let relays: Vec<_> = relays.into_iter().zip(ports.iter().copied()).collect();
-    relay::start(&relays, &cut).await.map_err(|error| format!("the network between the copies: {error}"))?;
+    relay::start(&relays, &cut).await.map_err(|error| format!("the network between the nodes: {error}"))?;
     let mut dev = Dev { copies, cut, chosen: Some(0), leader: None, has_colours: io::stdout().is_terminal() };
     let mut keys = terminal::keys()?;
     dev.say(HELP);
@@ -108,7 +108,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
     let mut has_keys = true;
     loop {
         if !has_keys && dev.none_runs() {
-            return Err("no copy runs, and no key can start one".to_owned());
+            return Err("no node runs, and no key can start one".to_owned());
         }
         tokio::select! {
             Some(output) = heard.recv() => dev.hear(output).await,
@@ -128,7 +128,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
             _ = hung_up.recv() => break,
         }
     }
-    dev.say("all copies stop");
+    dev.say("all nodes stop");
     dev.copies.iter_mut().for_each(Instance::stop);
     for number in 0..count {
         dev.bury(number).await;
@@ -166,7 +166,7 @@ impl Dev {
         if let Some(how) = self.copies[number].ended().await {
             self.say(format_args!("{} {how}", self.copies[number].name));
             if self.none_runs() {
-                self.say("no copy runs: k starts one, q quits");
+                self.say("no node runs: k starts one, q quits");
             }
         }
     }
@@ -182,11 +182,11 @@ impl Dev {
         };
         if key == 'l' || key.is_ascii_digit() {
             self.chosen = number.filter(|number| *number < self.copies.len());
-            let unknown = || if key == 'l' { NO_LEADER.to_owned() } else { format!("there is no copy {key}") };
+            let unknown = || if key == 'l' { NO_LEADER.to_owned() } else { format!("there is no node {key}") };
             self.say(format_args!("the keys are about {}", self.copies[self.chosen.ok_or_else(unknown)?].name));
             return Ok(());
         }
-        let chosen = self.chosen.ok_or("no copy is chosen: press its number, or l")?;
+        let chosen = self.chosen.ok_or("no node is chosen: press its number, or l")?;
         let copy = &mut self.copies[chosen];
         let done = match (key, copy.state) {
             ('k' | 'r', State::Ended) => {

@@ -126,7 +126,7 @@ fn copies_are_killed_paused_cut_off_and_restarted() {
     terminal.press("k", &format!("n{leader} starts"));
     terminal.press("r", "starts again");
     terminal.press("x", "cut it off from the others, or not");
-    terminal.press("q", "all copies stop");
+    terminal.press("q", "all nodes stop");
     assert!(terminal.process.wait().unwrap().success());
 }
 
@@ -136,7 +136,7 @@ fn without_keys_it_ends_with_the_last_copy() {
     command.args(["dev", "--http-port", &http_port(), "--", "false"]).stdin(Stdio::null());
     let output = command.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && errors.contains("no copy runs"), "{errors}");
+    assert!(!output.status.success() && errors.contains("no node runs"), "{errors}");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn keys_reach_the_node_behind_a_script_and_a_failed_start_ends_nothing() {
     dev.press("k", "signal: 9");
     std::fs::remove_file(&shell).unwrap();
     dev.press("k", "cannot be started");
-    dev.press("q", "all copies stop");
+    dev.press("q", "all nodes stop");
     assert!(dev.process.wait().unwrap().success());
 }
 

@@ -21,7 +21,7 @@ test('an operator sees the numbers of all copies of a database, and the last bac
   const reader = spawn(built('slimcluster'), ['sql', 'main', '--url', address(3), endless]);
   await sees(cell('database', 'oldest transaction'), /^\d+ s on n3$/).finally(() => reader.kill());
   const load = setInterval(() => execute('INSERT INTO items VALUES (2)'), 100);
-  const underLoad = [sees(cell('database', 'commits/s'), /^[1-9]/), sees(cell('database', 'writing copy'), 'n2')];
+  const underLoad = [sees(cell('database', 'commits/s'), /^[1-9]/), sees(cell('database', 'writing node'), 'n2')];
   await Promise.all(underLoad).finally(() => clearInterval(load));
   await sees(cell('database', 'last migration'), /^12$/);
   await sees(cell('database', 'size'), 'KiB');

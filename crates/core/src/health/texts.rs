@@ -103,7 +103,7 @@ pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &
         problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
     } else if let Some(asked) = unmet_wish(cx, configuration) {
         let text = format!(
-            "this copy asks for {asked} voters, but the cluster was founded with {wanted}, and keeps that number until \
+            "this node asks for {asked} voters, but the cluster was founded with {wanted}, and keeps that number until \
              you run `slimcluster voters {asked}`"
         );
         problems.push(Problem::new(ProblemKind::FewVoters, text));

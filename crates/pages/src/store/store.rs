@@ -125,7 +125,7 @@ impl Store {
 
     /// Closes the files, because others will replace them.
     pub fn give_up(&mut self) {
-        self.shut(PageError::Unavailable("this copy takes the database from another one".to_owned()));
+        self.shut(PageError::Unavailable("this node takes the database from another one".to_owned()));
     }
 
     pub fn upkeep(&mut self) -> Result<(), DiskError> {
@@ -147,7 +147,7 @@ impl Store {
             Ok(Some(Arc::clone(&open.version.main.folder)))
         })?;
         let Some(folder) = to_reopen else { return Ok(()) };
-        self.shut(PageError::Unavailable("this copy replaces a deleted file of the database".to_owned()));
+        self.shut(PageError::Unavailable("this node replaces a deleted file of the database".to_owned()));
         self.open(&folder).map(drop)
     }
 

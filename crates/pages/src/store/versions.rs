@@ -40,7 +40,7 @@ pub(super) struct OldReaders(Vec<Weak<Reader>>);
 
 impl Default for Versions {
     fn default() -> Self {
-        let closed = PageError::Unavailable("this copy has not opened its files yet".to_owned());
+        let closed = PageError::Unavailable("this node has not opened its files yet".to_owned());
         Versions(Mutex::new(State { current: Err(closed), readers: Vec::new() }))
     }
 }
@@ -73,7 +73,7 @@ impl Versions {
     pub(super) fn close(&self, error: PageError) {
         let old = std::mem::replace(&mut *lock(&self.0), State { current: Err(error), readers: Vec::new() });
         for reader in old.readers.iter().filter_map(Weak::upgrade) {
-            *lock(&reader) = Err("this copy has closed its files");
+            *lock(&reader) = Err("this node has closed its files");
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) fn announce(data: &Path) {
         // The start reports a folder that cannot be written.
         let _ = fs::create_dir(folder).and_then(|()| fs::write(folder.join(".gitignore"), "*\n"));
     }
-    let text = format!("no SLIMCLUSTER variable is set, so this copy runs alone, with its data in {}", data.display());
+    let text = format!("no SLIMCLUSTER variable is set, so this node runs alone, with its data in {}", data.display());
     if tracing::enabled!(Level::WARN) {
         log!(WARN, "{text}");
     } else {

@@ -8,7 +8,7 @@ use libsqlite3_sys::*;
 use super::file::File;
 
 const EXCLUSIVE: &CStr =
-    c"locking_mode=EXCLUSIVE cannot work, because other copies use this database too: remove the pragma";
+    c"locking_mode=EXCLUSIVE cannot work, because other nodes use this database too: remove the pragma";
 
 /// SQLite compiles a pragma.
 ///

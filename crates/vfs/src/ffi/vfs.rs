@@ -119,7 +119,7 @@ unsafe extern "C" fn open(
 fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) -> bool) -> Result<Content, Failure> {
     let replica = address::find(path)?;
     if is_set(c"immutable") || is_set(c"nolock") {
-        let reason = "with immutable or nolock, SQLite misses the commits of other copies: leave them out";
+        let reason = "with immutable or nolock, SQLite misses the commits of other nodes: leave them out";
         return Err(Failure::new(Cause::Refused, reason));
     }
     let purpose = match flags & SQLITE_OPEN_READONLY {

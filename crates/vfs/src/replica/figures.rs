@@ -62,12 +62,12 @@ impl TransactionStart {
 pub(super) fn table() -> Table {
     Table::new("database", "Databases")
         .gauge("bytes", "The size of the database.")
-        .gauge("writing", "Whether this copy is the one that may write now.")
-        .gauge("waiting_writers", "The connections of this copy that wait for the write lock.")
-        .counter("commits", "The transactions that this copy has committed.")
-        .counter("failed_commits", "The commits of this copy that have failed, or whose outcome is unknown.")
+        .gauge("writing", "Whether this node is the one that may write now.")
+        .gauge("waiting_writers", "The connections of this node that wait for the write lock.")
+        .counter("commits", "The transactions that this node has committed.")
+        .counter("failed_commits", "The commits of this node that have failed, or whose outcome is unknown.")
         .gauge("last_migration", "The number of the last migration, or 0.")
-        .gauge("oldest_transaction_seconds", "The age of the oldest open transaction of this copy, or 0.")
+        .gauge("oldest_transaction_seconds", "The age of the oldest open transaction of this node, or 0.")
 }
 
 pub(super) fn row(replica: &Replica) -> Vec<u64> {

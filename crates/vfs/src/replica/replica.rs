@@ -293,7 +293,7 @@ impl Replica {
             && let nodes = self.machine.nodes_without_pages()
             && !nodes.is_empty()
         {
-            let remedy = format!("all copies must run, and must attach {:?} or call attach_stored", self.name());
+            let remedy = format!("all nodes must run, and must attach {:?} or call attach_stored", self.name());
             return Failure::new(Cause::Unavailable, format!("{}; {remedy}", Refused::Unreadable { nodes }));
         }
         if failure.cause() != Cause::Unavailable {

@@ -73,7 +73,7 @@ impl Replica {
             (None, Err(error)) => Err(Failure::of(self.unreadable(error))),
             _ => Err(Failure::new(
                 Cause::Unknown,
-                "the outcome is unknown: this copy could not confirm that it still leads",
+                "the outcome is unknown: this node could not confirm that it still leads",
             )),
         }
     }
@@ -102,7 +102,7 @@ impl Replica {
         let _running = Arc::clone(&self.requests.running);
         let lost_before = self.pages.lost_reads();
         let answer = work.await;
-        let reason = "the outcome is unknown: the answer may rest on a commit that this copy has lost";
+        let reason = "the outcome is unknown: the answer may rest on a commit that this node has lost";
         if self.pages.confirm_reads(lost_before).await { Ok(answer) } else { Err(Failure::new(Cause::Unknown, reason)) }
     }
 }

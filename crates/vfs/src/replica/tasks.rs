@@ -44,7 +44,7 @@ async fn report_refusals(replica: Arc<Replica>) {
     loop {
         sleep(REFUSALS_READ_EVERY).await;
         replica.forget_old_refusal();
-        let text = || format!("this slow copy refuses writes to {:?}, so that the others stay quick", replica.name());
+        let text = || format!("this slow node refuses writes to {:?}, so that the others stay quick", replica.name());
         replica.report_problem(ProblemKind::SlowWriter, replica.pages.figures().is_refusing.then(text));
     }
 }

@@ -104,7 +104,7 @@ impl Migrations {
         }
         let _gate = gate.lock().await;
         if lock(state).turn.as_mut().map(|turn| turn.extend(replica.now(), Sign::Migration)).is_none() {
-            let late = |_| Err(cannot_begin("there is no majority, or other copies still run theirs"));
+            let late = |_| Err(cannot_begin("there is no majority, or other nodes still run theirs"));
             let guard = timeout(2 * GUESSED_MAX, acquire(replica)).await.unwrap_or_else(late)?;
             lock(state).turn = Some(Turn::Guessed { ends: replica.now() + REST, has_doubted: false });
             replica.background.runtime.spawn(release_at_rest(Arc::clone(replica), guard));
@@ -175,7 +175,7 @@ impl Step {
 
     /// Another copy may run the same migrations by now.
     pub fn check_turn(&self) -> Result<(), Failure> {
-        let lost = || Failure::new(Cause::Interrupted, "this copy has lost its turn for migrations: run them again");
+        let lost = || Failure::new(Cause::Interrupted, "this node has lost the migration lock: run them again");
         if self.exact.as_ref().is_none_or(Hold::is_held) { Ok(()) } else { Err(lost()) }
     }
 
@@ -222,9 +222,9 @@ async fn acquire(replica: &Replica) -> Result<Guard, Failure> {
     };
     let shown = async {
         sleep(WAIT_SHOWN_AFTER).await;
-        let text = format!("this copy waits for its turn to migrate {:?}", replica.name());
+        let text = format!("this node waits for the migration lock of {:?}", replica.name());
         log!(INFO, node = replica.cluster().node_name(), "{text}");
-        let remedy = "It goes on by itself when a majority runs, and the other copies have finished their migrations";
+        let remedy = "It goes on by itself when a majority runs, and the other nodes have finished their migrations";
         let _shown = replica.cluster().show_problem(Problem::custom("migration_waits", text, remedy));
         pending().await
     };

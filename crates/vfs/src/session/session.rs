@@ -118,7 +118,7 @@ impl Session {
             Some(transaction.first).filter(|first| first.statement == statement && transaction.writer.is_none());
         transaction.writer.get_or_insert(statement);
         if self.purpose == Purpose::Import && self.bytes() > 0 {
-            return Err(Failure::new(Cause::Busy, "another copy has filled the database"));
+            return Err(Failure::new(Cause::Busy, "another node has filled the database"));
         }
         self.migration.iter_mut().for_each(Step::on_writing);
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
@@ -300,7 +300,7 @@ async fn may_wait(replica: &Replica, attempt: Attempt) -> bool {
 }
 
 pub(super) fn confirmed(do_reads_count: bool) -> Result<(), Failure> {
-    let reason = "the statement has read a commit of this copy that has then failed: run it again";
+    let reason = "the statement has read a commit of this node that has then failed: run it again";
     if do_reads_count { Ok(()) } else { Err(Failure::new(Cause::Interrupted, reason)) }
 }
 

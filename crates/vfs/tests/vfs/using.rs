@@ -89,7 +89,7 @@ async fn a_wrong_address_is_refused_with_its_reason_and_creates_no_file() {
     assert!(Connection::open(uri.split('?').next().unwrap()).is_err());
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
     let exclusive = connect(&copies[0]).execute_batch("PRAGMA locking_mode = Exclusive").unwrap_err();
-    assert!(exclusive.to_string().contains("other copies"), "{exclusive}");
+    assert!(exclusive.to_string().contains("other nodes"), "{exclusive}");
 }
 
 #[tokio::test]

@@ -56,8 +56,8 @@ pub enum ShardError {
     },
     /// Other copies have another number of shards, and came first. This copy takes over when the last of them is gone.
     #[error(
-        "this copy has {count} shards named {name:?}, and others have {in_force}: it owns none until they are gone; \
-         give all copies the same number"
+        "this node has {count} shards named {name:?}, and others have {in_force}: it owns none until they are gone; \
+         give all nodes the same number"
     )]
     OtherCount {
         /// The name.

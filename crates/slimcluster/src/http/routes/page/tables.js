@@ -53,7 +53,7 @@ const KNOWN_TABLES = new Map(Object.entries({
     ],
   },
   database: {
-    head: ['Name', 'Size', 'Commits/s', 'Failed commits', 'Last migration', 'Writing copy', 'Waiting writers', 'Oldest transaction'],
+    head: ['Name', 'Size', 'Commits/s', 'Failed commits', 'Last migration', 'Writing node', 'Waiting writers', 'Oldest transaction'],
     cells: (database, nodes) => {
       const copies = nodes.map(node => ({ ...rowsOf(node, 'database').get(database.name), node: node.node.name }));
       const sum = column => number(copies.reduce((sum, copy) => sum + (copy[column] ?? 0), 0));
