@@ -1,7 +1,7 @@
 //! The paths by which SQLite finds the databases of this process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -18,8 +18,8 @@ pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
 /// An id is never used again, so that the pool of a stopped node cannot reach the database of another one.
 static REPLICAS: Mutex<BTreeMap<String, Weak<Replica>>> = Mutex::new(BTreeMap::new());
-/// A file with the same name in any other folder is local, such as a backup.
-static FOLDERS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+/// A file with the same name in any other folder is local, such as a backup. Each has its [`plain`] spelling.
+static FOLDERS: Mutex<BTreeSet<OsString>> = Mutex::new(BTreeSet::new());
 
 /// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> A
 }
 
 pub(crate) fn register_folder(folder: &Path) {
-    lock(&FOLDERS).insert(folder.to_owned());
+    lock(&FOLDERS).insert(plain(folder).into_os_string());
 }
 
 pub(crate) fn file_name(id: &str) -> String {
@@ -73,19 +73,27 @@ pub(crate) fn encoded(folder: &Path, id: &str, reads: Reads) -> String {
 
 /// If this is a shared database or one of its journals, returns the path of the database and the suffix of the journal.
 pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
-    let (main, suffix) = path.split_at(path.rfind(EXTENSION)? + EXTENSION.len());
-    // SQLite asks before each statement, so the spelling of `unique` is cut off without parsing the path.
+    let suffix = path[path.rfind('.')?..].strip_prefix(EXTENSION)?;
+    let main = &path[..path.len() - suffix.len()];
+    // SQLite asks several times for each statement, also while it holds the write lock. So the spelling of `unique` is
+    // cut off without parsing the path.
     let mut folder = main.rsplit_once('/')?.0;
     while let Some(shorter) = folder.strip_suffix('/').or_else(|| folder.strip_suffix("/.")) {
         folder = shorter;
     }
-    let folder = Path::new(folder);
     let is_known_suffix = matches!(suffix, "" | "-journal" | "-wal") || suffix.starts_with("-mj");
-    if is_known_suffix && (folder == Path::new(NO_FOLDER) || lock(&FOLDERS).contains(folder)) {
-        Some((main, suffix))
-    } else {
-        None
-    }
+    if is_known_suffix && is_shared(Path::new(folder)) { Some((main, suffix)) } else { None }
+}
+
+/// The usual spelling needs only the first comparison, which is one of bytes.
+fn is_shared(folder: &Path) -> bool {
+    let is_registered = |spelling: &OsStr| lock(&FOLDERS).contains(spelling);
+    is_registered(folder.as_os_str()) || folder == Path::new(NO_FOLDER) || is_registered(plain(folder).as_os_str())
+}
+
+/// Drops repeated slashes and `./`.
+fn plain(path: &Path) -> PathBuf {
+    path.components().collect()
 }
 
 /// The databases of a running node.
@@ -110,7 +118,7 @@ pub(crate) fn unique(path: &str) -> Option<String> {
         None if path.starts_with(NO_FOLDER) => file_name(path),
         _ => return None,
     };
-    let plain: PathBuf = Path::new(&path).components().collect();
+    let plain = plain(Path::new(&path));
     let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
     let spelling = format!("{number:b}").replace('0', "/").replace('1', "./");
     Some(format!("{}/{spelling}{}", plain.parent()?.display(), plain.file_name()?.display()))
@@ -123,4 +131,20 @@ pub(crate) fn find(path: &str) -> Result<Arc<Replica>, Failure> {
     let remedy = "after slimcluster_vfs::attach, give url() to sqlx and sea-orm, and uri() to diesel and rusqlite";
     let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));
     lock(&REPLICAS).get(path).ok_or_else(unknown)?.upgrade().ok_or_else(stopped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_spelling_of_a_shared_folder_is_found() {
+        register_folder(Path::new("/data.1//shop/"));
+        for folder in ["/data.1/shop/", "/data.1/shop/.//./", "/data.1/.//shop/", NO_FOLDER] {
+            let main = format!("{folder}shop.2{EXTENSION}");
+            assert_eq!(split(&format!("{main}-journal")), Some((&*main, "-journal")));
+            assert_eq!(split(&format!("{main}.bak")), None);
+        }
+        assert_eq!(split(&format!("/data.1/shop{EXTENSION}")), None);
+    }
 }

@@ -9,12 +9,19 @@ const SLOTS: usize = 512;
 const LOANS_MAX: u8 = 3;
 
 /// The numbers of recently visited blocks, and their visits since SQLite has dropped its cache.
-pub(super) struct Loans([(u32, u8); SLOTS]);
+///
+/// The slots are filled at the first visit. Most writers borrow nothing, and so touch no slot while they hold the lock.
+pub(super) struct Loans(Vec<(u32, u8)>);
 
 impl Loans {
-    pub const NONE: Loans = Loans([(0, 0); SLOTS]);
+    pub const NONE: Loans = Loans(Vec::new());
+
+    pub fn forget(&mut self) {
+        self.0.clear();
+    }
 
     pub fn allow(&mut self, number: u32) -> bool {
+        self.0.resize(SLOTS, (0, 0));
         let (visited, visits) = &mut self.0[number as usize % SLOTS];
         *visits = if std::mem::replace(visited, number) == number { visits.saturating_add(1) } else { 1 };
         *visits <= LOANS_MAX
@@ -30,5 +37,7 @@ mod tests {
         let mut loans = Loans::NONE;
         assert!((0..10_000).all(|number| loans.allow(number)));
         assert_eq!((0..1_000).filter(|_| loans.allow(7)).count(), 3);
+        loans.forget();
+        assert!(loans.allow(7));
     }
 }

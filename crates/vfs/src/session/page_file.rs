@@ -52,7 +52,7 @@ impl PageFile {
         if (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len()) {
             if self.header.is_some() && std::mem::take(&mut self.is_cache_outdated) {
                 self.header = None;
-                self.loans = Loans::NONE;
+                self.loans.forget();
             }
             // No database has the counters of this filler, so SQLite drops its cache.
             buffer.copy_from_slice(&self.header.unwrap_or([0xfe; HEADER_BYTES])[CHANGE_COUNTERS]);
