@@ -19,7 +19,7 @@ mod guide {}
 
 // From the top: `start` and `tools` are the calls of users, with their `settings`. `scheduling`, `shipping` and
 // `restoring` work beside a node, each on a `thread`. `repository` makes the objects, and `place` stores them in the
-// backup target.
+// backup target. This is a separate crate so that no other library compiles an S3 client.
 mod boxed;
 mod error;
 mod place;

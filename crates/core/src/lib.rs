@@ -13,7 +13,8 @@
 //!
 //! 1. Data: [`time`], [`types`] (newtypes), [`run`] (log entries), [`storage`], [`mod@format`] (its versions).
 //! 2. Protocols: [`timeouts`], [`raft`], [`swim`], [`machine`], [`coordination`], [`wire`].
-//! 3. The parts of a process: [`io`], `options`, `outbox`, [`peers`], `members`, [`bootstrap`]. `context` holds them.
+//! 3. The parts of a process: [`io`], `options`, `outbox` (outputs, and the ordered stream of writes), [`peers`],
+//!    `members`, [`bootstrap`]. `context` holds them.
 //! 4. [`health`], `group` (one Raft log), [`node`] (the process that hosts it), [`write_queue`] (writes to the
 //!    storage).
 

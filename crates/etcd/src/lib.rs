@@ -20,7 +20,8 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// The layers, from the top: `server` and `import`, `tls`, `service`, `watch`, `store`, `proto`.
+// The layers, from the top: `server` and `import`, `tls`, `service`, `watch`, `store`, `proto`. This is a separate
+// crate so that no other library compiles gRPC.
 mod boxed;
 mod import;
 mod proto;

@@ -26,6 +26,7 @@
 #![warn(missing_docs)]
 
 // From the top: `outbox` starts the `relay`. `table` has the SQL, and runs it through `database` or `driver`.
+// `queue/src/intake.rs` makes each push of the relay count exactly once.
 #[cfg(feature = "database")]
 mod database;
 mod driver;

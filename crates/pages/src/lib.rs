@@ -16,9 +16,11 @@
 //! 2. A reader sees one committed version from its beginning to its end. Nothing waits for a reader.
 //! 3. A writer may see pending commits of its own node. Its commit goes through the log even if it has changed nothing,
 //!    so it succeeds only if all its reads were true.
-//! 4. A process has at most one command under way. Commits that gather meanwhile become one command.
+//! 4. A process has only a few commands in flight, and their outcomes count in the order of sending. Commits that
+//!    gather meanwhile become one command.
 //!
-//! The host passes in the time, the files and the results of the log. It also runs the steps of the checkpoints.
+//! The host passes in the time, the files and the results of the log. It also runs the steps of the checkpoints. This
+//! crate contains no SQLite, and the simulator runs all of it.
 //!
 //! Reading order: `command`, `ledger` (the rules of the log), `block`, `patch`, `connection`, `changes`, `writers`,
 //! `pages` (joins them), `store`.

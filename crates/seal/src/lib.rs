@@ -4,7 +4,8 @@
 //! `slimcluster` instead: the items that it re-exports from here are stable under its paths.
 //!
 //! A node with the key is a member. A sender without it gets no answer. This crate is pure: it does no I/O, reads no
-//! clock and draws no random numbers. The driver and the simulator call the same code.
+//! clock and draws no random numbers. The driver and the simulator call the same code. No other crate encrypts with the
+//! cluster key.
 //!
 //! ```text
 //! datagram:  head 12 (magic, version, kind 3, 1, 0, name of the key) | nonce 24 | ciphertext | tag 16

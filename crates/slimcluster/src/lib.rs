@@ -50,6 +50,11 @@ mod guides {}
 
 // The layers, from the top: `http`, `services`, `driver`, `settings`. `start` joins them, and `cluster` and
 // `replicated` are the handles that the services build on.
+//
+// `start` also runs each `extension`. `discovery` finds seeds, `readiness` decides whether the node takes requests,
+// `signals` handles SIGTERM, and `own_server` runs the application's servers beside the node. `error` has the errors,
+// `problem` the kinds of health problems, and `time` the clock that a test can advance. No crate below this one uses
+// tokio.
 mod any_error;
 mod boxed;
 mod cluster;

@@ -28,6 +28,9 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
+// `database` is the handle. `engine` routes each call to `writer` or `readers`, which share `sql`, or to `legacy` until
+// a database of release 0.1.2 is converted. `machine` applies the commits. `value` converts parameters, `rows` converts
+// results, and `migration_files` reads migrations.
 mod backup;
 mod boxed;
 mod build;

@@ -31,7 +31,8 @@ mod guide {}
 mod porting {}
 
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
-// that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`.
+// that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`. `direct` has
+// everything that this crate shares with `slimcluster-sqlite`.
 mod address;
 mod boxed;
 mod cache;

@@ -24,6 +24,8 @@
 //! lack of space, [`WalError::Full`]. After a failed sync, the page cache may serve bytes that the disk never got. Only
 //! a new process may continue, because it drops the cached pages and verifies the files.
 
+// `wal/src/wal.rs` appends. When the log is opened, `wal/src/scan.rs` distinguishes a torn end from corruption.
+// `wal/src/snapshots.rs` keeps the newest two snapshots, which `snapshots/kept.rs` in the core relies on.
 pub mod disk;
 mod moving;
 mod removal;

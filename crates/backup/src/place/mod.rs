@@ -1,4 +1,6 @@
 //! The target of the backups: objects with paths, in a `folder` or on `s3`. `contract` says what both promise.
+//!
+//! `place/s3_client.rs` builds the S3 client, with its credentials, from the AWS environment variables.
 
 mod address;
 mod contract;

@@ -7,7 +7,9 @@
 //! * The heartbeat in the target has been silent.
 //! * The node has written a heartbeat itself, and nobody has replaced it. That stops a second group of empty nodes.
 //!
-//! Reading order: `choice` (who restores), `waiting` (the target), `startup` (the node), `download` (the files).
+//! `restoring/startup.rs` starts the empty node. `restoring/waiting.rs` watches the members and the backup target, and
+//! `restoring/choice.rs` decides which node restores. On that node, `restoring/download.rs` streams the backup into
+//! `slimcluster/src/storage/restore.rs`, which fills the data directory.
 
 mod choice;
 mod download;

@@ -1,10 +1,21 @@
 //! Makes the backups of a running cluster.
 //!
-//! The schedule on the leader only notes in a key that a backup is due. Then each node asks for a lock, the leader
-//! last, and the holder makes the backup. So a new leader interrupts nothing, and another node follows one that fails.
+//! The leader only notes that a backup is due, and any node may make it. So a failover interrupts nothing, and if one
+//! node fails to make the backup, another node takes over.
 //!
 //! Reading order: `progress` (the keys), `context`, `tasks` (the loops), `attempt` (one backup), `lookout` (the owner
 //! of the target), `requests` (further backups).
+//!
+//! # The path of a backup
+//!
+//! 1. The schedule on the leader writes the key that marks a backup as due (`scheduling/progress.rs`). On each node,
+//!    `scheduling/tasks.rs` sees the key and requests a lock. The leader lets the followers go first.
+//! 2. The lock holder runs `scheduling/attempt.rs`. `slimcluster/src/export.rs` provides a snapshot, and an image of
+//!    each on-disk state machine at the same log entry.
+//! 3. `repository/upload.rs` uploads the chunks that the previous backup lacks. `repository/objects.rs` encrypts each
+//!    chunk, and reads it back to verify it. The manifest is written last.
+//! 4. A write that is fenced by the lock records the backup. Only then does the node delete the backups that
+//!    `repository/retention.rs` finds outdated.
 
 mod attempt;
 mod context;

@@ -6,6 +6,10 @@
 //!
 //! Reading order: `tasks` (the loops), `shipper` (one turn), `coverage` (when a base is due), `delay` (health),
 //! `farewell` (a stop).
+//!
+//! `shipping/shipper.rs` gets the new entries from `slimcluster/src/committed_log.rs`, and `repository/log.rs` stores
+//! them. For a point-in-time restore, `repository/route.rs` finds the *base* (the backup from which the shipped log
+//! continues) and the entries after it.
 
 mod coverage;
 mod delay;

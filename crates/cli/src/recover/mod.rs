@@ -1,4 +1,9 @@
 //! `slimcluster recover`, `backup`, `restore` and `extract`: the data continues from one surviving store or a file.
+//!
+//! * `survivors` compares the surviving stores for `recover`, and makes the best one the only voter.
+//! * `backups` has `backup` and `restore`. `places` runs them on a backup target.
+//! * `extraction` turns an on-disk state into an ordinary file. For that, `replay` finds the state machine's commands
+//!   in the log of a stopped node.
 
 mod backups;
 mod extraction;

@@ -22,7 +22,9 @@
 //! A new kind of trouble therefore needs a measurement, a row and a text.
 //!
 //! One question is left to the leader: how many more voters may fail? Only the leader sees whose acknowledgements
-//! arrive, so it judges that, and reports to the others (rule 49).
+//! arrive, so it judges that, and reports to the others (rule 49). `health/texts.rs` turns that report and the node's
+//! own condition into health problems. `driver/publish.rs` puts them into the status, which the HTTP routes read, and
+//! `driver/problem_log.rs` logs a warning for those that persist.
 //!
 //! # Rejected alternatives
 //!

@@ -1,4 +1,7 @@
 //! The host runs the state machines of one Raft group. It applies committed runs in slices, each command at most once.
+//!
+//! `host/announcements.rs` applies the entries in which nodes announce the commands that they can read.
+//! `host/snapshots.rs` writes, receives and restores snapshots, and `host/spacing.rs` decides when a snapshot is due.
 
 mod announcements;
 mod snapshots;

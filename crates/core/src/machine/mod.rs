@@ -27,6 +27,9 @@
 //!
 //! Deliberately absent: a clock (log time comes with the entry), retries (a command that fails halts apply), and a
 //! query type (readers borrow the state).
+//!
+//! Reading order: `state_machine`, `typed`, `host`, `session`, `to_apply`, `fenced` (commands submitted through a
+//! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/odd_nodes.rs`).
 
 mod admission;
 mod builds;

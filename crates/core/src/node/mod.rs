@@ -1,8 +1,9 @@
 //! A node is one process of the cluster. It has the links, the members and the bootstrap, and it hosts a `Group`, which
 //! has the Raft log.
 //!
-//! A [`Node`] is a value: the driver or the simulator feeds it [`io::Input`] and drains [`io::Output`]. Its parts are
-//! values, too, and get what they need as arguments. The node passes the results of one part to the others:
+//! A [`Node`] is a value: the driver or the simulator feeds it [`io::Input`] and drains [`io::Output`]. The fields of
+//! `Node` and `Group` are private. Their parts are values, too, and get what they need as arguments. The node passes
+//! the results of one part to the others:
 //!
 //! ```text
 //!                addresses, who is gone                    greetings, messages
@@ -16,11 +17,43 @@
 //! The node collects the outputs of all parts when the host polls, not after each input. So messages that arrive
 //! together are answered together.
 //!
-//! Reading order: `node` (turns and dispatch), `contacts` (which links are needed), `stopping`. The rest is about
-//! mishaps: `belonging` (other clusters), `loss` (a lost cluster in memory), `repair` (a damaged store).
+//! Reading order: `node` (turns and dispatch), `contacts` (which links are needed), `stopping`. The last section below
+//! introduces `repair`, `belonging` and `loss`.
 //!
 //! Deliberately absent: sockets, retries of lost datagrams, host names (the driver resolves them) and the state
 //! machines themselves (their host applies commands on its own thread).
+//!
+//! # The host loop
+//!
+//! The *host* is the code that runs a node: the driver, the simulator, the fuzzer or a test. Every host repeats the
+//! same calls. One iteration is called a *turn*:
+//!
+//! ```text
+//! node.begin_turn(now, wall_time);               // the node measures how late its host is
+//! node.handle(input);                            // once for each input that has arrived
+//! node.end_turn();                               // checks the deadlines, after all input
+//! while let Some(output) = node.poll_output() {} // carry out every output before sleeping
+//! node.poll_timeout();                           // when the next turn begins if nothing arrives
+//! ```
+//!
+//! Input that arrives during an fsync becomes the next batch; the core never waits for more. Inputs and outputs are
+//! plain data, so an execution can be replayed exactly.
+//!
+//! # Damaged and lost stores
+//!
+//! A *store* is the durable data of one node: its identity, vote, log and snapshots.
+//!
+//! * **Corruption in a running node.** `wal/src/scrub.rs` finds it, and `snapshots/healing.rs` replaces the damaged
+//!   files with a new snapshot.
+//! * **Corruption at startup.** `wal/src/stores.rs` creates a new store beside the damaged one. `node/repair.rs`
+//!   decides when the damaged store is given up.
+//! * **An old copy of a data directory.** `peers/generations.rs` detects it in the greeting of a link, and the outdated
+//!   process takes a new node id.
+//! * **A lost majority.** `wal/src/force_new_cluster.rs` makes one store the only voter, for `slimcluster recover` and
+//!   `restore`. `core/src/recovery.rs` keeps ids and fencing tokens from repeating afterwards.
+//! * **Two clusters with one cluster id.** `node/belonging.rs` decides what a node does when it meets the other
+//!   cluster. `swim/foreigners.rs` keeps the two member lists apart.
+//! * **A cluster without disks.** `node/loss.rs` decides when such a cluster has lost its state.
 
 mod belonging;
 mod contacts;

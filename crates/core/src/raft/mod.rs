@@ -46,6 +46,18 @@
 //! * Priorities of nodes.
 //! * Any knowledge of SWIM. A hint that the leader is gone ([`Input::LeaderGone`]) only shortens the wait before an
 //!   election.
+//!
+//! # The path of AppendEntries at a follower
+//!
+//! 1. In the driver, `net/links.rs` reads a frame and checks its length. `wire/peer.rs` decodes the message.
+//!    `links/frames.rs` knows the sender from the greeting that opened the connection. A malformed frame closes the
+//!    connection.
+//! 2. `raft/raft.rs` checks the term. `raft/follower.rs` checks the previous entry, splices the new entries into the
+//!    log, and requests the write. The follower notes that an acknowledgement is due, but does not send it yet.
+//! 3. `raft/watermark.rs` learns that the write is durable. `raft/state.rs` computes the acknowledgement from the state
+//!    at that moment, and sends it.
+//!
+//! `core/src/group/mod.rs` describes the leader's side, as part of the path of a command.
 
 mod options;
 

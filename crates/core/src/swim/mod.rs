@@ -26,6 +26,14 @@
 //! If the ping reaches another node, or the same node after a restart, the answer is `Gone`. So one round trip proves a
 //! restart. If another node has taken over B's address, A asks the others immediately.
 //!
+//! A probe passes through these files:
+//!
+//! 1. `swim/probe.rs` pings the next member of a shuffled list. `swim/dissemination.rs` fills the datagram with the
+//!    latest updates.
+//! 2. If neither the direct ping nor the indirect pings get an ack, `swim/suspicion.rs` marks the member as a suspect.
+//! 3. The suspect refutes the suspicion, or is declared dead. `swim/member.rs` decides between conflicting opinions.
+//! 4. `node/node.rs` passes the result on: addresses to the links, a hint to Raft, and an event to the application.
+//!
 //! # Which opinion wins
 //!
 //! Each opinion about a member has a [`Key`]: (generation, whether it left, incarnation, state). The greater key wins.

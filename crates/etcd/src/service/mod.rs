@@ -2,6 +2,19 @@
 //!
 //! Reading order: `node` (reads and commands), `upkeep` (its background work), `keys`, `leases`, `watches`, `locks`
 //! (also elections), `members`, `maintenance`.
+//!
+//! # The path of a call
+//!
+//! 1. `server/listener.rs` accepts the connection, and `server/routes.rs` finds the call. `server/call.rs` admits the
+//!    client, and decodes the request with `server/grpc.rs` or, for JSON, `server/gateway.rs`.
+//! 2. `service/keys.rs` turns a put, range or delete into a transaction, which `store/check.rs` validates.
+//!    `service/node.rs` submits a write as one command, or a large write in parts (`store/payload.rs`). A range needs
+//!    only a linearizable read, and a serializable range reads the local state.
+//! 3. On every node, `store/machine.rs` passes the command to `store/txn.rs`, which writes the new versions of the
+//!    keys.
+//! 4. On the client's node, `store/answer.rs` builds the response from the history. For a plain put, the command's
+//!    reply is enough.
+//! 5. `service/watches.rs` passes the change to `watch/notifier.rs`, and `watch/stream.rs` sends the events.
 
 mod keys;
 mod leases;

@@ -8,7 +8,8 @@
 //! | `blocks-N` | whole blocks: a large commit, or the copy that a checkpoint makes first |
 //!
 //! A *version* is the main file below some *layers* of newer blocks. A *checkpoint* moves the layers into the main
-//! file, in steps on another thread.
+//! file, in steps on another thread. `store/store.rs` decides when a checkpoint is due, by the sizes in
+//! `pages/src/limits.rs`.
 //!
 //! Invariants:
 //! 1. A block of the main file is overwritten only after the manifest names a durable copy of the new one. So a power

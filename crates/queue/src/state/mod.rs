@@ -16,9 +16,22 @@
 //! **Bounded steps.** No call moves more than some dozen jobs, or deletes more than 1,024. If work is left, the
 //! deadline is in the past, and the next entry of the log continues it.
 //!
-//! Reading order: `command`, `record`, `backlog` with `push`, `claims`, `suspects`, `views` and `filter`; their parts
-//! `lines`, `rate`, `workers`, `duplicates` and `census`; `machine`, which has queues by name; `sorted`, the map behind
-//! all of them.
+//! Reading order: `command` (also the backoff), `record`, `backlog` (also the deadlines) with `push`, `claims`,
+//! `suspects`, `views` and `filter`; their parts `lines`, `rate`, `workers`, `duplicates` and `census`; `machine`,
+//! which has queues by name; `sorted`, the map behind all of them.
+//!
+//! # The path of a job
+//!
+//! 1. `queue/src/new_job.rs` validates the job's options. `queue/src/service.rs` submits the push as a command.
+//! 2. On every node, `state/push.rs` adds the job, unless `state/duplicates.rs` finds it to be a duplicate.
+//!    `state/claims.rs` assigns jobs to workers: `state/lines.rs` chooses the job, and `state/workers.rs` the worker.
+//! 3. `worker/runner.rs` sees the assignment in its node's state, and `worker/attempt.rs` runs the handler. If
+//!    `state/suspects.rs` suspects the job of crashing its process, `worker/isolation.rs` runs the job alone.
+//! 4. `worker/reports.rs` submits the result. `state/claims.rs` deletes the job, delays it for a retry, or keeps it as
+//!    a dead job (a dead letter).
+//! 5. If the worker dies instead, `queue/src/rescuer.rs` acquires the worker's lock and frees its jobs.
+//!
+//! An HTTP client pushes jobs through `http/push.rs`, and claims them through `http/claims.rs`.
 
 mod backlog;
 #[cfg(feature = "http")]

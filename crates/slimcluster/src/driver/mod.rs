@@ -27,6 +27,28 @@
 //! * `publish` turns events and status into snapshots and log lines; `problem_log` warns of problems that last.
 //!   `timings` counts the durations of commits and syncs.
 //! * `memory_watch` reports that the memory runs out, and tells the other nodes.
+//!
+//! # Threads
+//!
+//! * **Event loop** (`driver/event_loop.rs`), one per node. It owns the sockets and the core. Under steady load it
+//!   spins briefly before it sleeps, because a wake-up takes longer than a turn.
+//! * **Log** (`log_threads/wal_thread.rs`). It writes and fsyncs one batch while the next batch accumulates.
+//!   `core/src/write_queue.rs` schedules this work, so the simulator runs the same code. If the log is in memory and
+//!   this thread is idle, the event loop does the write itself.
+//! * **Read** (`log_threads/read_thread.rs`). It reads the log and snapshots back, so that no read waits for an fsync.
+//! * **Apply** (`group/apply_thread.rs`). It runs the state machines and writes their snapshots, so that a slow state
+//!   machine never delays a heartbeat. If every state machine is `INLINE`, the event loop applies a few commands
+//!   itself.
+//! * **Snapshot** (in the same file). If every state machine offers a frozen copy of its state, this thread writes the
+//!   snapshot while the apply thread continues.
+//! * **Disk** (`group/disk_thread.rs`), one per on-disk state machine. It applies the commands of that state machine,
+//!   so that a slow command delays no other state machine.
+//! * **Memory** (`driver/memory_watch.rs`). It measures memory usage, because the kernel and the allocator may respond
+//!   slowly.
+//! * **Logging** (`slimcluster/src/logging.rs`), one per process while log lines are waiting. It calls the `tracing`
+//!   subscriber, so that a full pipe blocks no other thread.
+//!
+//! The application's calls cross to the event loop's thread in batches. Each response crosses back once.
 
 mod answers;
 mod arrivals;

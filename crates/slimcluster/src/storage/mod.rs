@@ -8,6 +8,7 @@
 //! This module also exports the protocol's data types that a custom storage needs; start with [`Write`] and
 //! [`Recovered`]. The module `contract` (feature `contract`) has the tests that such a storage must pass.
 
+// `contract` has `Storage`, which `wal` and `memory` implement. `restore` fills a data directory from an export.
 mod contract;
 mod memory;
 mod restore;

@@ -1,6 +1,7 @@
 //! The database as a state machine on disk. Until it has pages, `legacy` takes a part in each step.
 //!
-//! Reading order: `wire` (the commands), `machine`, `page_store`, `local` (its side for other threads), `folder`.
+//! Reading order: `wire` (the commands), `machine`, `page_store` (applies the commits), `local` (its side for other
+//! threads), `folder`.
 
 pub(crate) mod folder;
 mod local;

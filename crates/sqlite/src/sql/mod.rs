@@ -1,7 +1,7 @@
 //! The work with SQLite that queries and writes have in common.
 //!
-//! Reading order: `connection`, `limits`, `results`, `fault`, `text`, `double_quotes`, `slow_log`, `functions`,
-//! `versions`, `ffi`.
+//! Reading order: `connection`, `limits` (ends statements that take too much time or memory), `results`, `fault`,
+//! `text`, `double_quotes`, `slow_log`, `functions`, `versions`, `ffi` (has unsafe code).
 
 pub(crate) mod connection;
 pub(crate) mod double_quotes;

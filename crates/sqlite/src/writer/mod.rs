@@ -14,6 +14,15 @@
 //!
 //! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `transaction`, `rules`, `script`, `schema`, `history`,
 //! `import`.
+//!
+//! # The path of a write
+//!
+//! 1. A write call of `Database` waits in `writer/queue.rs`.
+//! 2. `writer/batch.rs` takes the same write lock as a driver's connection, through `vfs/src/direct.rs`. It runs as
+//!    many waiting calls as fit into one batch. `writer/rules.rs` rejects SQL that would change the connection for
+//!    later calls.
+//! 3. `writer/commit.rs` submits the batch as one commit, with the events and the fence of its calls. The rest is the
+//!    path of every SQL commit; see `vfs/src/session/mod.rs`.
 
 mod batch;
 mod call;

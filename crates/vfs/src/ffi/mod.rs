@@ -1,11 +1,13 @@
-//! All calls from and to SQLite's C interface. The code here converts pointers and codes, and catches panics.
+//! All calls from and to SQLite's C interface. The code here converts pointers and codes, and catches panics. All
+//! unsafe code of the crate is in this folder.
 //!
 //! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
 //! Reading order: `vfs` (names), `file` (open files), `mapped`, `pragmas`, `two_files`, `owner` (the connection of a
-//! file), `hooks` (its callbacks), `veto` and `early_commit` (true answers of single statements), `wal_answers`,
-//! `private_fields`, `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of
-//! `Database`), `memory`.
+//! file), `hooks` (its callbacks), `veto` (turns a statement's false result into an error), `early_commit` (commits
+//! before the first row of `RETURNING`), `wal_answers`, `private_fields` (all access to SQLite's private memory),
+//! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`), `memory`
+//! (limits the memory of statements in the shell and in `Database`).
 
 mod direct;
 mod early_commit;

@@ -3,8 +3,8 @@
 //! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a replica
 //! runs on the program's runtime.
 //!
-//! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`,
-//! `folder`, `figures` (the metrics).
+//! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
+//! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `folder`, `figures` (the metrics).
 
 mod background;
 mod figures;

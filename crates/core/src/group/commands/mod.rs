@@ -4,9 +4,10 @@
 //! commands to the leader of one term, which appends or refuses it once. The outcome of a command comes from this
 //! node's own state machine host.
 //!
-//! Reading order: `proposals` (from submit to outcome), `pending` (its batches), `sent` (forwards without an answer),
-//! `received` (the leader's answers), `forwarding` (the two ends of a forward), `registration` (the session, and what
-//! this build can read), `first_commands` (a machine that other nodes lack).
+//! Reading order: `proposals` (from submit to outcome, with retries, limits and the request timeout), `pending` (its
+//! batches), `sent` (forwards without an answer), `received` (the leader's answers), `forwarding` (the two ends of a
+//! forward), `registration` (the session, and what this build can read), `first_commands` (a machine that other nodes
+//! lack).
 
 mod first_commands;
 mod forwarding;

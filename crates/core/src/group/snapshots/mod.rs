@@ -1,10 +1,19 @@
 //! The snapshots of this node, and their transfer to a node that needs entries which the leader has deleted.
 //!
-//! The leader offers its newest snapshot. The other node pulls it, and stores each piece before it asks for the next
-//! one. So the leader needs neither a window nor a timer. After an interruption, the leader offers the same snapshot
-//! again, although it may have a newer one by now, and the transfer continues where it stopped.
+//! The receiving node pulls the snapshot, and stores each piece before it asks for the next one. So the leader needs
+//! neither a window nor a timer. After an interruption, the leader offers the same snapshot again, although it may have
+//! a newer one by now, and the transfer continues where it stopped.
 //!
 //! Reading order: `kept` (when a snapshot counts, and how much of the log it frees), `sending`, `receiving`, `healing`.
+//!
+//! # How a node catches up after a long absence
+//!
+//! 1. Each node takes a snapshot from time to time, keeps the newest two, and deletes the log before the older one.
+//!    `raft/leader.rs` learns that a peer needs deleted entries when the peer rejects even the first remaining entry.
+//! 2. `snapshots/sending.rs` offers the leader's newest snapshot. On the peer, `snapshots/receiving.rs` pulls it, and
+//!    `host/snapshots.rs` stores each piece.
+//! 3. When the snapshot is complete, `raft/state.rs` restarts the peer's log after it, and the state machine host
+//!    restores the state. The snapshot also contains the outcomes of the peer's own commands.
 
 mod healing;
 mod kept;

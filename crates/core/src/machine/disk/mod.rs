@@ -27,6 +27,15 @@
 //!
 //! Reading order: `machine` (the traits), `bookmark`, `batch`, `backlog`, `deferred` (the machine as the host sees it),
 //! `replica`, `transfer`, `comparison`.
+//!
+//! # The path of a command
+//!
+//! 1. The command is committed like any other; see `core/src/group/mod.rs`. `disk/deferred.rs` adds it to the backlog.
+//! 2. Once the command is durable in this node's log, `disk/replica.rs` passes it to the state machine in a batch.
+//! 3. In the driver, `group/disk_answers.rs` delivers the real reply to the caller, instead of the placeholder.
+//!
+//! A node that can no longer get the command from the log fetches an *image*, the whole state as one file, through
+//! `machine/disk/transfer.rs` (invariants 3 and 4).
 
 mod backlog;
 mod batch;

@@ -17,7 +17,7 @@
 //! batches again. This crate makes all checkpoints itself. So the main file stands still while it serves as an image.
 //!
 //! Reading order: `replica`, `batch`, `apply`, `execution`, `changes`, `writer`, `connection`, `rules`, `functions`,
-//! `leaks`, `files`, `vfs`, `import`.
+//! `leaks`, `files`, `vfs` (has unsafe code), `import`.
 
 mod apply;
 mod batch;
