@@ -1,8 +1,8 @@
-# Three copies of `counter` without disks: the state is lost if most copies stop at the same time.
+# Three pods of `counter` without disks: the state is lost if most pods stop at the same time.
 # docs/operate/kubernetes.md of SlimCluster explains it.
 # It needs Kubernetes 1.30 or later.
 # First create the key: kubectl create secret generic counter-key --from-literal=key="$(openssl rand -hex 32)"
-# For clients. It leads only to copies that are ready.
+# For clients. It leads only to pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,14 +16,14 @@ spec:
       port: 80
       targetPort: http
 ---
-# For the copies: this name resolves to the address of each one.
+# For the pods: this name resolves to the address of each one.
 apiVersion: v1
 kind: Service
 metadata:
   name: counter-nodes
 spec:
   clusterIP: None
-  # The copies must find each other before they are ready.
+  # The pods must find each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app: counter
@@ -34,7 +34,7 @@ spec:
       port: 60001
       protocol: UDP
 ---
-# Kubernetes takes one copy at a time when it empties a machine.
+# Kubernetes takes one pod at a time when it empties a host.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -51,7 +51,7 @@ metadata:
   name: counter
 spec:
   replicas: 3
-  # A copy gives its vote to a new one before it stops, so the new one must be there first.
+  # A pod gives its vote to a new one before it stops, so the new one must be there first.
   strategy:
     rollingUpdate:
       maxSurge: 1
@@ -66,9 +66,9 @@ spec:
     spec:
       # Otherwise a service named `slimcluster` would set SLIMCLUSTER_PORT.
       enableServiceLinks: false
-      # A copy needs up to 10 s to stop, after the 5 s of `preStop`.
+      # A pod needs up to 10 s to stop, after the 5 s of `preStop`.
       terminationGracePeriodSeconds: 30
-      # Each copy runs on a machine of its own, if there are enough.
+      # Each pod runs on a host of its own, if there are enough.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -76,10 +76,10 @@ spec:
           labelSelector:
             matchLabels:
               app: counter
-          # During an update, only the new copies count, because the old ones will go.
+          # During an update, only the new pods count, because the old ones will go.
           matchLabelKeys:
             - pod-template-hash
-      # Each copy runs in a zone of its own, if there are enough. As a second constraint above, this would switch off
+      # Each pod runs in a zone of its own, if there are enough. As a second constraint above, this would switch off
       # the first one on machines without a zone label.
       affinity:
         podAntiAffinity:
@@ -145,7 +145,7 @@ spec:
             - name: node-udp
               containerPort: 60001
               protocol: UDP
-          # The liveness probe begins when the copy first answers.
+          # The liveness probe begins when the pod first answers.
           startupProbe:
             httpGet:
               path: /livez
@@ -164,12 +164,12 @@ spec:
               path: /readyz
               port: http
             periodSeconds: 2
-          # Load balancers need some seconds to learn that this copy stops.
+          # Load balancers need some seconds to learn that this pod stops.
           lifecycle:
             preStop:
               sleep:
                 seconds: 5
-          # A copy refuses new data before it reaches the limit. docs/operate/memory.md of SlimCluster says how much fits.
+          # A pod refuses new data before it reaches the limit. docs/operate/memory.md of SlimCluster says how much fits.
           resources:
             requests:
               cpu: 100m

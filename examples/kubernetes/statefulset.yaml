@@ -1,7 +1,7 @@
-# Three copies of `counter`, each with a disk. docs/operate/kubernetes.md of SlimCluster explains it.
+# Three pods of `counter`, each with a disk. docs/operate/kubernetes.md of SlimCluster explains it.
 # It needs Kubernetes 1.30 or later.
 # First create the key: kubectl create secret generic counter-key --from-literal=key="$(openssl rand -hex 32)"
-# For clients. It leads only to copies that are ready.
+# For clients. It leads only to pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,14 +15,14 @@ spec:
       port: 80
       targetPort: http
 ---
-# For the copies: this name resolves to the address of each one.
+# For the pods: this name resolves to the address of each one.
 apiVersion: v1
 kind: Service
 metadata:
   name: counter-nodes
 spec:
   clusterIP: None
-  # The copies must find each other before they are ready.
+  # The pods must find each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app: counter
@@ -33,7 +33,7 @@ spec:
       port: 60001
       protocol: UDP
 ---
-# Kubernetes takes one copy at a time when it empties a machine.
+# Kubernetes takes one pod at a time when it empties a host.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -51,9 +51,9 @@ metadata:
 spec:
   serviceName: counter-nodes
   replicas: 3
-  # The first copy is ready only when the others run, so all must start at the same time.
+  # The first pod is ready only when the others run, so all must start at the same time.
   podManagementPolicy: Parallel
-  # A rolling update would stop a second copy while one is down. So a change of this file replaces no copy by itself:
+  # A rolling update would stop a second pod while one is down. So a change of this file replaces no pod by itself:
   # run the script examples/kubernetes/roll-out of SlimCluster after each one.
   updateStrategy:
     type: OnDelete
@@ -67,9 +67,9 @@ spec:
     spec:
       # Otherwise a service named `slimcluster` would set SLIMCLUSTER_PORT.
       enableServiceLinks: false
-      # A copy needs up to 10 s to stop, after the 5 s of `preStop`.
+      # A pod needs up to 10 s to stop, after the 5 s of `preStop`.
       terminationGracePeriodSeconds: 30
-      # Each copy runs on a machine of its own, if there are enough.
+      # Each pod runs on a host of its own, if there are enough.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -77,7 +77,7 @@ spec:
           labelSelector:
             matchLabels:
               app: counter
-      # Each copy runs in a zone of its own, if there are enough. As a second constraint above, this would switch off
+      # Each pod runs in a zone of its own, if there are enough. As a second constraint above, this would switch off
       # the first one on machines without a zone label.
       affinity:
         podAntiAffinity:
@@ -139,7 +139,7 @@ spec:
             - name: node-udp
               containerPort: 60001
               protocol: UDP
-          # A copy reads its data before it answers. It gets ten minutes for that.
+          # A pod reads its data before it answers. It gets ten minutes for that.
           startupProbe:
             httpGet:
               path: /livez
@@ -158,12 +158,12 @@ spec:
               path: /readyz
               port: http
             periodSeconds: 2
-          # Load balancers need some seconds to learn that this copy stops.
+          # Load balancers need some seconds to learn that this pod stops.
           lifecycle:
             preStop:
               sleep:
                 seconds: 5
-          # A copy refuses new data before it reaches the limit. docs/operate/memory.md of SlimCluster says how much fits.
+          # A pod refuses new data before it reaches the limit. docs/operate/memory.md of SlimCluster says how much fits.
           resources:
             requests:
               cpu: 100m

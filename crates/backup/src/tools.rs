@@ -90,8 +90,8 @@ impl Restore {
         Restore { replaces: true, ..self }
     }
 
-    /// Makes a separate cluster with this id, for example for staging. The original one may keep running, and the copy
-    /// never writes to its target.
+    /// Makes a separate cluster with this id, for example for staging. The original one may keep running, and the
+    /// cloned cluster never writes to the original's backup target.
     pub fn cluster_id(self, id: impl Into<String>) -> Self {
         Restore { cluster_id: Some(id.into()), ..self }
     }

@@ -14,10 +14,10 @@ pub struct Wanted {
     /// The name of your service.
     #[arg(long, value_parser = name)]
     name: String,
-    /// The copies keep their state in memory. It is lost if most of them stop at the same time.
+    /// The nodes keep their state in memory. It is lost if most of them stop at the same time.
     #[arg(long)]
     without_disks: bool,
-    /// The memory of each copy. The disk and the size of an agent's queues follow from it.
+    /// The memory of each node. The disk and the size of an agent's queues follow from it.
     #[arg(long = "memory", value_name = "N", default_value = "1GiB", value_parser = memory_mib)]
     memory_mib: u64,
 }

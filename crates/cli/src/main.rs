@@ -3,9 +3,9 @@
 //!
 //! Reading order: [`node`] (requests to a node), [`view`] (what the nodes know about their cluster), [`top`] (the same,
 //! live), [`keys`] (keys and locks), [`queues`], [`log`] (a data directory), [`key`] (the cluster's key and tokens),
-//! [`agent`] (a node with the HTTP API), [`etcd`] (its port for clients of etcd), [`dev`] (several copies of a
-//! program), [`kubernetes`] (manifests), [`doctor`] (checks of a machine), [`recover`] (a lost quorum, and backups),
-//! [`convert`] (an old database), [`sql`] (the shell), [`values`] (parsers of options).
+//! [`agent`] (a node with the HTTP API), [`etcd`] (its port for clients of etcd), [`dev`] (a local cluster),
+//! [`kubernetes`] (manifests), [`doctor`] (checks of a machine), [`recover`] (a lost quorum, and backups), [`convert`]
+//! (an old database), [`sql`] (the shell), [`values`] (parsers of options).
 
 mod agent;
 mod convert;
@@ -66,7 +66,7 @@ enum Command {
     },
     /// Copies the keys and leases of a running etcd into agents with --etcd. Stop the writers of that etcd first.
     ImportEtcd(Box<etcd::Move>),
-    /// Starts several copies of your program on this machine, and lets you kill, pause and cut them off.
+    /// Starts several nodes of your program on this machine, and lets you kill, pause and cut them off.
     Dev(dev::Options),
     #[command(flatten)]
     Ask(Question),

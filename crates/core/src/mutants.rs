@@ -441,7 +441,7 @@ mutants! {
     RestNotAwaited = "rest-not-awaited",
     /// Health: a voter counts as sound although it stores no entries.
     LagIgnored = "lag-ignored",
-    /// Health: nothing reports a copy that asks for more voters than the cluster has.
+    /// Health: nothing reports a node that asks for more voters than the cluster has.
     GrowthUnreported = "growth-unreported",
     /// Health: a running node never reads its old files.
     OldFilesNotVerified = "old-files-not-verified",

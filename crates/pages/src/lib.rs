@@ -12,7 +12,7 @@
 //!
 //! Invariants:
 //! 1. Each commit names its predecessor, and the ledger refuses any other. So the commits form one chain, whatever the
-//!    nodes believe about the token.
+//!    nodes believe about the write token.
 //! 2. A reader sees one committed version from its beginning to its end. Nothing waits for a reader.
 //! 3. A writer may see pending commits of its own node. Its commit goes through the log even if it has changed nothing,
 //!    so it succeeds only if all its reads were true.

@@ -106,7 +106,7 @@ impl Pages {
         self.writers(|writers, _| writers.allow(writes));
     }
 
-    /// The home gets the writes of all copies. It keeps the token while no other process asks. Only the leader should
+    /// The home gets the writes of all nodes. It keeps the token while no other process asks. Only the leader should
     /// be the home, because the others take the token from a dead leader sooner.
     pub fn set_home(&self, is_home: bool) {
         self.writers(|writers, _| writers.set_home(is_home));

@@ -41,7 +41,7 @@ pub struct JobText {
 #[derive(Debug, Deserialize)]
 #[non_exhaustive]
 pub struct Pending {
-    /// No other row of this outbox ever has this token.
+    /// The row's deduplication token. No other row of this outbox ever has the same one.
     pub token: String,
     options: String,
     payload: String,

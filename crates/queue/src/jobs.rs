@@ -91,8 +91,8 @@ impl<J> Jobs<J> {
 impl<J: 'static> Queue<J> {
     /// Returns the handle of a queue in your own state machine. Call it once on every node.
     ///
-    /// `jobs` finds the queue in the state. `command` wraps a command for it, and `reply` unwraps the reply. Metrics
-    /// and page call the queue `MACHINE/NAME`.
+    /// `jobs` finds the queue in the state. `command` wraps a command for it, and `reply` unwraps the reply. The
+    /// metrics and the dashboard call the queue `MACHINE/NAME`.
     ///
     /// # Errors
     /// [`QueueError::Option`] unless the name has 1 to 128 bytes.

@@ -17,7 +17,7 @@ pub const KEY_BYTES_MAX: usize = 512;
 /// Longer errors are cut.
 pub const ERROR_BYTES_MAX: usize = 1_024;
 
-/// All jobs are in the memory of every copy.
+/// All jobs are in the memory of every node.
 pub const QUEUE_BYTES_DEFAULT: u64 = 512 << 20;
 pub const ALL_BYTES_MAX: u64 = 1 << 30;
 /// A job or an idempotency key counts with this much more than its own bytes.

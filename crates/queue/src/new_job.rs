@@ -62,8 +62,8 @@ impl<J> NewJob<J> {
         NewJob { payload, options: Options::default() }
     }
 
-    /// Puts the job into the line of this key, such as a customer. Keys take turns, so one with many jobs does not
-    /// delay the others. A key has 1 to 512 bytes.
+    /// Puts the job into the line of this key, such as a customer. Keys are served round-robin, so a key with many jobs
+    /// does not delay the others. A key has 1 to 512 bytes.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.options.key = Some(key.into());
         self
@@ -76,7 +76,7 @@ impl<J> NewJob<J> {
         self
     }
 
-    /// At most this many jobs of the key run at a time, on all copies together: 1 to 65,535. The limit lasts as long as
+    /// At most this many jobs of the key run at a time, on all nodes together: 1 to 65,535. The limit lasts as long as
     /// the key has jobs, or until a later push names another one.
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.options.concurrency = Some(jobs);

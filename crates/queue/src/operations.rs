@@ -24,8 +24,8 @@ impl<J> Queue<J> {
         self.read(|queue| queue.job(id)).await
     }
 
-    /// Lists the jobs after this id in all states, the oldest first. A page has at most `limit` jobs, at most 1,000,
-    /// and about 4 MiB. Continue with its last id until a page is empty.
+    /// Lists the jobs after this id in all states, the oldest first. One call returns at most `limit` jobs, at most
+    /// 1,000, and about 4 MiB. To paginate, continue with the last id until the result is empty.
     ///
     /// # Errors
     /// Like [`Queue::counts`].
@@ -138,7 +138,7 @@ impl<J> Queue<J> {
         self.change(Command::Cancel(id)).await
     }
 
-    /// Starts no further job on any copy, until [`Queue::resume`]. Pushes still work, and running jobs go on.
+    /// Starts no further job on any node, until [`Queue::resume`]. Pushes still work, and running jobs go on.
     ///
     /// # Errors
     /// Like [`Queue::retry`].

@@ -14,7 +14,7 @@ use crate::{Queue, QueueError};
 
 /// The queues of a cluster. Clones are cheap.
 ///
-/// The node shows its queues in the metrics and on the page as long as this handle or one of its queues exists.
+/// The node shows its queues in the metrics and on the dashboard as long as this handle or one of its queues exists.
 #[derive(Clone)]
 pub struct Queues {
     pub(crate) service: Arc<QueueService>,

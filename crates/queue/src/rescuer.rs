@@ -1,8 +1,8 @@
 //! Frees the jobs of workers that have died.
 //!
 //! Each worker holds a lock of its own, and runs jobs only under it. The *rescuer* waits for all these locks. When it
-//! gets one, that worker has certainly stopped, so the rescuer retires it. One copy at a time is the rescuer, so that
-//! the number of waiters grows only with the workers. Without a worker, no copy asks for a lock.
+//! gets one, that worker has certainly stopped, so the rescuer retires it. One node at a time is the rescuer, so that
+//! the number of waiters grows only with the workers. Without a worker, no node asks for a lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

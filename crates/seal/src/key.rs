@@ -66,7 +66,7 @@ impl Key {
         u128::from_le_bytes(std::array::from_fn(|at| mac[at]))
     }
 
-    /// The token that allows administrative requests. It does not reveal the key.
+    /// The API token, which allows administrative requests. It does not reveal the key.
     pub fn admin_token(&self) -> String {
         hex(&self.admin)
     }

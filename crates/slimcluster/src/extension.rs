@@ -13,7 +13,7 @@ use crate::{Cluster, ClusterBuilder, Result};
 /// | read settings | [`settings`](crate::settings), and [`Extension::variables`] |
 /// | act before the start | [`Extension::start_node`] |
 /// | report a problem | [`Cluster::show_problem`] |
-/// | add metrics, and a table on the page | [`Cluster::show_table`] |
+/// | add metrics, and a table on the dashboard | [`Cluster::show_table`] |
 /// | add routes for operators | [`ShownTable::with_actions`](crate::metrics::ShownTable::with_actions) |
 /// | give an error its HTTP status | [`ExtensionError`](crate::ExtensionError) |
 ///

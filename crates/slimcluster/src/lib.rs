@@ -1,7 +1,7 @@
-//! Turns N copies of a service into one cluster, inside the service's own process: replicated state, leader election
-//! and membership.
+//! Turns the processes of a service into the nodes of one cluster, without a separate server: replicated state, leader
+//! election and membership.
 //!
-//! Here is a whole service: a counter that three copies share. The count survives the loss of any one copy:
+//! Here is a whole service: a counter that three nodes share. The count survives the loss of any one node:
 //!
 //! ```no_run
 #![doc = include_str!("../examples/visits.rs")]

@@ -17,7 +17,7 @@ impl Cluster {
         ClusterBuilder::new(cluster_id.into())
     }
 
-    /// Describes a node by environment variables, so that the same program runs as every copy:
+    /// Describes a node by environment variables, so that all nodes can run the same program:
     ///
     /// | Variable | |
     /// |---|---|
@@ -39,7 +39,7 @@ impl Cluster {
     /// | `SLIMCLUSTER_ADVERTISE_HTTP` | the `HOST:PORT` at which others reach that server, if the host maps its ports |
     /// | `SLIMCLUSTER_STOP_DELAY` | such as `2s`: at a stop, `/readyz` fails for this long before the port closes |
     /// | `SLIMCLUSTER_KEY`, `SLIMCLUSTER_KEY_FILE` | the secret key of the cluster, or a file with it |
-    /// | `SLIMCLUSTER_REQUIRE_TOKEN` | `true`: HTTP clients on this host need the token, too. Set it behind a proxy |
+    /// | `SLIMCLUSTER_REQUIRE_TOKEN` | `true`: clients on this host need the API token, too. Set it behind a proxy |
     /// | `SLIMCLUSTER_SERIALIZATION` | `protobuf`, or the readable `json` |
     /// | `SLIMCLUSTER_JOIN` | `true`: the node never forms a cluster; it only joins one |
     /// | `SLIMCLUSTER_NO_VOTE` | `true`: the node joins a cluster and never votes |
@@ -53,8 +53,8 @@ impl Cluster {
     /// White space and quotes around a value do not count, and an empty value counts as missing. `yes`, `on` and `1`
     /// mean `true`. A path may begin with `~`.
     ///
-    /// Under `cargo run`, a debug build needs no variable. It runs as one copy, with its data in `.slimcluster` beside
-    /// its `Cargo.toml`. That does not hold in Kubernetes, or if any variable begins with `SLIMCLUSTER_`.
+    /// Under `cargo run`, a debug build needs no variable. It runs as a single node, with its data in `.slimcluster`
+    /// beside its `Cargo.toml`. That does not hold in Kubernetes, or if any variable begins with `SLIMCLUSTER_`.
     ///
     /// ```no_run
     /// # use slimcluster::prelude::*;

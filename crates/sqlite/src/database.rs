@@ -17,7 +17,7 @@ use crate::migrations::Migrations;
 use crate::writer::CallOptions;
 use crate::{Command, Executed, Params, Result, SqlError, SqlErrorKind, Statement};
 
-/// A program ends if it gets no file. So that call waits while people start the other copies.
+/// A program ends if it gets no file. So that call waits while people start the other nodes.
 const FILE_WAIT_MIN: Duration = Duration::from_secs(300);
 
 /// A database that all nodes share. Clones are cheap, and every method works on every node, leader or not.

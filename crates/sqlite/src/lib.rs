@@ -1,5 +1,5 @@
-//! SQLite on every copy of a service. A write runs on one copy, and all others get the bytes that it has changed. Each
-//! copy answers queries from its own file.
+//! SQLite on every node of a service. A write runs on one node, and all others get the bytes that it has changed. Each
+//! node answers queries from its own file.
 //!
 //! ```no_run
 //! use slimcluster_sqlite::Database;

@@ -1,4 +1,4 @@
-//! A cache that the commits of all copies empty.
+//! A cache that the commits of all nodes empty.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -26,7 +26,7 @@ struct Entries<K, V> {
 }
 
 impl DatabaseFile {
-    /// Makes a cache whose values are as new as a query on the addresses of this handle. Each commit of any copy
+    /// Makes a cache whose values are as new as a query on the addresses of this handle. Each commit of any node
     /// empties it, whichever table it changes. It also begins again when it has `entries_max` values.
     pub fn cache<K, V>(&self, entries_max: usize) -> Cache<K, V> {
         let entries = Entries { version: CommitId::default(), values: HashMap::new() };
@@ -41,7 +41,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     /// async block.
     ///
     /// # Errors
-    /// The error of `load`, which is not kept. A copy that cannot catch up always runs `load`.
+    /// The error of `load`, which is not kept. A node that cannot catch up always runs `load`.
     pub async fn get<E>(&self, key: K, load: impl Future<Output = Result<V, E>>) -> Result<V, E> {
         let DatabaseFile { replica, reads, .. } = &self.db;
         // The watch of `commits` would not do: it may still be old when a commit returns.

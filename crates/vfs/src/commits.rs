@@ -1,4 +1,4 @@
-//! Lets a program wait for the commits of all copies.
+//! Lets a program wait for the commits of all nodes.
 
 use slimcluster::Cluster;
 use slimcluster_pages::CommitId;
@@ -15,7 +15,7 @@ pub struct Commits {
 }
 
 impl DatabaseFile {
-    /// Begins to watch the commits of all copies. Call it before the first query, so that no commit falls between the
+    /// Begins to watch the commits of all nodes. Call it before the first query, so that no commit falls between the
     /// two.
     pub fn commits(&self) -> Commits {
         Commits { cluster: self.replica.cluster().unowned(), head: self.replica.watch_head() }
@@ -23,7 +23,7 @@ impl DatabaseFile {
 }
 
 impl Commits {
-    /// Waits until this copy has a commit that came after the last call. Even [local](DatabaseFile::local) reads see
+    /// Waits until this node has a commit that came after the last call. Even [local](DatabaseFile::local) reads see
     /// it then. Several commits may end one wait. Dropping the future loses none.
     ///
     /// A node that is cut off gets no commits, so this call waits until it is back.

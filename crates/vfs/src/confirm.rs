@@ -1,6 +1,6 @@
 //! Holds an answer until the commits that it may rest on are decided.
 //!
-//! A writer reads the commits of its copy that are still on their way. If it commits too, the log checks that. If it
+//! A writer reads the commits of its node that are still on their way. If it commits too, the log checks that. If it
 //! rolls back, the program has its rows and its errors before anything can object. Letting each transaction wait
 //! would give each commit a round of its own, so the answer waits instead.
 
@@ -17,9 +17,9 @@ impl DatabaseFile {
     /// `work` then need no further round.
     ///
     /// # Errors
-    /// [`Cause::Unknown`](crate::Cause::Unknown) if this copy has meanwhile lost a commit that some transaction had
+    /// [`Cause::Unknown`](crate::Cause::Unknown) if this node has meanwhile lost a commit that some transaction had
     /// read. The result of `work` may be false then, and its own commits may have happened. With any other cause, the
-    /// copy could not catch up, and `work` has not run.
+    /// node could not catch up, and `work` has not run.
     pub async fn confirm<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
         self.replica.run_request(self.reads, work).await
     }

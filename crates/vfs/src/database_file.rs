@@ -64,7 +64,7 @@ impl DatabaseFile {
     }
 
     /// Returns a handle whose addresses read without asking other nodes. Such reads work without a majority, also after
-    /// a restart. They may lack the latest commits of other copies. Writes are as safe as always.
+    /// a restart. They may lack the latest commits of other nodes. Writes are as safe as always.
     #[must_use]
     pub fn local(&self) -> Self {
         DatabaseFile { reads: Reads::Local, ..self.clone() }
@@ -93,12 +93,13 @@ impl DatabaseFile {
         DatabaseFile { reads: Reads::Linearizable, ..self.clone() }
     }
 
-    /// Runs `migrations` while no other copy runs its own, and returns their result. They may use any driver, and take
+    /// Runs `migrations` while no other node runs its own, and returns their result. They may use any driver, and take
     /// any time. Put blocking ones into an async block.
     ///
-    /// The call waits for the cluster and for its turn without a limit, and says so in the health. During the turn,
-    /// [`Options::hold_max`] does not limit the transactions of this copy, so migrate before you serve. If the copy is
-    /// cut off and loses its turn, its commits fail until the call has ended. Do not nest two such calls.
+    /// The call waits for the cluster and for the migration lock without a limit, and says so in the health. While this
+    /// node holds that lock, [`Options::hold_max`] does not limit the transactions of this node, so migrate before you
+    /// serve. If the node loses the lock in a network partition, its commits fail until the call has ended. Do not nest
+    /// two such calls.
     ///
     /// # Errors
     /// The node has stopped, or lacks a state machine of the cluster. No migration has run.
@@ -116,8 +117,8 @@ impl DatabaseFile {
     /// Makes an existing SQLite file the content of the empty database, in one transaction. This includes the commits
     /// in its `-wal`. The file stays as it is.
     ///
-    /// Returns false if any copy has already imported a file. The path is then ignored. So all copies may make this
-    /// call, at every start. A copy that lacks the file waits for the import of another one, if that begins within 30
+    /// Returns false if any node has already imported a file. The path is then ignored. So all nodes may make this
+    /// call, at every start. A node that lacks the file waits for the import of another one, if that begins within 30
     /// s.
     ///
     /// # Errors

@@ -132,7 +132,7 @@ impl DirectFile {
     }
 
     /// Returns whether the file is as this connection has left it. A writer blocks for at most `wait`. It keeps the
-    /// write lock without a limit. A slow copy may refuse a writer unless it `is_essential`.
+    /// write lock without a limit. A slow node may refuse a writer unless it `is_essential`.
     pub fn begin(&self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
         let since = self.0.replica.now();
         let times = LockTimes { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };

@@ -84,7 +84,7 @@ impl std::fmt::Debug for Error {
 ///
 /// | Status | The transaction |
 /// |---|---|
-/// | 503 | has not committed, and may work later or on another copy |
+/// | 503 | has not committed, and may work later or on another node |
 /// | 504 | may have committed |
 /// | 413 | is too large |
 /// | 500 | has any other error, such as a duplicate key |

@@ -21,7 +21,7 @@ pub enum Cause {
     Busy = 0,
     /// **The commit may have happened, or may still happen.**
     Unknown = 200,
-    /// This copy reaches no majority, repairs its files, or has stopped. Try again, best on another copy.
+    /// This node reaches no majority, repairs its files, or has stopped. Try again, best on another node.
     Unavailable = 201,
     /// The write lock or the version of the transaction is gone. Run the transaction again.
     Interrupted = 202,
@@ -29,7 +29,7 @@ pub enum Cause {
     TooSlow = 203,
     /// The transaction has exceeded [`Options::transaction_bytes_max`](crate::Options::transaction_bytes_max).
     TooLarge = 204,
-    /// The disk of this copy is full, or the process has no free file descriptor.
+    /// The disk of this node is full, or the process has no free file descriptor.
     DiskFull = 205,
     /// The address names no attached database, or the program asks for something that cannot work in a cluster.
     Refused = 206,

@@ -39,7 +39,7 @@ struct Waits {
 }
 
 impl DatabaseFile {
-    /// A stream of the rows whose id is above `after`: first the present ones, and then those that any copy adds.
+    /// A stream of the rows whose id is above `after`: first the present ones, and then those that any node adds.
     ///
     /// `query` gets the last id, and returns the next rows with their ids. It runs again after each commit:
     /// `SELECT id, item FROM orders WHERE id > ? ORDER BY id LIMIT 100`. The ids must rise with each insert, so use
@@ -49,8 +49,8 @@ impl DatabaseFile {
     /// its cluster, unless this handle is [local](DatabaseFile::local). A client then continues with its last id, on
     /// any node.
     ///
-    /// Feeds that a commit has woken in vain take turns, so that they do not slow the writes down. With hundreds of
-    /// feeds, a row can then be up to a second late.
+    /// Feeds that a commit has woken in vain space out their queries, so that they do not slow the writes down. With
+    /// hundreds of feeds, a row can then be up to a second late.
     pub fn feed<T, E, F>(
         &self,
         after: i64,

@@ -18,7 +18,7 @@ use crate::address::Reads;
 use crate::replica::Replica;
 use crate::{Cause, DatabaseFile, Failure};
 
-/// A copy with this tag takes forwarded writes. During the deployment that adds the layer, the leader may lack it.
+/// A node with this tag accepts forwarded writes. During the deployment that adds the layer, the leader may lack it.
 const TAG: (&str, &str) = ("slimcluster.sql", "layer");
 /// A handler had no limit before it was forwarded. This is that of usual proxies.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,8 +62,8 @@ impl DatabaseFile {
 }
 
 impl Confirm {
-    /// Leaves each request on its copy. Use it for routes that are not on the advertised server, go to the owner of a
-    /// key, or take long.
+    /// Handles each request on the node that received it. Use it for routes that are not on the advertised server, go
+    /// to the owner of a key, or take long.
     #[must_use]
     pub fn without_forwarding(self) -> Self {
         Confirm { forwarding: None, ..self }

@@ -1,4 +1,4 @@
-//! Runs a program that uses SQLite on several copies, with its own driver: sqlx, diesel, sea-orm or rusqlite.
+//! Runs a program that uses SQLite on several nodes, with its own driver: sqlx, diesel, sea-orm or rusqlite.
 //!
 //! ```no_run
 //! # async fn example(cluster: slimcluster::Cluster) -> Result<(), slimcluster::BoxError> {
@@ -9,13 +9,13 @@
 //! # }
 //! ```
 //!
-//! Every copy reads and writes. Transactions are strictly serializable, and a commit that has returned is on the disks
-//! of a majority. SQL runs only on the copy that was given it; the others get the changed bytes.
+//! Every node reads and writes. Transactions are strictly serializable, and a commit that has returned is on the disks
+//! of a majority. SQL runs only on the node that was given it; the others get the changed bytes.
 //!
 //! Where to read on:
 //! * [`DatabaseFile`]: the addresses for drivers, and the ways into the cluster and out of it.
 //! * [`DatabaseFile::migrate`] and [`DatabaseFile::confirm_layer`]: the two lines that every service should have.
-//! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all copies.
+//! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
 //! * [`Options`]: the limits.
 

@@ -1,8 +1,8 @@
 //! An import that a fresh checkout may skip.
 //!
-//! Often only one copy has the file. If the others went on to their migrations, they would serve an empty database.
-//! So a copy without the file goes on only when every other one has said that it lacks the file, too.
-//! A copy with the file leaves its name in a key, because the cluster may replace it after a failed import.
+//! Often only one node has the file. If the others went on to their migrations, they would serve an empty database.
+//! So a node without the file goes on only when every other one has said that it lacks the file, too.
+//! A node with the file leaves its name in a key, because the cluster may replace it after a failed import.
 
 use std::future::ready;
 use std::io::ErrorKind;
@@ -21,10 +21,10 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(3);
 
 impl DatabaseFile {
-    /// Like [`import`](DatabaseFile::import), but the database stays empty if no copy has the file. Make the call on
-    /// every copy, once, before the migrations.
+    /// Like [`import`](DatabaseFile::import), but the database stays empty if no node has the file. Make the call on
+    /// every node, once, before the migrations.
     ///
-    /// While the database is empty, the call waits for all other copies without a limit, and says so in the health.
+    /// While the database is empty, the call waits for all other nodes without a limit, and says so in the health.
     ///
     /// # Errors
     /// Like [`import`](DatabaseFile::import). A file that appears after an empty start gives [`Error::NotEmpty`].
@@ -40,7 +40,7 @@ impl DatabaseFile {
             if lacks_file {
                 // A driver may block the program's runtime while the others still ask.
                 let _runtime = replica.background.runtime.enter();
-                // Only a copy without the file answers. This fails if an earlier call has set that up.
+                // Only a node without the file answers. This fails if an earlier call has set that up.
                 let _ = replica.cluster().answer(&topic(replica), |_, _| ready(""));
             }
             tokio::select! {

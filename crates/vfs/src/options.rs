@@ -1,4 +1,4 @@
-//! The settings of one database on one copy.
+//! The settings of one database on one node.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{DatabaseFile, Error, stored};
 const HOLD_MIN: Duration = Duration::from_millis(100);
 const TRANSACTION_BYTES_MIN: u64 = 64 << 10;
 
-/// The settings of a database. They concern only the transactions of this copy, so the copies may differ.
+/// The settings of a database. They concern only the transactions of this node, so the nodes may differ.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
@@ -43,7 +43,7 @@ impl Options {
         self
     }
 
-    /// Whether a writer begins while earlier commits of this copy are still on their way. This is the default.
+    /// Whether a writer begins while earlier commits of this node are still on their way. This is the default.
     ///
     /// Such a writer may read rows that are lost a moment later. It then cannot commit. [`DatabaseFile::confirm`] holds
     /// the answers that rest on such reads. Switch this off if your program acts on them in another way before its

@@ -2,7 +2,7 @@
 
 /// Use this instead of `SqlitePoolOptions::new()`. The pool replaces its connections after each change of the schema.
 ///
-/// sqlx keeps the columns of its statements. After another copy has added one, a plain pool would answer `SELECT *`
+/// sqlx keeps the columns of its statements. After another node has added one, a plain pool would answer `SELECT *`
 /// with no rows and no error.
 ///
 /// ```ignore

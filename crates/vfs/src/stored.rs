@@ -20,11 +20,11 @@ const DATABASES_ADVISED_MAX: usize = 128;
 /// want the same name at the same time.
 static FOLLOWING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 
-/// Attaches all databases that the cluster has, and each one that another copy attaches later. Call it on every copy,
+/// Attaches all databases that the cluster has, and each one that another node attaches later. Call it on every node,
 /// soon after the start, if the program attaches databases late, such as one for each tenant.
 ///
-/// A copy applies the log in order, so it stops at the first commit of a database that it lacks. And a new database
-/// takes no write until all copies have it. With this call, they only have to run. It returns immediately, and works
+/// A node applies the log in order, so it stops at the first commit of a database that it lacks. And a new database
+/// takes no write until all nodes have it. With this call, they only have to run. It returns immediately, and works
 /// until the node stops.
 ///
 /// [`attach`](crate::attach) still gives you each handle, and may now be repeated. Its last [`Options`] count.

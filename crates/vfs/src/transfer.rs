@@ -54,7 +54,7 @@ fn import_lock(replica: &Replica) -> Lock {
     replica.cluster().lock(format!("slimcluster/import/{}", replica.name()))
 }
 
-/// Often only one copy has the file. It needs the others for a majority, so they must not end with an error.
+/// Often only one node has the file. It needs the others for a majority, so they must not end with an error.
 fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
     let node = replica.cluster().node_name();
     log!(INFO, node, "{} does not exist here, so this node waits for the import of another one", path.display());
@@ -70,7 +70,7 @@ fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error>
 }
 
 fn needs_import(replica: &Replica) -> Result<bool, Error> {
-    // A restarted copy knows this without a majority.
+    // A restarted node knows this without a majority.
     let reads = if replica.snapshot(Reads::Local)?.bytes() > 0 { Reads::Local } else { Reads::Linearizable };
     match replica.snapshot(reads)?.bytes() {
         _ if replica.pages.is_imported() => Ok(false),

@@ -1,4 +1,4 @@
-//! An ordinary sqlx service on SQLite. Three copies of it share the database, and survive the loss of any one copy.
+//! An ordinary sqlx service on SQLite. Three nodes share the database, and survive the loss of any one node.
 //!
 //! ```sh
 //! curl -d '{"from":0,"to":1,"amount":30,"tag":"rent"}' 127.0.0.1:8081/transfers

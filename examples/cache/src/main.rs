@@ -1,4 +1,4 @@
-//! Each copy keeps prices in a local cache. A copy that changes a price tells the others to forget it.
+//! Each node keeps prices in a local cache. A node that changes a price tells the others to forget it.
 //!
 //! The keys of the cluster stand in for your database here. The messages themselves need no quorum.
 //!

@@ -1,4 +1,4 @@
-//! A price that one copy changes leaves the caches of the others.
+//! A price that one node changes leaves the caches of the others.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A counter that three copies of this program share. It survives the loss of any one copy, and every copy serves it.
+//! A counter that three nodes share. It survives the loss of any one node, and every node serves it.
 //!
 //! ```sh
 //! curl -X POST http://127.0.0.1:8081/counter/increment   # 1
@@ -8,7 +8,7 @@
 //! `/counter/decrement` and `/counter/reset` work like `increment`. Without a majority, a 503 or a 504 comes within 6
 //! s.
 //!
-//! `counter demo` starts three copies, and kills their leader under load. `counter demo --keep` leaves them running.
+//! `counter demo` starts three nodes, and kills their leader under load. `counter demo --keep` leaves them running.
 
 mod demo;
 

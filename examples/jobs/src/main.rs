@@ -1,10 +1,10 @@
-//! A shop with background jobs. However many copies run, each mail is sent by one of them, each report is made once,
+//! A shop with background jobs. However many nodes run, each mail is sent by one of them, each report is made once,
 //! and no invoice number is given twice.
 //!
 //! ```sh
-//! curl -X POST http://127.0.0.1:8081/mails/anna            # any copy sends it
+//! curl -X POST http://127.0.0.1:8081/mails/anna            # any node sends it
 //! curl -X POST http://127.0.0.1:8081/invoices              # 1, and each number once
-//! curl 'http://127.0.0.1:8081/v1/kv?prefix=sent/'          # the mails that were sent, and by which copy
+//! curl 'http://127.0.0.1:8081/v1/kv?prefix=sent/'          # the mails that were sent, and by which node
 //! ```
 
 use std::process::ExitCode;
@@ -32,7 +32,7 @@ fn mail(to: &str, text: &str) -> NewJob<Mail> {
 async fn order_mail(State(mails): State<Queue<Mail>>, Path(to): Path<String>) -> axum::response::Result<Json<u64>> {
     let text = "your order has arrived";
     match mails.push(mail(&to, text)).await {
-        // During a deployment, some copies may have no queue yet.
+        // During a deployment, some nodes may have no queue yet.
         Err(QueueError::Submit(SubmitError::NotCommitted(Refused::Unreadable { .. }))) => {
             Ok(Json(mails.cluster().kv().put(&format!("mails/{to}"), text).await.map_err(slimcluster::Error::from)?))
         }
@@ -40,7 +40,7 @@ async fn order_mail(State(mails): State<Queue<Mail>>, Path(to): Path<String>) ->
     }
 }
 
-/// Every copy sends mails. If one crashes after the sending, another one sends that mail again.
+/// Every node sends mails. If one crashes after the sending, another one sends that mail again.
 async fn send_mail(cluster: Cluster, job: Job<Mail>) -> Result<(), JobError> {
     let Mail { to, text } = job.payload;
     // This setting can change at any time: PUT /v1/kv/settings/sender
@@ -84,7 +84,7 @@ async fn report(cluster: Cluster, tick: Tick) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// The accounting needs numbers without gaps, so only one copy at a time may take the next one.
+/// The accounting needs numbers without gaps, so only one node at a time may take the next one.
 async fn write_invoice(State(cluster): State<Cluster>) -> Result<Json<u64>, slimcluster::Error> {
     let guard = cluster.lock("invoices").acquire().await?;
     let last = guard.kv().get("invoices/last").await?;

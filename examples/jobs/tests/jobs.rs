@@ -1,4 +1,4 @@
-//! Three copies do each job, whatever happens to one of them.
+//! Three nodes do each job, whatever happens to one of them.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};

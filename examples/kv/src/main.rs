@@ -1,4 +1,4 @@
-//! A key-value store that three copies of this program share. It survives the loss of any one copy.
+//! A key-value store that three nodes share. It survives the loss of any one node.
 //!
 //! ```sh
 //! curl -X PUT --data-binary 'hello' http://127.0.0.1:8081/kv/greeting     # {"index":6}

@@ -1,4 +1,4 @@
-//! Chat rooms. Each room lives in the memory of one copy, its owner, and the other copies forward to it.
+//! Chat rooms. Each room lives in the memory of one node, its owner, and the other nodes forward to it.
 //!
 //! The listeners of a room all hear the same order. A room keeps no history, so nothing moves with it.
 //!
@@ -7,7 +7,7 @@
 //! curl -d hello http://127.0.0.1:8081/rooms/lobby/say      # {"owner":"n1","token":7}
 //! ```
 //!
-//! A text has up to 64 KiB, and a room keeps no history. The WebSocket closes when the room moves or the copy stops;
+//! A text has up to 64 KiB, and a room keeps no history. The WebSocket closes when the room moves or the node stops;
 //! connect again then.
 
 use std::collections::HashMap;
@@ -23,13 +23,13 @@ use slimcluster::{Cluster, Shard, http::path_param};
 use slimcluster_options::{Options, Program};
 use tokio::sync::broadcast::{self, Receiver, Sender};
 
-/// All copies must agree on this number. It is far above the number of copies, so that the rooms spread evenly.
+/// All nodes must agree on this number. It is far above the number of nodes, so that the rooms spread evenly.
 const SHARDS: u32 = 64;
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// A listener that is further behind is closed.
 const BEHIND_MAX: usize = 256;
 
-/// The rooms of this copy that have listeners.
+/// The rooms of this node that have listeners.
 #[derive(Clone, Default)]
 struct Rooms(Arc<Mutex<HashMap<String, Sender<Utf8Bytes>>>>);
 

@@ -1,4 +1,4 @@
-//! Each room has one owner at a time, through a kill and a rolling restart, and its listeners hear it on every copy.
+//! Each room has one owner at a time, through a kill and a rolling restart, and its listeners hear it on every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
@@ -73,7 +73,7 @@ fn hear(socket: &mut WebSocket<TcpStream>) -> Option<String> {
     }
 }
 
-/// Returns a listener on each copy, after all have heard the room. A room that moves meanwhile closes its listeners.
+/// Returns a listener on each node, after all have heard the room. A room that moves meanwhile closes its listeners.
 fn listeners(history: &History, addresses: &[SocketAddr], room: usize) -> (Vec<WebSocket<TcpStream>>, String) {
     let begin = Instant::now();
     loop {

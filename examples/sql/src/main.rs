@@ -1,4 +1,4 @@
-//! A SQLite database that three copies of this program share. It survives the loss of any one copy.
+//! A SQLite database that three nodes share. It survives the loss of any one node.
 //!
 //! ```sh
 //! curl -d '{"statements":[{"sql":"CREATE TABLE items (name TEXT)"}]}' 127.0.0.1:8081/sql/execute
@@ -6,7 +6,7 @@
 //! curl -d '{"sql":"SELECT * FROM items"}' '127.0.0.1:8082/sql/query?consistency=local'
 //! ```
 //!
-//! All statements of one request are one transaction. `/sql/query?consistency=local` asks no other copy. An error of
+//! All statements of one request are one transaction. `/sql/query?consistency=local` asks no other node. An error of
 //! SQL is a 400.
 
 use std::process::ExitCode;

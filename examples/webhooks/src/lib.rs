@@ -1,4 +1,4 @@
-//! A webhook service without a database server or a broker. Any copy takes an event, and one copy delivers it.
+//! A webhook service without a database server or a broker. Any node takes an event, and one node delivers it.
 //! The API is for your own backend: it checks neither the callers nor the URLs of the customers.
 
 mod upgrade;
@@ -30,7 +30,7 @@ const SCHEMA: &str = "
     CREATE INDEX history ON events (customer, id);
     CREATE INDEX ended ON events (ended_at);";
 
-/// Starts the background work of this copy, and returns its routes.
+/// Starts the background work of this node, and returns its routes.
 pub async fn start(cluster: &Cluster) -> Result<Router, BoxError> {
     let queues = Queues::attach(cluster).await?;
     let courier = Courier::attach(cluster, &queues).await?;
@@ -127,7 +127,7 @@ impl Courier {
         Ok(Courier { db, queue, outbox, is_ready: Arc::default(), http: config.build().into() })
     }
 
-    /// This needs a majority. `start` does not wait for it, so that a copy without one still shows its health.
+    /// This needs a majority. `start` does not wait for it, so that a node without one still shows its health.
     async fn ready(&self) -> slimcluster::Result<()> {
         let prepare = || async {
             self.outbox.ready().await?;
@@ -162,14 +162,14 @@ impl Courier {
             Some(_) if job.attempt < job.attempts => "queued",
             Some(_) => "dead",
         };
-        // The fence refuses this write if another copy has the job by now.
+        // The fence refuses this write if another node has the job by now.
         let update = "UPDATE events SET state = ?1, tries = ?2, error = ?3,
                       ended_at = iif(?1 = 'queued', NULL, CURRENT_TIMESTAMP) WHERE id = ?4";
         self.db.fenced(&job.hold).execute(update, (state, job.attempt, &error, id)).await?;
         error.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Dead jobs take memory. If a copy has crashed in the last try, only the queue knows that the event is dead.
+    /// Dead jobs take memory. If a node has crashed in the last try, only the queue knows that the event is dead.
     async fn remove_dead_jobs(self, _: Tick) -> Result<(), BoxError> {
         let update = "UPDATE events SET state = 'dead', tries = ?, error = ?, ended_at = CURRENT_TIMESTAMP
                       WHERE id = ? AND ended_at IS NULL";

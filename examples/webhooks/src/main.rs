@@ -1,10 +1,10 @@
-//! Runs one copy of the webhook service.
+//! Runs one node of the webhook service.
 //!
 //! | Route | Effect |
 //! |---|---|
 //! | `PUT /customers/C` | Sets the URL of a customer |
 //! | `PUT /customers/C/events/KEY` | Accepts an event, once for each key |
-//! | `GET /customers/C/events/KEY` | The status of the event, on any copy |
+//! | `GET /customers/C/events/KEY` | The status of the event, on any node |
 //! | `GET /customers/C/events` | A page of the history |
 
 use slimcluster_options::{Options, Program};

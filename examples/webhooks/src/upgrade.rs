@@ -61,7 +61,7 @@ mod tests {
         test[0].ready().await.unwrap();
         db.execute("INSERT INTO customers VALUES ('anna', '')", ()).await.unwrap();
 
-        // The old leader queues event 1 itself. An old copy accepts event 2.
+        // The old leader queues event 1 itself. An old node accepts event 2.
         let by_old_leader = sql("UPDATE events SET state = 'queued' WHERE state = 'new' AND id <= 1");
         db.transaction([event(1), outbox::statement(queue, 1).unwrap(), by_old_leader, event(2)]).await.unwrap();
         for _ in 0..2 {

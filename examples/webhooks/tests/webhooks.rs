@@ -1,4 +1,4 @@
-//! Three copies of the service in a test cluster, and the server of their customers on loopback.
+//! Three nodes of the service in a test cluster, and the server of their customers on loopback.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

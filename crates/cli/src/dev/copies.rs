@@ -1,4 +1,4 @@
-//! The copies of the user's program: their environment, their processes and their output.
+//! The nodes that run the user's program: their environment, their processes and their output.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 const STOPS_WITHIN: Duration = Duration::from_secs(12);
 
 pub enum CopyOutput {
-    /// A line of the output of the copy with this number.
+    /// A line of the output of the node with this number.
     Line(usize, String),
     /// All output of its process with this id has ended.
     Silent(usize, Option<u32>),
@@ -30,7 +30,7 @@ pub enum State {
     Ended,
 }
 
-/// One copy of the program.
+/// One node of the program.
 pub struct Instance {
     pub name: String,
     pub port: u16,
@@ -48,7 +48,7 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// `seeds` has the addresses at which the copies reach each other.
+    /// `seeds` has the addresses at which the nodes reach each other.
     pub fn new(
         number: usize,
         (port, http, ops): (u16, u16, u16),
@@ -92,7 +92,7 @@ impl Instance {
         let Some((program, arguments)) = self.command.split_first() else { return Ok(()) };
         let mut command = Command::new(program);
         command.args(arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
-        // In a group of its own, the copy does not get the Ctrl-C that is meant for this program.
+        // In a group of its own, the node does not get the Ctrl-C that is meant for this program.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
         let started = command.spawn();
         let mut process = started.map_err(|error| {

@@ -1,4 +1,4 @@
-//! `slimcluster dev`: several copies of the user's program on this machine, and keys that let them fail.
+//! `slimcluster dev`: runs the user's program as several nodes on this host, with keys that let them fail.
 //!
 //! `copies` has the processes, `relay` the network between them, `terminal` the keys.
 
@@ -23,11 +23,11 @@ use crate::text::printable;
 use crate::view::ClusterView;
 use copies::{CopyOutput, Instance, State};
 
-/// How often the copies are asked who leads.
+/// How often the nodes are asked who leads.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A copy whose output is not shown in time waits.
+/// A node whose output is not shown in time waits.
 const LINES_WAITING: usize = 10_000;
-/// Colours of the terminal, one for each copy.
+/// Colours of the terminal, one for each node.
 const COLOURS: [u8; 9] = [36, 33, 35, 32, 34, 91, 96, 93, 95];
 
 const NO_LEADER: &str = "no leader is known. With a server of your own, call serve_ops with the variable OPS_ADDRESS";
@@ -40,13 +40,13 @@ c    cut it off from the others, or not";
 
 #[derive(Args)]
 pub struct Options {
-    /// The number of copies.
+    /// The number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// The port of the first copy's HTTP server. The others have the next ports.
+    /// The port of the first node's HTTP server. The others have the next ports.
     #[arg(long, value_name = "PORT", default_value_t = 8081)]
     http_port: u16,
-    /// The directory for the data of the copies. Without it, a new cluster begins each time.
+    /// The directory for the data of the nodes. Without it, a new cluster begins each time.
     #[arg(long, value_name = "DIR", value_parser = crate::values::path())]
     data: Option<PathBuf>,
     /// The program and its arguments. It must read its options with `Cluster::from_env()`.
@@ -57,7 +57,7 @@ pub struct Options {
 struct Dev {
     copies: Vec<Instance>,
     cut: relay::Cut,
-    /// The copy that the keys are about. `None` after a choice that named none, so that no key hits the wrong one.
+    /// The node that the keys are about. `None` after a choice that named none, so that no key hits the wrong one.
     chosen: Option<usize>,
     leader: Option<usize>,
     has_colours: bool,
@@ -114,7 +114,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
             Some(output) = heard.recv() => dev.hear(output).await,
             key = keys.pressed.recv(), if has_keys => match key {
                 Some('q') => break,
-                // A copy cannot start while its program is rebuilt. The others keep running.
+                // A node cannot start while its program is rebuilt. The others keep running.
                 Some(key) => dev.press(key).await.unwrap_or_else(|reason| dev.say(reason)),
                 None => has_keys = false,
             },
@@ -228,7 +228,7 @@ impl Dev {
     }
 }
 
-/// Tells each change of the leader: its number, and a sentence. `nodes` has two addresses for each copy.
+/// Tells each change of the leader: its number, and a sentence. Each entry of `nodes` has two addresses.
 fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, String)> {
     let (said, heard) = watch::channel((None, String::new()));
     std::thread::spawn(move || {
@@ -251,7 +251,7 @@ fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, Strin
 }
 
 /// Returns ports that are free for TCP and UDP. They are below the range for outgoing connections, so that none takes
-/// the port of a copy that is down.
+/// the port of a node that is down.
 fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     let begin = std::process::id() % 333 * 30;
     let ports = (begin..begin + 10_000).map(|at| 20_000 + (at % 10_000) as u16);

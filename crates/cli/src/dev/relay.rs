@@ -1,4 +1,4 @@
-//! A relay in front of the node port of each copy, so that a copy can be cut off without root.
+//! A relay in front of each node port, so that a node can be cut off without root.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,10 +11,10 @@ use tokio::sync::watch;
 /// The longest datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_536;
 
-/// The node ports of the copies that are cut off.
+/// The ports of the nodes that are cut off.
 pub type Cut = watch::Sender<Vec<u16>>;
 
-/// Starts a relay for each copy: the address at which others reach it, and its node port.
+/// Starts a relay for each node: the address at which others reach it, and its node port.
 pub async fn start(copies: &[(SocketAddr, u16)], cut: &Cut) -> io::Result<()> {
     let mut sockets = Vec::new();
     for (address, port) in copies {
@@ -46,7 +46,7 @@ async fn pass_streams(listener: TcpListener, to: u16, cut: watch::Receiver<Vec<u
     }
 }
 
-/// Each copy sees the others at the addresses of their relays, as behind a router.
+/// Each node sees the others at the addresses of their relays, as behind a router.
 async fn pass_datagrams(sockets: Arc<[(u16, UdpSocket)]>, at: usize, cut: watch::Receiver<Vec<u16>>) {
     let (to, socket) = &sockets[at];
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];

@@ -24,7 +24,7 @@ pub(super) struct Seat {
     pub(super) opened: Index,
     #[serde(rename = "place")]
     pub(super) waiter: u64,
-    /// The waiter gets the lock only while it has fewer holders than this. During a deployment, the copies of a service
+    /// The waiter gets the lock only while it has fewer holders than this. During a deployment, the nodes of a service
     /// may disagree about the number.
     pub(super) permits: u32,
     /// The lock is a share, so it goes to the owner with the fewest shares.

@@ -326,7 +326,7 @@ impl Coordination {
             presence.is_some_and(|presence| presence.until > cx.log_time() || mutant!(ExpiredWaiterServed))
         };
         let load = |owner: &Owner| presences.get(owner).map_or(0, |presence| presence.shares.size());
-        // Usually at most one waiter gets a permit. There are more if the copies of a service disagree about the
+        // Usually at most one waiter gets a permit. There are more if the nodes of a service disagree about the
         // permits.
         let mut granted = Vec::new();
         while granted.len() < END_AT_ONCE

@@ -113,8 +113,8 @@ pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &
     problems
 }
 
-/// The number of nodes in the settings of this copy, if the cluster has grown but its voters have not. A number other
-/// than that of the founders is the choice of an operator.
+/// The cluster size in this node's settings, if the cluster has grown but its voters have not. A number other than that
+/// of the founders is the choice of an operator.
 fn unmet_wish(cx: &Context, configuration: &Configuration) -> Option<usize> {
     let Phase::Formed { founders, .. } = &cx.identity().phase else { return None };
     let options = &cx.options().consensus.as_ref()?.bootstrap;

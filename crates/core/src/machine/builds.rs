@@ -175,8 +175,8 @@ impl Builds {
 impl Builds {
     /// The unused machines whose first command `own` must not send, each with the nodes that would stop at it.
     ///
-    /// Admission overlooks a node that is new or has no machine, because the copies of a program attach their machines
-    /// at different times. So a machine of the application is held back only on a node that may be odd itself.
+    /// Admission overlooks a node that is new or has no machine, because nodes attach their machines at different
+    /// times. So a machine of the application is held back only on a node that may be odd itself.
     pub(crate) fn awaited_by(&self, own: NodeId) -> VecMap<MachineId, Vec<NodeId>> {
         let is_held_back = |machine: &&MachineBuilds| {
             let is_on_no_voter = !self.voters().any(|voter| machine.is_on(voter));

@@ -1,6 +1,6 @@
 //! The writers of one process, as a plain value.
 //!
-//! A connection needs the *write lock* of its process, and the process needs the *token* of the cluster. A commit
+//! A connection needs the *write lock* of its process, and the process needs the *write token* of the cluster. A commit
 //! releases the lock at once, and is *pending* until the log has decided it. The next writer builds on it meanwhile.
 //!
 //! Reading order: `write_lock`, `token`, `restraint`, `pending`, `outgoing`, `in_flight`, `writers` (joins them).

@@ -31,7 +31,7 @@ pub(super) struct Token {
     pub own: WriterId,
     pub ledger: Ledger,
     pub is_stopping: bool,
-    /// The writes of all copies come to this process, so it keeps the token while no other one asks.
+    /// The writes of all nodes come to this process, so it keeps the token while no other one asks.
     pub is_home: bool,
     /// A command that passes the token on is under way.
     pub is_passing: bool,

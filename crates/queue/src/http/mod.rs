@@ -2,7 +2,7 @@
 //!
 //! Handlers only translate: limits and guarantees are those of the Rust API. `push` adds jobs, `claims` has the routes
 //! of workers, `taking` chooses their jobs, and `pauses` lets their batches fill. `operations` has the routes of
-//! operators. `page` and `history` feed the page about the cluster.
+//! operators. `page` and `history` feed the dashboard.
 
 mod claims;
 mod history;

@@ -1,4 +1,4 @@
-//! A queue as a plain value. It changes only in `apply` and `on_deadline`, so it is equal on all copies.
+//! A queue as a plain value. It changes only in `apply` and `on_deadline`, so it is equal on all nodes.
 //!
 //! ```text
 //!           ┌──────────── failed, snoozed ─────────────┐
@@ -10,8 +10,8 @@
 //!
 //! **Lines.** The jobs of one key form a line. Lines that may start a job take turns.
 //!
-//! **Claims.** A running job has a claim with a token. The claim of a worker lasts as long as that worker's lock. The
-//! claim of an HTTP client has a time to live.
+//! **Claims.** A running job has a claim with a claim token. The claim of a worker lasts as long as that worker's lock.
+//! The claim of an HTTP client has a time to live.
 //!
 //! **Bounded steps.** No call moves more than some dozen jobs, or deletes more than 1,024. If work is left, the
 //! deadline is in the past, and the next entry of the log continues it.

@@ -83,7 +83,7 @@ impl From<u32> for Work {
 }
 
 impl<J: DeserializeOwned + 'static> Queue<J> {
-    /// Runs jobs on this node, each in a task of its own. Call this on every copy that should work. `work` is the
+    /// Runs jobs on this node, each in a task of its own. Call this on every node that should work. `work` is the
     /// number of slots, or a [`Work`].
     ///
     /// `Ok(())` finishes the job. An error or a panic is a failed attempt, and [`JobError`] has further answers. A job
@@ -91,7 +91,7 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
     /// cancelled only where it waits.
     ///
     /// When the node stops in order, the worker takes no more jobs. Its handlers get 2 s after [`Hold::lost`] has
-    /// returned. A job that has not finished by then goes to another copy, and loses no attempt.
+    /// returned. A job that has not finished by then goes to another node, and loses no attempt.
     ///
     /// # Errors
     /// [`QueueError::Option`] for a setting beyond its limits. Nothing runs.

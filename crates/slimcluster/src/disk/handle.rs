@@ -58,7 +58,8 @@ impl<M: DiskStateMachine> OnDisk<M> {
     ///
     /// # Errors
     /// A command that takes longer than the `request_timeout` ends as [`SubmitError::Unknown`], and goes on. A node
-    /// refuses commands as [`Refused::Overloaded`] while its copy is far behind, missing, or cannot be written.
+    /// refuses commands as [`Refused::Overloaded`] while its copy of the state is far behind, missing, or cannot be
+    /// written.
     pub async fn submit(&self, command: M::Command) -> Result<M::Reply, SubmitError> {
         let machine = self.attachment.known_id().await?;
         let (kind, bytes) = self.encoded(machine, command)?;

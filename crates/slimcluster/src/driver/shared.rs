@@ -298,7 +298,7 @@ impl Shared {
         }
     }
 
-    /// Keeps `text` for the page about the cluster.
+    /// Keeps `text` for the dashboard.
     pub fn note(&self, text: String, kind: Option<EventKind>) {
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         if history.len() == NOTES_KEPT {

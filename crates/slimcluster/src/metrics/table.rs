@@ -47,7 +47,7 @@ struct Source {
 pub(crate) struct Sources(Mutex<Vec<Arc<Source>>>);
 
 impl Table {
-    /// `name` says what a row is, such as `cache`. `title` is the heading on the page.
+    /// `name` says what a row is, such as `cache`. `title` is the heading on the dashboard.
     pub fn new(name: &'static str, title: &'static str) -> Self {
         Table { name, title, columns: Vec::new() }
     }
@@ -68,9 +68,9 @@ impl Table {
 }
 
 impl Cluster {
-    /// Shows a table in the [metrics](Cluster::metrics), in `GET /cluster` and on the page. `rows` returns the name of
-    /// each row with a value for each column; a missing one counts as 0. It is called for every look, so it must be
-    /// quick.
+    /// Shows a table in the [metrics](Cluster::metrics), in `GET /cluster` and on the dashboard. `rows` returns the
+    /// name of each row with a value for each column; a missing one counts as 0. It is called for every look, so it
+    /// must be quick.
     ///
     /// Tables of the same name are shown as one, with the columns of the first. Everybody who may read the metrics sees
     /// the names of the rows.
@@ -128,7 +128,7 @@ impl Cluster {
 
 impl ShownTable {
     /// Lets `handler` answer the requests of operators about the rows of this table. `Cluster::admin_router` has the
-    /// route, and checks the token. The page and `slimcluster sql` reach queues and databases in this way.
+    /// route, and checks the API token. The dashboard and `slimcluster sql` reach queues and databases in this way.
     ///
     /// The future must read the body before it returns. It is dropped if the client leaves. Only the first handler of
     /// a table counts.

@@ -21,7 +21,7 @@ use crate::{Replicated, StateMachine};
 /// and never comes back. Check this where it matters: with [`Hold::run`], [`Hold::is_held`] or [`Hold::lost`].
 ///
 /// A process that stands still cannot check anything, and a request that was sent cannot be taken back. So pass
-/// [`Hold::fencing_token`] to systems that can refuse old tokens.
+/// [`Hold::fencing_token`] to systems that can reject outdated fencing tokens.
 #[derive(Clone)]
 pub struct Hold {
     /// This handle does not keep the node running.

@@ -51,7 +51,7 @@ impl Cluster {
         self.services().reported.set(kind, text);
     }
 
-    /// Shows a problem in the status, the log, the metrics and the page of this node, within a second. Unlike with
+    /// Shows a problem in the status, the log, the metrics and the dashboard of this node, within a second. Unlike with
     /// [`Cluster::report_problem`], it may have a [kind of your own](Problem::custom), and replaces no other one.
     pub fn show_problem(&self, problem: Problem) -> ShownProblem {
         let problem = Arc::new(problem);

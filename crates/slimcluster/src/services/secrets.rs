@@ -34,8 +34,8 @@ impl Secret {
 }
 
 impl Cluster {
-    /// Returns the secret of this name, which is equal on all nodes. Use it to sign cookies and tokens, so that a login
-    /// holds on every node. The first call in the cluster creates it. To replace a secret, take a new name.
+    /// Returns the secret of this name, which is equal on all nodes. Use it to sign cookies and session tokens, so that
+    /// a login holds on every node. The first call in the cluster creates it. To replace a secret, take a new name.
     ///
     /// ```no_run
     /// # async fn example(cluster: slimcluster::Cluster) -> slimcluster::Result<()> {

@@ -107,7 +107,7 @@ impl ClusterBuilder {
     }
 
     /// The name of this program's build, such as `env!("CARGO_PKG_VERSION")` or a commit. The other members see it as
-    /// [`Member::build`](crate::Member::build), and so do `slimcluster status` and the page.
+    /// [`Member::build`](crate::Member::build), and so do `slimcluster status` and the dashboard.
     ///
     /// The name has at most 64 bytes, and contains no commas or quotes. It takes its length and 19 bytes of the
     /// [tags](ClusterBuilder::tag). Default: the environment variable `SLIMCLUSTER_BUILD`, or none.
@@ -167,11 +167,11 @@ impl ClusterBuilder {
         self
     }
 
-    /// Whether HTTP clients on this host need the token of the key, too. Say yes if a proxy or a side-car runs on this
-    /// host: the node cannot always tell it from a local client.
+    /// Whether HTTP clients on this host need the API token, too. Say yes if a proxy or a side-car runs on this host:
+    /// the node cannot always tell it from a local client.
     ///
-    /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, local clients need no token, and
-    /// a node with a key that other hosts can reach logs a warning.
+    /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, local clients need no API token,
+    /// and a node with a key that other hosts can reach logs a warning.
     pub fn require_token(mut self, required: bool) -> Self {
         self.settings.requires_token = Some(required);
         self
@@ -247,7 +247,7 @@ impl ClusterBuilder {
 
     /// Whether this node comes back with its data after a stop. Default: yes, unless its storage is
     /// [`Memory`](crate::Memory). A voter that does not come back gives its vote to another node before it stops. Use
-    /// `false` for copies without a disk or a name of their own, such as those of a Kubernetes Deployment.
+    /// `false` for nodes without a disk or a name of their own, such as those of a Kubernetes Deployment.
     pub fn stable_identity(mut self, stable: bool) -> Self {
         self.settings.stable_identity = stable;
         self

@@ -64,7 +64,7 @@ impl Raft {
     }
 
     /// This node never votes. It joins a cluster that exists, receives all data, and serves `submit` and `read`. So
-    /// copies that come and go with the load do not affect the votes.
+    /// nodes that come and go with the load do not affect the votes.
     #[must_use]
     pub fn never_votes(mut self) -> Self {
         self.may_found = false;

@@ -1,6 +1,6 @@
-//! The settings of a lone copy that a developer starts with `cargo run`.
+//! The settings of a lone node that a developer starts with `cargo run`.
 //!
-//! Three deployed copies with these settings would be three databases. So any sign of a deployment turns them off.
+//! Three deployed nodes with these settings would be three databases. So any sign of a deployment turns them off.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

@@ -36,7 +36,7 @@ pub(crate) struct Settings {
     /// A variable asks for backups, and no extension has claimed it.
     pub lacks_backups: bool,
     pub ring: Keyring,
-    /// Whether clients on this host need the token, too. `None` if the user has not decided it.
+    /// Whether clients on this host need the API token, too. `None` if the user has not decided it.
     pub requires_token: Option<bool>,
     pub allow_insecure: bool,
     pub serialization: Serialization,

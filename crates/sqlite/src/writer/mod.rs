@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each call is a transaction of SQLite, so its rollback and its deferred keys concern no other call. The calls of a
-//! *batch* share one transaction of the pages. The token goes from node to node with their commits.
+//! *batch* share one transaction of the pages. The write token goes from node to node with their commits.
 //!
 //! Invariants:
 //! 1. A result counts only after the commit, even that of a failed call. It may rest on rows that are then lost.

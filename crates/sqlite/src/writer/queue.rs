@@ -150,7 +150,7 @@ impl Queue {
 
     fn end_late_waits(&self, state: &mut State, now: Instant) {
         let failure = state.failure.clone();
-        // This copy stays slow for seconds at least, and the caller can go to another one.
+        // This node stays slow for seconds at least, and the caller can go to another one.
         let is_hopeless = failure == Some(PageError::slow_copy()) && self.attached.pages().figures().is_refusing;
         let mut error = None;
         state.end_waits(|call| {

@@ -28,11 +28,11 @@ use crate::feed::Feeds;
 use crate::session::{Forecast, Migrations, Schemas};
 use crate::{Cause, Error, Failure, Options};
 
-/// A program ends if its first statements fail. So these wait while people start the other copies.
+/// A program ends if its first statements fail. So these wait while people start the other nodes.
 const START_WAIT_MAX: Duration = Duration::from_secs(300);
 const FAILURE_LASTS_FOR: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// A copy without a majority may fail thousands of statements per second.
+/// A node without a majority may fail thousands of statements per second.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 /// A caller that tries again and again is refused within this time.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);

@@ -1,8 +1,9 @@
-//! Lets copies that start together run their migrations one after the other.
+//! Lets nodes that start together run their migrations one after the other.
 //!
-//! The drivers take no lock for that with SQLite: all copies would find a migration missing, and all but one would
-//! fail. So a copy holds a lock of the cluster for its *turn*. `DatabaseFile::migrate` takes an exact turn. Without it,
-//! the first statement about migrations begins a guessed one, which ends when they have come to rest.
+//! The drivers take no lock for that with SQLite: all nodes would find a migration missing, and all but one would fail.
+//! So a node holds the cluster's *migration lock*, for a time that this file calls a *turn*. `DatabaseFile::migrate`
+//! takes an exact turn. Without it, the first statement about migrations begins a guessed one, which ends when they
+//! have come to rest.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,7 @@ use crate::{Cause, Failure};
 const GUESSED_MAX: Duration = Duration::from_secs(600);
 const REST: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Three copies without new migrations take their guessed turns within this time.
+/// Three nodes without new migrations take their guessed turns within this time.
 const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(3);
 /// A program may have several libraries with migrations of their own.
 const TURNS_MAX: usize = 16;
@@ -86,7 +87,7 @@ impl Migrations {
         let Migrations { state, gate, exact, .. } = &replica.migrations;
         let _alone = Arc::clone(exact).lock_owned().await;
         let _gate = gate.lock().await;
-        // A copy that still gets the database must not keep the others from their turn.
+        // A node that still gets the database must not keep the others from their turn.
         replica.joined().await?;
         let guard = acquire(&replica).await?;
         // Pools and local readers must see the migrations of the last turn.
@@ -173,7 +174,7 @@ impl Step {
         self.keeps_turn = Some(Arc::clone(&self.replica.migrations.open));
     }
 
-    /// Another copy may run the same migrations by now.
+    /// Another node may run the same migrations by now.
     pub fn check_turn(&self) -> Result<(), Failure> {
         let lost = || Failure::new(Cause::Interrupted, "this node has lost the migration lock: run them again");
         if self.exact.as_ref().is_none_or(Hold::is_held) { Ok(()) } else { Err(lost()) }
@@ -212,7 +213,7 @@ async fn acquire(replica: &Replica) -> Result<Guard, Failure> {
     let acquired = async {
         loop {
             match lock.acquire().await {
-                // Other copies may still be starting.
+                // Other nodes may still be starting.
                 Err(LockError::Refused(
                     Refused::NoLeader { .. } | Refused::Unreadable { .. } | Refused::Overloaded,
                 )) => sleep(LOOK_EVERY).await,

@@ -25,7 +25,7 @@ const HOLD_WITHOUT_WRITE: Duration = Duration::from_secs(3);
 /// A program ends if a migration fails, so these wait longer: for the write lock, and for a majority.
 const WAIT_OF_A_MIGRATION: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
-/// An import may wait for that of another copy, and may hold it up, for this time.
+/// An import may wait for that of another node, and may hold it up, for this time.
 const IMPORT_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -243,7 +243,7 @@ impl Session {
                     return Ok(first);
                 }
                 Err(PageError::Unavailable(_)) if self.migration.is_some() && may_wait(&replica, first).await => {}
-                // This copy can read, but not write. The guess may be wrong, and a write gets the same error later.
+                // This node can read, but not write. The guess may be wrong, and a write gets the same error later.
                 Err(error) if self.can_only_read(&error) && !matches!(intent, Intent::Read | Intent::Write) => {
                     intent = Intent::Read;
                 }

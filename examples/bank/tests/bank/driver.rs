@@ -1,4 +1,4 @@
-//! sqlx on a test cluster. A plain `tokio::test` has a runtime with one thread, which all three copies share.
+//! sqlx on a test cluster. A plain `tokio::test` has a runtime with one thread, which all three nodes share.
 //!
 //! `query!` reads its types from the folder `.sqlx`. After a change of such a query, build the tests once with
 //! `SQLX_OFFLINE_DIR` set to that folder, and `DATABASE_URL` set to a local file that has the migrations.
@@ -19,7 +19,7 @@ struct Service {
     pool: SqlitePool,
 }
 
-/// All three copies connect and run the migrations at the same time.
+/// All three nodes connect and run the migrations at the same time.
 async fn start_with(options: fn(SqliteConnectOptions) -> SqliteConnectOptions) -> TestCluster<Service> {
     let setup = move |cluster| async move {
         let db = slimcluster_vfs::attach(&cluster, "bank").await?;

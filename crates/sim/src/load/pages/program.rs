@@ -125,7 +125,7 @@ impl Program {
         RequestId(REQUESTS | self.last_request)
     }
 
-    /// Every second leader gets the writes of all copies.
+    /// Every second leader gets the writes of all nodes.
     fn follow_leader(&mut self, leader: Option<(Term, bool)>) {
         if std::mem::replace(&mut self.leader, leader) != leader {
             if leader.is_some() {

@@ -21,7 +21,7 @@ pub enum Mishap {
     ScaleDown,
     /// A voter answers probes, but cannot store entries. Later, it stops and is removed.
     UnsoundVoter,
-    /// A cluster of one node gets further copies, which all ask for more voters.
+    /// A single-node cluster gets further nodes, which all ask for more voters.
     Growth,
     /// The disk, the links or the processor of one node turn slow and stay so.
     SlowNode,

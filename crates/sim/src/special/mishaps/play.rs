@@ -321,7 +321,7 @@ impl Fleet {
             }
         };
         self.wait("health is true", SECOND, reports(true))?;
-        // The operator may choose fewer voters than the copies ask for.
+        // The operator may choose fewer voters than the nodes ask for.
         self.change(0, Change::KeepVoters(3))?;
         self.wait("health is true", 10 * SECOND, reports(false))
     }

@@ -1,4 +1,4 @@
-//! The layer that sends a request to the copy that owns its key.
+//! The layer that sends a request to the node that owns its key.
 
 use std::fmt;
 use std::future::Future;
@@ -25,10 +25,10 @@ use crate::http::{answers, headers};
 use crate::{Shard, Shards};
 
 impl Shards {
-    /// Returns a tower layer that forwards a request to the copy that owns its key. `key_of` takes the key from the
-    /// request, for example with [`path_param`]. A request without a key stays on this copy.
+    /// Returns a tower layer that forwards a request to the node that owns its key. `key_of` takes the key from the
+    /// request, for example with [`path_param`]. A request without a key stays on this node.
     ///
-    /// The handler runs on a copy that holds the shard of the key, and can extract that [`Shard`]. An orderly move of
+    /// The handler runs on a node that holds the shard of the key, and can extract that [`Shard`]. An orderly move of
     /// the shard waits up to 3 s for the handler. A stream that outlives the handler must end itself after `lost()`.
     ///
     /// ```
@@ -95,7 +95,7 @@ impl<S: Sync> FromRequestParts<S> for Shard {
 /// A tower layer that sends a request to the owner of its key. See [`Shards::delegate_to_owner`].
 ///
 /// It forwards and answers as [`DelegateToLeader`](crate::http::DelegateToLeader) does. Use the same layer on every
-/// copy. Its function must find the same key there, so the key must not depend on the address of the client.
+/// node. Its function must find the same key there, so the key must not depend on the address of the client.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct DelegateToOwner(Delegate);

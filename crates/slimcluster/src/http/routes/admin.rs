@@ -57,7 +57,7 @@ impl Cluster {
     ///   back. 200 when that is done, 202 while it runs, 409, 503 or 504. It is safe to ask again.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: the [actions](crate::metrics::ShownTable::with_actions) on a
-    ///   queue or a database, for the page and for `slimcluster sql`. 404 if this node has no such row.
+    ///   queue or a database, for the dashboard and for `slimcluster sql`. 404 if this node has no such row.
     /// * `POST /admin/drain?name=NAME`: like [`Cluster::drain`] on that node. 200, or 409 with the reason.
     /// * `POST /admin/snapshot?name=NAME`: that node saves its state now. 200 with the log position and the size, or
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
@@ -66,8 +66,8 @@ impl Cluster {
     /// routes under the same path. The answer is 409 if it is dead or has left, 503 if it cannot be reached, and 504 if
     /// the outcome is unknown. An unknown parameter gets a 400.
     ///
-    /// A request needs the header `Authorization: Bearer TOKEN`. `slimcluster token` prints the token, which is derived
-    /// from the key of the cluster. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
+    /// A request needs the header `Authorization: Bearer TOKEN`. `slimcluster token` prints this API token, which is
+    /// derived from the cluster key. Over plain HTTP, everybody on the way can read it. Without a key, only clients on
     /// this host get an answer. A proxy on this host must not pass these paths on, unless it sets `x-forwarded-for`.
     pub fn admin_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.admin_routes().with_state(())

@@ -1,6 +1,6 @@
 //! The routes of the library.
 //!
-//! * `ops` has the health checks and metrics, and `page` the page for people. `ops_port` gives them their own port.
+//! * `ops` has the health checks and metrics, and `page` the dashboard. `ops_port` gives them their own port.
 //! * `admin`, `actions` and `backup` are for operators, and `api` is for services in other languages.
 //! * `access` decides who may use these, by the `tokens` of the node.
 

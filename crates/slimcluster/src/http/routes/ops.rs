@@ -67,11 +67,11 @@ impl Cluster {
         Router::new().route("/metrics", get(text))
     }
 
-    /// The routes for the page, and for `slimcluster status`, `members` and `top`:
+    /// The routes for the dashboard, and for `slimcluster status`, `members` and `top`:
     ///
     /// * `GET /cluster`: what this node knows about its cluster, as JSON. Always 200. The pages of the other nodes ask
     ///   for it.
-    /// * `GET /cluster/ui`: a page about the whole cluster, for people. `GET /cluster/live` feeds it with server-sent
+    /// * `GET /cluster/ui`: the dashboard, which shows the whole cluster. `GET /cluster/live` feeds it with server-sent
     ///   events, for up to 32 operators and 32 other viewers. Further viewers are refused.
     pub fn page_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.page_routes().with_state(())

@@ -18,7 +18,7 @@ impl Cluster {
     /// Runs the setup of your program, and then [serves](Cluster::serve) the routes that it returns. The address is
     /// `SLIMCLUSTER_HTTP` if the node has read that variable, and `default_address` otherwise.
     ///
-    /// A setup may wait long for other copies, for an import or for migrations. Meanwhile the port serves
+    /// A setup may wait long for other nodes, for an import or for migrations. Meanwhile the port serves
     /// [`Cluster::ops_router`]: `/livez` answers 200, and `/readyz` and your own paths answer 503. Merge that router
     /// into your routes to keep it afterwards. SIGTERM or Ctrl-C drops the setup, and the call returns `Ok`.
     ///

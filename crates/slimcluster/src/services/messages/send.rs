@@ -1,4 +1,4 @@
-//! Messages between copies, without a quorum, a log or a disk.
+//! Messages between nodes, without a quorum, a log or a disk.
 
 use std::sync::Arc;
 use std::time::Duration;

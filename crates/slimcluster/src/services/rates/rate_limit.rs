@@ -1,4 +1,4 @@
-//! Rate limits that all copies share.
+//! Rate limits that all nodes share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::error::{ReadError, Refused, SubmitError};
 use crate::excerpt::Excerpt;
 use crate::replicated::Replicated;
 
-/// A limit for all copies together: this many permits in each period. Clones are cheap.
+/// A limit for all nodes together: this many permits in each period. Clones are cheap.
 #[derive(Clone)]
 pub struct RateLimit {
     /// This handle does not keep the node running.
@@ -23,7 +23,7 @@ pub struct RateLimit {
 }
 
 impl Cluster {
-    /// Limits something for all copies together: `permits` in each `per`. At most twice as many are spent in any such
+    /// Limits something for all nodes together: `permits` in each `per`. At most twice as many are spent in any such
     /// period, because a budget that was not used for a while is full. [`RateLimit::burst`] makes the limit strict.
     ///
     /// Limits share a budget if they have the same name and the same numbers.

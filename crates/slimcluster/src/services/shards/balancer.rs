@@ -20,7 +20,7 @@ use crate::services::owner::presence_lasts;
 use crate::services::tasks::{Runner, TaskStage};
 use crate::spawn::boxed;
 
-/// Copies that start together get this time to become candidates. Otherwise the first one would take all shards.
+/// Nodes that start together get this time to become candidates. Otherwise the first one would take all shards.
 const OTHERS_COME_WITHIN: Duration = Duration::from_millis(200);
 /// How long the work on a shard may take to end when the shard moves.
 const ENDS_WITHIN: Duration = Duration::from_secs(3);

@@ -18,7 +18,7 @@ use crate::spawn::boxed;
 /// The name is part of the names of locks and tasks.
 const NAME_BYTES_MAX: usize = 128;
 
-/// Gives each key one owner among the copies of a service. Clones are cheap. See [`Cluster::shards`].
+/// Gives each key one owner among the nodes of a service. Clones are cheap. See [`Cluster::shards`].
 #[derive(Clone)]
 pub struct Shards {
     cluster: Cluster,
@@ -54,7 +54,7 @@ pub enum ShardError {
         /// The name.
         name: String,
     },
-    /// Other copies have another number of shards, and came first. This copy takes over when the last of them is gone.
+    /// Other nodes have another number of shards, and came first. This node takes over when the last of them is gone.
     #[error(
         "this node has {count} shards named {name:?}, and others have {in_force}: it owns none until they are gone; \
          give all nodes the same number"
@@ -62,9 +62,9 @@ pub enum ShardError {
     OtherCount {
         /// The name.
         name: String,
-        /// The number of this copy.
+        /// The shard count on this node.
         count: u32,
-        /// The number of the copies that own the keys.
+        /// The shard count on the nodes that own the keys.
         in_force: u32,
     },
     /// The node is stopping or has stopped.
@@ -81,9 +81,9 @@ impl ShardError {
 }
 
 impl Cluster {
-    /// Splits all keys into `count` shards, and spreads the shards evenly over the copies that call this. No shard ever
-    /// has two owners. Call this once on every copy, after [`Cluster::replicate`]. The copy takes part until its node
-    /// stops, even if the handle is dropped.
+    /// Splits all keys into `count` shards, and spreads the shards evenly over the nodes that call this. No shard ever
+    /// has two owners. Call this once on every node, after [`Cluster::replicate`]. The node takes part until it stops,
+    /// even if the handle is dropped.
     ///
     /// ```no_run
     /// # use slimcluster::prelude::*;
@@ -162,7 +162,7 @@ impl Shards {
         shard_of(key.as_ref(), self.table.set.count())
     }
 
-    /// The copy that owns this key, from memory. `None` while its shard has no owner.
+    /// The node that owns this key, from memory. `None` while its shard has no owner.
     ///
     /// The answer may be outdated: it names a crashed owner until its lock ends. So use it to find the owner, and use
     /// [`Shards::hold_of`] there before you act as one.
@@ -170,15 +170,15 @@ impl Shards {
         self.table.owner_of(key.as_ref())
     }
 
-    /// The shard of this key, if this copy owns it now.
+    /// The shard of this key, if this node owns it now.
     pub fn hold_of(&self, key: impl AsRef<[u8]>) -> Option<Shard> {
         self.table.own(self.shard_of(key)).borrow().clone().filter(|shard| shard.is_held())
     }
 
-    /// Waits until each shard has an owner, and each copy that takes part has its equal part, also this one.
+    /// Waits until each shard has an owner, and each node that takes part has its equal part, also this one.
     ///
     /// # Errors
-    /// Other copies have [another count](ShardError::OtherCount), or the node has stopped.
+    /// Other nodes have [another count](ShardError::OtherCount), or this node has stopped.
     pub async fn ready(&self) -> Result<(), ShardError> {
         tokio::select! {
             biased;
@@ -200,8 +200,8 @@ impl Shards {
         }
     }
 
-    /// Runs `task` once for each shard that this copy owns. When a shard moves, its task ends here and begins there.
-    /// Errors, panics and `Ok(())` work as for [`Cluster::run_on_one`]. After [`Task::stop`], this copy keeps its
+    /// Runs `task` once for each shard that this node owns. When a shard moves, its task ends here and begins there.
+    /// Errors, panics and `Ok(())` work as for [`Cluster::run_on_one`]. After [`Task::stop`], this node keeps its
     /// shards without a task. [`Cluster::drain`] gives them away.
     ///
     /// # Errors
@@ -236,13 +236,13 @@ impl Shards {
         Shards { cluster: self.cluster.unowned(), table: Arc::clone(&self.table) }
     }
 
-    /// Returns a receiver whose value changes with the owners, and with the shards of this copy.
+    /// Returns a receiver whose value changes with the owners, and with the shards of this node.
     pub(crate) fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
         self.table.changes.subscribe()
     }
 }
 
-/// Runs the task of one shard each time that this copy gets it.
+/// Runs the task of one shard each time that this node gets it.
 async fn run_for(runner: Runner, table: Arc<Table>, number: u32, task: TaskFn<Shard>) {
     let mut own = table.own(number).subscribe();
     loop {

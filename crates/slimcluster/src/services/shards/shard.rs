@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::services::hold::Hold;
 
-/// A shard that this copy owns. It derefs to [`Hold`], which knows when another copy may take over. Clones are cheap.
+/// A shard that this node owns. It derefs to [`Hold`], which knows when another node may take over. Clones are cheap.
 #[derive(Clone)]
 pub struct Shard {
     hold: Hold,

@@ -1,4 +1,4 @@
-//! Tasks that run at certain times, once for all copies of a service.
+//! Tasks that run at certain times, once for all nodes of a service.
 
 use std::fmt;
 use std::ops::Deref;

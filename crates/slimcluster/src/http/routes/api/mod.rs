@@ -24,7 +24,7 @@ impl Cluster {
     /// The routes under `/v1`, for services in other languages: keys with conditions, expiry and a watch, locks,
     /// members and the leader. `GET /v1/openapi.json` describes them, and `slimcluster agent` serves them.
     ///
-    /// Direct clients on this host need no token, unless the node has
+    /// Direct clients on this host need no API token, unless the node has
     /// [`require_token`](crate::ClusterBuilder::require_token). Others need the one for [`Cluster::admin_router`], and
     /// get a 403 if the cluster has no key.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {

@@ -1,4 +1,4 @@
-//! The page about the whole cluster, `/cluster/ui`, and the stream with its content, `/cluster/live`.
+//! The dashboard, `/cluster/ui`, and the stream with its content, `/cluster/live`.
 //!
 //! While somebody watches, this node asks all others for their `/cluster` once a second. All viewers share the answers.
 
@@ -133,7 +133,7 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
     // Another node may have the address by now.
     let mut view: Value =
         serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
-    // The page shows members and tables as this node sees them. But each copy of a database has its own numbers.
+    // The dashboard shows members and tables as this node sees them. But each copy of a database has its own numbers.
     view.as_object_mut()?.remove("members");
     if let Some(Value::Array(tables)) = view.get_mut("tables") {
         tables.retain(|table| table["name"] == "database");
