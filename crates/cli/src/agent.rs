@@ -14,34 +14,39 @@ use crate::etcd::Port;
 // The options that an agent has beside those of every node.
 #[derive(Args)]
 pub struct OwnOptions {
-    /// Clients on this host need the token, too. Set it if a proxy or a side-car runs on this host.
+    /// Requires the API token from HTTP clients on this host, too. Set it if a proxy or a sidecar runs on this host,
+    /// because remote clients can then look local.
     #[arg(long, env = unless_empty("SLIMCLUSTER_REQUIRE_TOKEN"), value_parser = settings::flag)]
     pub require_token: bool,
-    /// The name of this node's build, such as 1.4.2, for `slimcluster status` and the page.
+    /// A name for this version of the program, such as 1.4.2. `slimcluster status` and the dashboard show it.
     #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
     build: Option<String>,
-    /// The memory that this process may use, such as 2GiB; the limit of its container by default.
+    /// The memory limit of this process, such as 2GiB; the container's limit by default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_MEMORY_LIMIT"), value_parser = for_cli::memory)]
     memory_limit: Option<u64>,
-    /// The size of each queue, for pushes through this node; 512MiB by default.
+    /// The maximum size of each queue, enforced for jobs that are pushed through this node; 512MiB by default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_QUEUE_BYTES_MAX"), value_parser = for_cli::memory)]
     queue_bytes_max: Option<u64>,
-    /// Makes backups in this folder, or in s3://BUCKET/PREFIX. Their key is in SLIMCLUSTER_BACKUP_KEY.
+    /// Writes scheduled backups to this backup target: a directory that all nodes share, or s3://BUCKET/PREFIX. Needs
+    /// the backup key in SLIMCLUSTER_BACKUP_KEY or --backup-key-file.
     #[arg(long, value_name = "TARGET", env = unless_empty("SLIMCLUSTER_BACKUP"))]
     backup: Option<String>,
-    /// A file with the key of the backups.
+    /// A file that contains the backup key, which encrypts the backups.
     #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_BACKUP_KEY_FILE"), hide_env_values = true)]
     backup_key_file: Option<String>,
-    /// When a backup is due; "0 3 * * *" by default.
+    /// The backup schedule, as a cron expression; "0 3 * * *" (daily at 03:00 UTC) by default.
     #[arg(long, value_name = "CRON", env = unless_empty("SLIMCLUSTER_BACKUP_SCHEDULE"))]
     backup_schedule: Option<String>,
-    /// How many scheduled backups stay, or for how long the hourly, daily and weekly ones do; 24h,7d,4w by default.
+    /// The backup retention: the number of scheduled backups to keep, or how long to keep hourly, daily and weekly
+    /// backups; 24h,7d,4w by default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_BACKUP_KEEP"))]
     backup_keep: Option<String>,
-    /// Also ships the log, so that a restore reaches each second of this time, such as 7d.
+    /// Enables point-in-time recovery for this period, such as 7d, by also shipping the Raft log to the backup target
+    /// about every second.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_BACKUP_LOG"))]
     backup_log: Option<String>,
-    /// If all nodes start without data, they restore the latest moment after this much silence, such as 60s.
+    /// Enables automatic restore. If all nodes start without data, they restore the latest state from the backup target
+    /// once no leader has written a heartbeat there for this time, such as 60s.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_BACKUP_RESTORE_AFTER"))]
     backup_restore_after: Option<String>,
     #[command(flatten)]

@@ -14,29 +14,30 @@ use crate::values;
 #[derive(Args)]
 #[command(next_help_heading = "Clients of etcd")]
 pub struct Port {
-    /// Serves clients of etcd at this address, such as 127.0.0.1:2379.
+    /// Serves the etcd v3 API at this address, such as 127.0.0.1:2379.
     #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty("SLIMCLUSTER_ETCD"), value_parser = settings::text)]
     etcd: Option<String>,
-    /// The URL at which clients reach this node, if it is not that address.
+    /// The URL at which etcd clients reach this node, if it differs from the --etcd address.
     #[arg(long, value_name = "URL", env = unless_empty("SLIMCLUSTER_ETCD_ADVERTISE"), requires = "etcd")]
     etcd_advertise: Option<String>,
-    /// The certificate chain for TLS, as PEM.
+    /// Enables TLS for etcd clients, with the certificate chain in this PEM file.
     #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_ETCD_CERT"), value_parser = values::path())]
     #[arg(requires_all = ["etcd", "etcd_key"])]
     etcd_cert: Option<PathBuf>,
-    /// The private key of that certificate.
+    /// The private key for --etcd-cert.
     #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_ETCD_KEY"), value_parser = values::path())]
     #[arg(requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// Clients need a certificate of an authority in this file.
+    /// Requires etcd clients to present a certificate signed by a CA in this file (mutual TLS).
     #[arg(long, value_name = "FILE", env = unless_empty("SLIMCLUSTER_ETCD_CLIENT_CA"), value_parser = values::path())]
     #[arg(requires = "etcd_cert")]
     etcd_client_ca: Option<PathBuf>,
-    /// Clients must log in as this user. Other users of this host can see an option, so prefer the variable.
+    /// Requires etcd clients to log in with this user name and password. Prefer the environment variable, because other
+    /// users of this host can see command lines.
     #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty("SLIMCLUSTER_ETCD_USER"), hide_env_values = true)]
     #[arg(requires = "etcd")]
     etcd_user: Option<String>,
-    /// The memory for keys, their history and leases; 1GiB by default.
+    /// The memory limit for etcd keys, their history and leases; 1GiB by default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_ETCD_BYTES_MAX"), value_parser = settings::bytes)]
     #[arg(requires = "etcd")]
     etcd_bytes_max: Option<u64>,
@@ -67,34 +68,34 @@ impl Port {
 
 #[derive(Args)]
 pub struct Move {
-    /// The URL of one server of etcd.
+    /// The source: the client URL of one etcd server.
     #[arg(long, value_name = "URL")]
     from: String,
-    /// The authority that has signed its certificate.
+    /// The CA certificate with which to verify the source's TLS certificate.
     #[arg(long, value_name = "FILE", value_parser = values::path())]
     from_cacert: Option<PathBuf>,
-    /// A client certificate for it.
+    /// The TLS client certificate to present to the source.
     #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "from_key")]
     from_cert: Option<PathBuf>,
-    /// The private key of that certificate.
+    /// The private key for --from-cert.
     #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "from_cert")]
     from_key: Option<PathBuf>,
-    /// A user of etcd that may read all keys.
+    /// The user name and password for the source. The user must be allowed to read all keys.
     #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty("SLIMCLUSTER_ETCD_FROM_USER"), hide_env_values = true)]
     from_user: Option<String>,
-    /// The URL at which one agent serves clients of etcd.
+    /// The destination: the URL at which one agent serves the etcd API. Its cluster must have no etcd keys yet.
     #[arg(long, value_name = "URL")]
     to: String,
-    /// The authority that has signed its certificate.
+    /// The CA certificate with which to verify the destination's TLS certificate.
     #[arg(long, value_name = "FILE", value_parser = values::path())]
     to_cacert: Option<PathBuf>,
-    /// A client certificate for it.
+    /// The TLS client certificate to present to the destination.
     #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "to_key")]
     to_cert: Option<PathBuf>,
-    /// The private key of that certificate.
+    /// The private key for --to-cert.
     #[arg(long, value_name = "FILE", value_parser = values::path(), requires = "to_cert")]
     to_key: Option<PathBuf>,
-    /// The user of the agent.
+    /// The user name and password for the destination, as set by the agent's --etcd-user.
     #[arg(long, value_name = "NAME:PASSWORD", env = unless_empty("SLIMCLUSTER_ETCD_USER"), hide_env_values = true)]
     to_user: Option<String>,
 }

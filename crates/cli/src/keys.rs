@@ -20,33 +20,36 @@ pub enum KeyCommand {
     /// Writes a key, and prints its new revision.
     Put {
         key: String,
-        /// The value. `-` stands for the standard input.
+        /// The value to store, or `-` to read it from standard input.
         value: String,
-        /// The key expires after this time, such as 90 or 15m.
+        /// The time to live: the key expires after this time, such as 90 (seconds) or 15m.
         #[arg(long, value_name = "SECONDS", value_parser = slimcluster::settings::duration)]
         ttl: Option<Duration>,
-        /// Only if the key has this revision, or does not exist.
+        /// Writes only if the key has this revision (compare-and-swap). With `absent`, writes only if the key does not
+        /// exist.
         #[arg(long, value_name = "REVISION|absent")]
         if_revision: Option<String>,
     },
     /// Deletes a key.
     Delete {
         key: String,
-        /// Only if the key has this revision.
+        /// Deletes the key only if it has this revision.
         #[arg(long, value_name = "REVISION")]
         if_revision: Option<String>,
     },
-    /// Lists the keys that begin with this text.
+    /// Lists the keys that begin with a prefix.
     List {
+        /// The key prefix. The empty prefix selects all keys.
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Prints the keys that begin with this text, and then each change, until it is interrupted or its
-    /// connection ends.
+    /// Prints the keys that begin with a prefix, and then each change to them, until you interrupt the command or its
+    /// connection closes.
     Watch {
+        /// The key prefix. The empty prefix selects all keys.
         #[arg(default_value = "")]
         prefix: String,
-        /// Begins after this revision, not with the present keys.
+        /// Prints the changes after this revision, instead of starting with the current keys.
         #[arg(long, value_name = "REVISION")]
         from: Option<u64>,
     },

@@ -8,16 +8,17 @@ const NAME_MAX: usize = 40;
 
 #[derive(Args)]
 pub struct Wanted {
-    /// The image of your service.
+    /// The container image of your service.
     #[arg(long, value_parser = image)]
     image: String,
-    /// The name of your service.
+    /// The name of your service, used to name the Kubernetes objects.
     #[arg(long, value_parser = name)]
     name: String,
-    /// The nodes keep their state in memory. It is lost if most of them stop at the same time.
+    /// Prints a Deployment instead of a StatefulSet. The nodes keep their state in memory, so the state is lost if a
+    /// majority of them stops at the same time.
     #[arg(long)]
     without_disks: bool,
-    /// The memory of each node. The disk and the size of an agent's queues follow from it.
+    /// The memory limit of each pod. The volume size and an agent's maximum queue size are derived from it.
     #[arg(long = "memory", value_name = "N", default_value = "1GiB", value_parser = memory_mib)]
     memory_mib: u64,
 }

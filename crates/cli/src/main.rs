@@ -40,7 +40,7 @@ use node::{Failure, Node, encode};
 use queues::QueueCommand;
 use view::{ClusterView, Health};
 
-/// Shows and changes a running cluster, and reads the data of a node that is not running.
+/// Inspects and administers a running cluster, and reads or recovers the data of stopped nodes.
 #[derive(Parser)]
 #[command(name = "slimcluster", version, after_help = EXIT_CODES)]
 struct Arguments {
@@ -48,14 +48,15 @@ struct Arguments {
     command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 if it is done; 1 if it is not, with the reason; 2 for wrong options; \
+const EXIT_CODES: &str = "Exit codes: 0 on success; 1 on failure, with the reason; 2 for invalid options; \
                           3 if a change may have been applied, or may still be; 4 if `status` finds the cluster at risk.";
 const OUTCOME_UNKNOWN: u8 = 3;
 const AT_RISK: u8 = 4;
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a node with keys, locks, queues and a watch over HTTP, for services in other languages.
+    /// Runs a standalone node that serves a key-value store, watches, locks and queues over HTTP, for services that are
+    /// not written in Rust.
     Agent {
         #[command(flatten)]
         options: Box<Options>,
@@ -64,57 +65,64 @@ enum Command {
         #[command(flatten)]
         etcd: Box<etcd::Port>,
     },
-    /// Copies the keys and leases of a running etcd into agents with --etcd. Stop the writers of that etcd first.
+    /// Copies the keys and leases of a running etcd into a cluster of agents that run with --etcd. Stop all writes to
+    /// the source etcd first.
     ImportEtcd(Box<etcd::Move>),
-    /// Starts several nodes of your program on this machine, and lets you kill, pause and cut them off.
+    /// Runs your program as a local development cluster, in which you can kill, pause and partition nodes.
     Dev(dev::Options),
     #[command(flatten)]
     Ask(Question),
-    /// Checks whether a node with these options would work on this machine. Exit code 1 if something is wrong.
+    /// Checks whether a node with the given options would work on this host, without joining a cluster. Exit code 1 if
+    /// a check fails.
     Doctor(Box<doctor::Patient>),
-    /// Prints manifests that run your service in Kubernetes.
+    /// Prints Kubernetes manifests that run your service as a cluster of three nodes.
     K8s(kubernetes::Wanted),
-    /// Prints a new random key for a cluster. Give it to every node as SLIMCLUSTER_KEY, and keep it secret.
+    /// Prints a new random cluster key, which encrypts and authenticates the traffic between nodes. Give it to every
+    /// node as SLIMCLUSTER_KEY, and keep it secret.
     Key,
-    /// Prints the token for administrative requests, for --token and the header `Authorization: Bearer TOKEN`.
+    /// Prints the API token, which is derived from the cluster key. Pass it with --token, or in the HTTP header
+    /// `Authorization: Bearer TOKEN`.
     Token {
-        /// The key of the cluster, or the list of keys.
+        /// The cluster key or, during a key rotation, the list of cluster keys.
         #[arg(long, env = unless_empty("SLIMCLUSTER_KEY"), hide_env_values = true)]
         key: Option<String>,
-        /// A file with the key.
+        /// A file that contains the cluster key.
         #[arg(long, env = unless_empty("SLIMCLUSTER_KEY_FILE"), conflicts_with = "key", value_parser = values::path())]
         key_file: Option<PathBuf>,
     },
-    /// Opens a shell for a database of a running cluster. It only reads, unless you give --write.
+    /// Opens a SQL shell on a database of a running cluster. The shell is read-only unless you pass --write.
     Sql(sql::Options),
-    /// Saves the state of a running cluster in a file, or lists and verifies scheduled backups.
+    /// Backs up a running cluster to a file, or lists and verifies scheduled backups.
     ///
-    /// Scheduled backups need their key in SLIMCLUSTER_BACKUP_KEY or SLIMCLUSTER_BACKUP_KEY_FILE.
+    /// Scheduled backups are stored, encrypted, in a backup target: a directory or s3://BUCKET/PREFIX. Reading them
+    /// requires the backup key in SLIMCLUSTER_BACKUP_KEY or SLIMCLUSTER_BACKUP_KEY_FILE.
     Backup(recover::BackupOptions),
-    /// Creates the data directory of one node from a backup. The other nodes then join it with empty directories.
+    /// Restores a backup into the data directory of one node. The other nodes then join that node with empty data
+    /// directories.
     ///
-    /// The restored cluster takes the place of the original one: each original node that it reaches stops. To try a
-    /// backup, use --as, another network or another key.
+    /// The restored cluster replaces the original cluster: any original node that it reaches will stop. To test a
+    /// backup safely, use --as, a separate network or a different cluster key.
     Restore(recover::RestoreOptions),
-    /// Takes one state machine on disk out of a backup. For a database, the result is a file that `sqlite3` opens.
+    /// Extracts one database or other on-disk state machine from a backup. A database becomes an ordinary SQLite file.
     Extract(recover::ExtractOptions),
-    /// Continues a cluster whose majority is lost permanently. Writes that only the lost nodes had are gone.
+    /// Recovers a cluster that has permanently lost its majority (quorum). Writes that only the lost nodes had stored
+    /// are gone.
     ///
-    /// Stop all nodes first. The directory that holds most becomes the only voter, and the other nodes join it as new
-    /// ones. Nodes that return with their old data are refused.
+    /// Stop all nodes first. The node with the most up-to-date data directory becomes the only voter, and the other
+    /// nodes join it as new nodes. Nodes that return with their old data are rejected.
     Recover {
         /// The data directories of all surviving nodes, or copies of them.
         #[arg(required = true, value_parser = values::path())]
         directories: Vec<PathBuf>,
-        /// Only says what each directory holds, and what would happen.
+        /// Prints what each directory contains and what the recovery would do, without changing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Reads the data directory of a node that is not running, without changing it.
+    /// Inspects or verifies the Raft log in the data directory of a stopped node, without changing it.
     Log {
         #[command(subcommand)]
         command: LogCommand,
-        /// Prints lines of JSON, for scripts. The last line is the summary.
+        /// Prints JSON Lines, for scripts. The last line is the summary.
         #[arg(long, global = true)]
         json: bool,
     },
@@ -123,69 +131,72 @@ enum Command {
 /// The commands for a running cluster. Any node can answer them.
 #[derive(Subcommand)]
 enum Question {
-    /// Shows the state of the cluster, beginning with one line for people in a hurry. Exit code 1 if the node takes
-    /// no writes, and 4 if it does, but some node has a problem.
+    /// Shows the cluster's status, starting with a one-line summary. Exit code 1 if the node at --url cannot accept
+    /// writes, and 4 if it can but some node has a health problem.
     Status(Asked),
-    /// Shows the cluster live, until you press q.
+    /// Shows a continuously updated view of the cluster. Press q to quit.
     Top(Asked),
-    /// Lists the members of the cluster.
+    /// Lists the nodes that are members of the cluster.
     Members(Asked),
-    /// Lists the tasks of the application, the node that runs each of them, and the last and next run of schedules.
+    /// Lists the application's background tasks, the node that runs each task, and the last and next run of each
+    /// schedule.
     Tasks(Asked),
-    /// Lets the leader run a schedule now, beside its due times.
+    /// Runs a scheduled task on the leader now, in addition to its scheduled runs.
     Run {
-        /// The name of the schedule.
+        /// The name of the schedule, as listed by `slimcluster tasks`.
         name: String,
         #[command(flatten)]
         asked: Asked,
     },
-    /// Lists the locks that somebody holds.
+    /// Lists the distributed locks that are currently held.
     Locks(Asked),
-    /// Reads, writes and watches keys.
+    /// Reads, writes and watches keys in the cluster's key-value store.
     Kv {
         #[command(subcommand)]
         command: KeyCommand,
         #[command(flatten)]
         asked: Asked,
     },
-    /// Lists the queues, pauses them, and retries or deletes dead jobs.
+    /// Manages job queues and their jobs. Without a subcommand, lists the queues.
     Queues {
         #[command(subcommand)]
         command: Option<QueueCommand>,
         #[command(flatten)]
         asked: Asked,
     },
-    /// Shows the voters, names them, or changes how many the leader keeps.
+    /// Shows or changes the voters: the nodes that elect the leader and count toward a majority.
     Voters {
-        /// The new number. With 0, the leader leaves the voters alone.
+        /// The number of voters that the leader should maintain. With 0, the leader stops changing the voters
+        /// automatically.
         target: Option<u32>,
-        /// Makes exactly these nodes the voters, by their names or ids.
+        /// Makes exactly these nodes the voters. Give their names or ids.
         #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "target")]
         only: Vec<String>,
         #[command(flatten)]
         asked: Asked,
     },
-    /// Removes a member that will not come back.
+    /// Removes a node that will not come back from the cluster's membership.
     Remove {
-        /// The name of the member, or its id.
+        /// The name or id of the node to remove.
         name: String,
         #[command(flatten)]
         asked: Asked,
     },
-    /// Makes another voter the leader.
+    /// Transfers the leadership to another voter.
     Transfer {
-        /// The name of the voter.
+        /// The name of the voter that should become the leader.
         name: String,
         #[command(flatten)]
         asked: Asked,
     },
-    /// Takes all work from a node: requests, tasks and the leadership. The node keeps running.
+    /// Takes a node out of service: it fails its readiness probe, and gives up its tasks and the leadership. The node
+    /// keeps running; restart it to put it back into service.
     Drain(Whom),
-    /// Lets a node save its state now.
+    /// Makes a node write a snapshot of its state now.
     Snapshot(Whom),
-    /// Moves a database of release 0.1.2 to the present engine. No downgrade is possible afterwards.
+    /// Converts a database of release 0.1.2 to the current storage engine. No downgrade is possible afterwards.
     ///
-    /// Upgrade all nodes first. The command waits until the conversion is done, and it is safe to run it again.
+    /// Upgrade all nodes first. The command waits until the conversion is complete, and is safe to run again.
     Convert {
         /// The name of the database.
         database: String,
@@ -196,7 +207,7 @@ enum Question {
 
 #[derive(Args)]
 struct Whom {
-    /// The name of the node; the one at --url if not given.
+    /// The name of the node; the node at --url by default.
     name: Option<String>,
     #[command(flatten)]
     asked: Asked,
@@ -213,15 +224,16 @@ struct Asked {
 
 #[derive(Subcommand)]
 enum LogCommand {
-    /// Prints identity, term, vote and every record. Exit code 1 on damage, 2 if the directory cannot be read.
+    /// Prints the node's identity, its Raft term and vote, and every log record. Exit code 1 on corruption, 2 if the
+    /// directory cannot be read.
     Inspect {
-        /// The data directory.
+        /// The data directory of a stopped node.
         #[arg(value_parser = values::path())]
         directory: PathBuf,
     },
-    /// Verifies every record. Exit code 1 on damage, 2 if the directory cannot be read.
+    /// Checks every log record for corruption. Exit code 1 on corruption, 2 if the directory cannot be read.
     Verify {
-        /// The data directory.
+        /// The data directory of a stopped node.
         #[arg(value_parser = values::path())]
         directory: PathBuf,
     },

@@ -35,7 +35,7 @@ pub struct Node {
     #[arg(long, env = unless_empty("SLIMCLUSTER_URL"), default_value = "http://127.0.0.1:8081", global = true)]
     #[arg(value_parser = values::url)]
     url: String,
-    /// The token for administrative requests. `slimcluster token` prints it.
+    /// The cluster's API token, as printed by `slimcluster token`.
     #[arg(long, env = unless_empty("SLIMCLUSTER_TOKEN"), hide_env_values = true, global = true)]
     #[arg(value_parser = values::token)]
     token: Option<String>,

@@ -11,17 +11,18 @@ use crate::text::{age, line, mebibytes, number, table};
 
 #[derive(Subcommand)]
 pub enum QueueCommand {
-    /// Starts no further job of a queue. Pushes still work.
+    /// Pauses a queue, so that no new job starts. Running jobs continue, and jobs can still be pushed.
     Pause { queue: String },
-    /// Ends a pause.
+    /// Resumes a paused queue.
     Resume { queue: String },
-    /// Deletes a job that waits or runs.
+    /// Cancels and deletes a waiting or running job.
     Cancel { queue: String, id: u64 },
-    /// Forgets a queue that has neither jobs nor workers.
+    /// Removes a queue, with its counters and idempotency keys. The queue must have no jobs and no workers.
     Remove { queue: String },
-    /// Ends the claim of a running job, which then starts again and loses no attempt.
+    /// Takes a running job away from its worker, so that the job starts again. The interrupted run does not count as an
+    /// attempt.
     Release { queue: String, id: u64 },
-    /// Deletes the delayed and ready jobs of a queue.
+    /// Deletes the delayed and ready jobs of a queue or, with --state dead, its dead jobs.
     Clear {
         queue: String,
         #[command(flatten)]
@@ -32,27 +33,28 @@ pub enum QueueCommand {
         queue: String,
         #[command(flatten)]
         filter: Filter,
-        /// Begins after the job with this id.
+        /// Starts the list after the job with this id, for pagination.
         #[arg(long, value_name = "ID", default_value_t = 0)]
         after: u64,
         /// Lists at most this many jobs.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
-    /// Lists the dead jobs of a queue, with their last errors.
+    /// Lists the dead jobs (dead letters) of a queue, with their last errors. A dead job has failed and is no longer
+    /// retried automatically.
     Dead { queue: String },
-    /// Makes a delayed job ready now, or gives dead jobs all their attempts again.
+    /// Retries dead jobs with a full set of attempts, or makes a delayed job ready to run now.
     Retry(DeadJobs),
-    /// Deletes dead jobs.
+    /// Deletes dead jobs (dead letters).
     Delete(DeadJobs),
 }
 
 #[derive(clap::Args)]
 pub struct Filter {
-    /// Only the jobs in this state.
+    /// Selects only the jobs in this state.
     #[arg(long, value_parser = ["delayed", "ready", "running", "dead"])]
     state: Option<String>,
-    /// Only the jobs with this key.
+    /// Selects only the jobs that were pushed with this job key.
     #[arg(long)]
     key: Option<String>,
 }
@@ -63,7 +65,7 @@ pub struct DeadJobs {
     queue: String,
     /// The id of the job.
     id: Option<u64>,
-    /// All dead jobs of the queue.
+    /// Selects all dead jobs of the queue.
     #[arg(long)]
     all: bool,
 }

@@ -55,7 +55,7 @@ struct CommandLine<C: Subcommand> {
     command: Option<C>,
     #[command(flatten)]
     options: Option<Options>,
-    /// The name of this program's build, such as 1.4.2, for `slimcluster status` and the page.
+    /// A name for this version of the program, such as 1.4.2. `slimcluster status` and the dashboard show it.
     #[arg(long, value_name = "NAME", env = unless_empty("SLIMCLUSTER_BUILD"), value_parser = settings::text)]
     build: Option<String>,
     #[command(flatten)]
@@ -69,13 +69,13 @@ pub struct Options {
     #[arg(long, env = unless_empty("SLIMCLUSTER_NAME"), value_parser = settings::text)]
     #[arg(default_value_t = settings::host_name().unwrap_or_default(), hide_default_value = true)]
     pub name: String,
-    /// The cluster to form or join.
+    /// The id of the cluster to form or join: a name that you choose, the same on all nodes.
     #[arg(long, value_name = "ID", env = unless_empty("SLIMCLUSTER_CLUSTER"))]
     pub cluster: String,
-    /// The number of nodes that form the cluster.
+    /// The number of nodes that bootstrap a new cluster. The cluster forms once this many nodes have found each other.
     #[arg(long, value_name = "COUNT", env = unless_empty("SLIMCLUSTER_NODES"), value_parser = settings::nodes)]
     pub nodes: usize,
-    /// The data directory, which keeps everything that a restart needs.
+    /// The data directory, in which this node stores its identity, Raft log and state across restarts.
     #[arg(long, value_name = "DIR", env = unless_empty("SLIMCLUSTER_DATA"), required_unless_present = "ephemeral")]
     #[arg(value_parser = data)]
     pub data: Option<String>,
@@ -86,21 +86,23 @@ pub struct Options {
     /// The port to listen on for other nodes.
     #[arg(long, env = unless_empty("SLIMCLUSTER_PORT"), default_value_t = 60_001, value_parser = settings::port)]
     pub port: u16,
-    /// The transport, the same for all nodes: tcp uses the port with UDP and TCP, quic only with UDP.
+    /// The transport between nodes, which must be the same on all nodes: tcp uses --port with both UDP and TCP, quic
+    /// only with UDP.
     #[arg(long, env = unless_empty("SLIMCLUSTER_TRANSPORT"), default_value = "tcp")]
     #[arg(value_parser = Words(&["tcp", "quic"]))]
     pub transport: String,
-    /// The address of the HTTP server.
+    /// The address on which this node's HTTP server listens.
     #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty("SLIMCLUSTER_HTTP"), default_value = "127.0.0.1:8081")]
     #[arg(value_parser = settings::address)]
     pub http: SocketAddr,
-    /// The host at which other nodes reach this one, if it is not the bound address.
+    /// The host at which other nodes reach this node, if it differs from the --bind address.
     #[arg(long, value_name = "HOST", env = unless_empty("SLIMCLUSTER_ADVERTISE"), value_parser = settings::text)]
     pub advertise: Option<String>,
-    /// Addresses of other nodes; names are resolved at every attempt, and this node's own address may be included.
+    /// The addresses that this node contacts to find its cluster. Host names are resolved again at every attempt. The
+    /// list may include this node's own address.
     #[arg(long, value_name = "HOST:PORT,...", env = unless_empty("SLIMCLUSTER_SEEDS"), value_parser = settings::text)]
     pub seeds: Option<String>,
-    /// A multicast group through which the nodes of one network find each other; the default port is 60000.
+    /// A multicast group through which nodes on the same network discover each other; the default port is 60000.
     #[arg(long, value_name = "GROUP[:PORT]", env = unless_empty("SLIMCLUSTER_MULTICAST"))]
     #[arg(value_parser = settings::text)]
     pub multicast: Option<String>,
@@ -108,24 +110,26 @@ pub struct Options {
     #[arg(long, env = unless_empty("SLIMCLUSTER_SERIALIZATION"), default_value = "protobuf")]
     #[arg(value_parser = Words(&["json", "protobuf"]))]
     pub serialization: String,
-    /// The state is saved after this many bytes of log, or after its own size if that is more; at most 256MiB. By
-    /// default, 64MiB to 128MiB, by the size of the state.
+    /// Takes a snapshot when the Raft log has grown by this many bytes, or by the size of the last snapshot if that is
+    /// larger. The option's maximum is 256MiB. The default is 64MiB to 128MiB, depending on the size of the state.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_SNAPSHOT_BYTES"), value_parser = settings::bytes)]
     pub snapshot_bytes: Option<u64>,
-    /// This node never forms a cluster; it only joins one.
+    /// Only joins an existing cluster, and never bootstraps a new one.
     #[arg(long, env = unless_empty("SLIMCLUSTER_JOIN"), value_parser = settings::flag)]
     pub join: bool,
-    /// This node keeps its data in memory, and gives its vote to another one before it stops. Give no --data.
+    /// Keeps this node's data in memory only; do not pass --data. Before a graceful shutdown, the node passes its vote
+    /// to another node.
     #[arg(long, env = unless_empty("SLIMCLUSTER_EPHEMERAL"), value_parser = settings::flag)]
     pub ephemeral: bool,
-    /// This node joins a cluster and never votes.
+    /// Joins an existing cluster as a permanent learner: a node that receives all data but never votes.
     #[arg(long, env = unless_empty("SLIMCLUSTER_NO_VOTE"), value_parser = settings::flag)]
     pub no_vote: bool,
-    /// Another node takes the place of a voter that does not answer for this time; 60s by default. A node of the same
-    /// name takes it after 10 s, or earlier if this is less.
+    /// Replaces a voter with another node after the voter has been unreachable for this time; 60s by default. A new
+    /// node with the same name replaces the voter after 10s, or after this time if it is shorter.
     #[arg(long, value_name = "SECONDS", env = unless_empty("SLIMCLUSTER_REPLACE_AFTER"), value_parser = seconds)]
     pub replace_after: Option<f64>,
-    /// Allows lease reads. No clock may run faster or slower by more than this share, such as 0.1.
+    /// Enables lease reads, which save a round trip by relying on clocks. The value is the maximum clock drift as a
+    /// fraction: with 0.1, no node's clock may run more than 10% fast or slow.
     #[arg(long, value_name = "DRIFT", env = unless_empty("SLIMCLUSTER_LEASES"), value_parser = settings::share)]
     pub leases: Option<f64>,
 }

@@ -8,20 +8,22 @@ use slimcluster::settings::{self, unless_empty};
 #[command(about = None, long_about = None)]
 #[non_exhaustive]
 pub struct Timing {
-    /// A node that hears no leader for this time, or up to twice as long, starts an election; 200ms by default. A range
-    /// such as 1s..3s works, too.
+    /// The Raft election timeout: a node starts an election after hearing from no leader for a random time between this
+    /// value and twice this value; 200ms by default. Also accepts a range, such as 1s..3s.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_ELECTION_TIMEOUT"))]
     election_timeout: Option<String>,
-    /// How often the leader sends a heartbeat; 50ms by default.
+    /// How often the Raft leader sends heartbeats; 50ms by default.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_HEARTBEAT_INTERVAL"))]
     heartbeat_interval: Option<String>,
-    /// How often this node probes a member; 1s by default.
+    /// How often this node's failure detector (SWIM) probes another node; 1s by default.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_PROBE_INTERVAL"))]
     probe_interval: Option<String>,
-    /// Other members probe a member, too, if it does not answer in this time; half the interval by default.
+    /// How long this node waits for the response to a probe before it asks other nodes to probe, too; half of
+    /// --probe-interval by default.
     #[arg(long, value_name = "TIME", env = unless_empty("SLIMCLUSTER_PROBE_TIMEOUT"))]
     probe_timeout: Option<String>,
-    /// A suspected member is declared dead after this many probe intervals; 5 by default.
+    /// The number of probe intervals after which a node that is suspected of having failed is declared dead; 5 by
+    /// default.
     #[arg(long, value_name = "N", env = unless_empty("SLIMCLUSTER_SUSPICION_MULT"))]
     suspicion_mult: Option<String>,
 }

@@ -40,16 +40,16 @@ c    cut it off from the others, or not";
 
 #[derive(Args)]
 pub struct Options {
-    /// The number of nodes.
+    /// The number of nodes to start, from 1 to 9.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// The port of the first node's HTTP server. The others have the next ports.
+    /// The HTTP port of the first node. The other nodes use the following ports.
     #[arg(long, value_name = "PORT", default_value_t = 8081)]
     http_port: u16,
-    /// The directory for the data of the nodes. Without it, a new cluster begins each time.
+    /// Keeps the nodes' data in this directory. Without this option, each run starts an empty cluster.
     #[arg(long, value_name = "DIR", value_parser = crate::values::path())]
     data: Option<PathBuf>,
-    /// The program and its arguments. It must read its options with `Cluster::from_env()`.
+    /// The program to run, and its arguments. The program must read its settings with `Cluster::from_env()`.
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     command: Vec<OsString>,
 }

@@ -10,13 +10,13 @@ use slimcluster_options::explained;
 use crate::node::Node;
 use crate::{Arguments, Command};
 
-/// Give the options that the node will have. They are read from its environment variables, too.
+/// Pass the options that the node will have. They are also read from the node's environment variables.
 #[derive(Args)]
 pub struct Patient {
     /// Prints JSON, for scripts.
     #[arg(long)]
     pub(super) json: bool,
-    /// A node that runs already. Its clock is compared with the one of this machine.
+    /// A node that is already running. Its clock is compared with this host's clock.
     #[command(flatten)]
     pub(super) node: Node,
 }

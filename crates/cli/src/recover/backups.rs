@@ -23,23 +23,24 @@ const STEP_BYTES: u64 = 4 << 20;
 
 #[derive(Args)]
 pub struct BackupOptions {
-    /// The file. It is replaced only by a complete backup. With --list or --verify, this is the target of scheduled
-    /// backups: a folder or s3://BUCKET/PREFIX, and SLIMCLUSTER_BACKUP by default.
+    /// The backup file to write. An existing file is replaced only once the backup is complete. With --list or
+    /// --verify, this is the backup target to read: a directory or s3://BUCKET/PREFIX; SLIMCLUSTER_BACKUP by default.
     #[arg(value_parser = values::path(), required_unless_present_any = ["list", "verify", "now"])]
     file: Option<PathBuf>,
-    /// Lets the cluster write a backup to its target, and waits for that. Exit code 1 if it fails.
+    /// Makes the cluster write a backup to its backup target now, and waits for it. Exit code 1 if the backup fails.
     #[arg(long, conflicts_with_all = ["file", "stored"])]
     now: bool,
-    /// Lists the backups and the log in a target. Exit code 1 if one lacks a part, or needs another key.
+    /// Lists the backups and the shipped log in a backup target. Exit code 1 if any of them is incomplete or needs a
+    /// different backup key.
     #[arg(long, groups = ["stored", "shown"])]
     list: bool,
-    /// Reads every byte of the backups in a target, or of one file. Exit code 1 unless all are good.
+    /// Verifies every byte of the backups in a backup target, or of one backup file. Exit code 1 unless all are intact.
     #[arg(long, groups = ["stored", "shown"])]
     verify: bool,
-    /// Writes the file from the newest backup in this target, and asks no node.
+    /// Creates the backup file from the newest backup in this backup target, without contacting a node.
     #[arg(long, value_name = "TARGET", group = "stored", value_parser = values::path())]
     from: Option<PathBuf>,
-    /// Only the backup with this name or number.
+    /// Selects one backup by its name or number, for --list, --verify or --from.
     #[arg(long, requires = "stored")]
     name: Option<String>,
     /// Prints JSON, for scripts.
@@ -51,21 +52,25 @@ pub struct BackupOptions {
 
 #[derive(Args)]
 pub struct RestoreOptions {
-    /// The file that `slimcluster backup` has written, or the target of scheduled backups.
+    /// A backup file written by `slimcluster backup`, or a backup target: the directory or s3://BUCKET/PREFIX that
+    /// holds scheduled backups.
     #[arg(value_parser = values::path())]
     file: PathBuf,
-    /// The new data directory.
+    /// The data directory to create.
     #[arg(value_parser = values::path())]
     directory: PathBuf,
     #[command(flatten)]
     moment: Moment,
-    /// Makes a separate cluster with this name from a target, for example for staging. The original may keep running.
+    /// Restores from a backup target as a cloned cluster with this cluster id, for example for staging. The original
+    /// cluster may keep running.
     #[arg(long = "as", value_name = "CLUSTER", value_parser = slimcluster::settings::text)]
     copy: Option<String>,
-    /// Restores from a target although its cluster may live.
+    /// Restores from a backup target without checking that the original cluster has stopped. The check waits up to a
+    /// minute for that cluster's heartbeat in the backup target.
     #[arg(long)]
     force: bool,
-    /// Accepts a directory with the data of a stopped node. Its files move into a folder such as given-up-1 there.
+    /// Allows restoring into a directory that holds a stopped node's data. The old files are moved into a subdirectory
+    /// such as given-up-1.
     #[arg(long)]
     replace: bool,
 }

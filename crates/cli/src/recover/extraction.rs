@@ -28,13 +28,13 @@ const OTHER_SOURCE: &str = "Name the directory of another node, or a backup";
 
 #[derive(Args)]
 pub struct ExtractOptions {
-    /// The file that `slimcluster backup` has written. For a database, this may also be the backup target, or
-    /// the data directory of a stopped node. Both stay unchanged.
+    /// A backup file written by `slimcluster backup`. For a database, this may also be a backup target, or the data
+    /// directory of a stopped node. The source is not changed.
     #[arg(value_parser = values::path())]
     backup: PathBuf,
-    /// The name of the database or state machine.
+    /// The name of the database or on-disk state machine to extract.
     machine: String,
-    /// The new file.
+    /// The file to create.
     #[arg(value_parser = values::path())]
     file: PathBuf,
     #[command(flatten)]

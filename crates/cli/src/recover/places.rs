@@ -13,13 +13,16 @@ use crate::text::printable;
 // The moment that a restore takes from a target: the latest one by default.
 #[derive(Args)]
 pub(super) struct Moment {
-    /// The name or the number of a backup in the target. Without it and --at, the latest moment counts.
+    /// Selects a backup in the backup target by its name or number. Without --name and --at, the latest available state
+    /// is used.
     #[arg(long)]
     name: Option<String>,
-    /// A moment of the shipped log, with its zone: 2027-01-31T14:02:59Z, "2027-01-31 15:02:59 +01:00" or "10m ago".
+    /// Recovers the state at this point in time from the shipped log. Give a time with its time zone, such as
+    /// 2027-01-31T14:02:59Z or "2027-01-31 15:02:59 +01:00", or a relative time such as "10m ago".
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// The last entry of the log to take. The refusal of an ambiguous moment names the choices.
+    /// Replays the shipped log from the backup in --name up to and including this log index. If a point in time is
+    /// ambiguous, the error message lists the values to choose from.
     #[arg(long, value_name = "INDEX", requires = "name", conflicts_with = "at")]
     entry: Option<u64>,
 }

@@ -35,14 +35,15 @@ pub enum Content {
 
 #[derive(Args, Default)]
 pub struct Tables {
-    /// The table for the rows of CSV; the name of the file by default. With a SQLite file: a table to import, which
-    /// gets the rows whose primary keys it lacks. Repeat it to import several in one transaction.
+    /// For a CSV file: the destination table; the file's name by default. For a SQLite file: a table to import, of
+    /// which only the rows with new primary keys are added. Repeat the option to import several tables in one
+    /// transaction.
     #[arg(long, value_name = "NAME", requires = "import")]
     table: Vec<String>,
-    /// Copies that table of a SQLite file into a new table with this name.
+    /// Imports the SQLite file's table that --table selects into a new table with this name.
     #[arg(long, value_name = "NAME", requires = "table")]
     into: Option<String>,
-    /// Fires no trigger for the rows from a SQLite file, because they have had their effects already.
+    /// Fires no triggers for rows imported from a SQLite file. Use it if the triggers have already had their effects.
     #[arg(long, requires = "table")]
     no_triggers: bool,
 }

@@ -25,20 +25,23 @@ const HISTORY_MAX: usize = 1_000;
 
 #[derive(Args)]
 pub struct Options {
-    /// The name of the database. It may be left out if the node has only one, and no SQL follows.
+    /// The name of the database. Optional if the node has only one database and no SQL argument follows.
     database: Option<String>,
-    /// Statements, or a command such as .schema. Without them, the shell reads standard input.
+    /// The SQL statements to run, or a dot command such as .schema. Without this argument, the shell reads standard
+    /// input.
     sql: Option<String>,
     /// Allows statements that change the database.
     #[arg(long)]
     write: bool,
-    /// Lets a long write hold up the writers of the service, for up to an hour. Their writes fail meanwhile.
+    /// Allows a long write to block the application's writes for up to an hour. The application's writes fail during
+    /// that time.
     #[arg(long, requires = "write")]
     hold_writers: bool,
-    /// The form of the results.
+    /// The output format of query results.
     #[arg(long, default_value = "table", ignore_case = true)]
     format: Format,
-    /// Imports a SQLite file into an empty database, or runs a script, or adds the rows of a CSV file.
+    /// Imports a file: loads a SQLite file into an empty database, runs a SQL script, or inserts the rows of a CSV
+    /// file.
     #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
     import: Option<PathBuf>,
     #[command(flatten)]
