@@ -1,5 +1,5 @@
 # Alert rules for the metrics at /metrics. Add this file to `rule_files`. The first rule needs the name of your job.
-# A rolling update sets off none of them. docs/operate/operations.md of SlimCluster explains the metrics.
+# A rolling update sets off none of them. docs/reference/metrics.md of SlimCluster explains the metrics.
 groups:
   - name: slimcluster
     rules:

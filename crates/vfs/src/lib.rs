@@ -30,6 +30,14 @@ mod guide {}
 #[doc = include_str!("../porting.md")]
 mod porting {}
 
+#[cfg(doctest)]
+#[doc = include_str!("../feeds.md")]
+mod feeds {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../differences.md")]
+mod differences {}
+
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
 // that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`. `direct` has
 // everything that this crate shares with `slimcluster-sqlite`.

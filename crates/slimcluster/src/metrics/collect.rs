@@ -8,7 +8,7 @@ use crate::status::state_name;
 use crate::{Cluster, MemberState, Role, Status, log};
 
 impl Cluster {
-    /// The metrics of this node, as data. `docs/operate/operations.md` explains each of them.
+    /// The metrics of this node, as data. `docs/reference/metrics.md` explains each of them.
     ///
     /// ```
     /// # fn example(cluster: slimcluster::Cluster) {
@@ -192,7 +192,7 @@ mod tests {
     fn the_guide_explains_each_metric() {
         let metrics = crate::Cluster::new(crate::driver::shared().into(), Default::default()).metrics();
         let mut names: Vec<&str> = metrics.iter().map(|metric| metric.name.as_str()).collect();
-        let guide = include_str!("../../docs/operate/operations.md");
+        let guide = include_str!("../../docs/reference/metrics.md");
         let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next());
         let mut explained: Vec<&str> = rows.filter(|name| name.starts_with("slimcluster_")).collect();
         names.sort_unstable();
