@@ -25,14 +25,14 @@ pub(super) enum Origin {
 pub(super) fn adopt(file: &Guarded, migrations: &BTreeMap<u64, String>, origin: Origin) -> Result<(), Fault> {
     let recorded = file.own(schema::applied_migrations)?;
     let mut listed = file.own(listed_by_other_tools)?;
-    let user_version: i32 = file.own(|it| it.query_row("PRAGMA user_version", [], |row| row.get(0)))?;
+    let counted = file.own(counted_by_other_tools)?;
     let applied = if !recorded.is_empty() {
         // Two histories may use the same small numbers for different migrations.
         listed.split_off(&schema::FIRST_DATE)
     } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
         listed
-    } else if origin == Origin::Import || !listed.is_empty() || user_version != 0 {
-        by_schema(file, migrations, user_version)?
+    } else if origin == Origin::Import || !listed.is_empty() || counted != 0 {
+        by_schema(file, migrations, counted)?
     } else {
         return Ok(());
     };
@@ -56,10 +56,19 @@ fn listed_by_other_tools(file: &Connection) -> rusqlite::Result<BTreeSet<u64>> {
     Ok(listed)
 }
 
+/// `rusqlite_migration` counts its migrations in `user_version`. sea-orm lists them by names, which match no number.
+fn counted_by_other_tools(file: &Connection) -> rusqlite::Result<i32> {
+    let number = |query: &str| file.query_row(query, [], |row| row.get(0));
+    match number("PRAGMA user_version")? {
+        0 if schema::has_table(file, "seaql_migrations")? => number("SELECT count(*) FROM seaql_migrations"),
+        user_version => Ok(user_version),
+    }
+}
+
 /// Runs the migrations in memory, and finds the last one after which the schema is that of the file. The columns must
 /// agree, and the other objects as far as possible. Objects that no migration knows do not count. Among equals,
-/// `user_version` decides: `rusqlite_migration` counts its migrations there.
-fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>, user_version: i32) -> Result<BTreeSet<u64>, Fault> {
+/// the number of migrations that another tool has `counted` decides.
+fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>, counted: i32) -> Result<BTreeSet<u64>, Fault> {
     let model = Connection::open_in_memory().and_then(equip).and_then(Guarded::new)?;
     let mut stages = vec![BTreeSet::new()];
     for sql in migrations.values() {
@@ -74,9 +83,10 @@ fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>, user_version: i
     let differences = stages
         .iter()
         .map(|stage| stage.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column ")));
-    let closest = differences.enumerate().rev().min_by_key(|(count, (columns, others))| {
-        (columns.len(), others.len(), usize::try_from(user_version) != Ok(*count))
-    });
+    let closest = differences
+        .enumerate()
+        .rev()
+        .min_by_key(|(count, (columns, others))| (columns.len(), others.len(), usize::try_from(counted) != Ok(*count)));
     let (count, (columns, _)) = closest.unwrap_or_default();
     if let Some(column) = columns.first() {
         let reason = format!("its schema is not that after any migration: compare the {column}, and correct the file");

@@ -120,7 +120,11 @@ async fn an_import_replaces_seed_rows_and_runs_the_migrations_that_its_file_lack
 #[tokio::test(flavor = "multi_thread")]
 async fn the_migrations_that_a_driver_has_run_do_not_run_again() {
     const TABLE: &str = "CREATE TABLE IF NOT EXISTS prices (cents)";
-    for history in ["CREATE TABLE _sqlx_migrations AS SELECT 1 AS version UNION SELECT 2", "PRAGMA user_version = 2"] {
+    for history in [
+        "CREATE TABLE _sqlx_migrations AS SELECT 1 AS version UNION SELECT 2",
+        "CREATE TABLE seaql_migrations AS SELECT 'm1_prices' AS version UNION SELECT 'm2_cents'",
+        "PRAGMA user_version = 2",
+    ] {
         let starts = std::sync::atomic::AtomicUsize::new(0);
         let attach = move |node: Cluster| {
             let is_first = starts.fetch_add(1, std::sync::atomic::Ordering::SeqCst) == 0;

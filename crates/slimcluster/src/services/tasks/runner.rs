@@ -113,6 +113,9 @@ impl Runner {
                 return say("ends here, because another node may run it");
             };
             drop(running);
+            if began.elapsed() > pause {
+                pause = PAUSE_MIN;
+            }
             match result {
                 _ if !hold.is_held() => return say("has ended here"),
                 Ok(()) => {
@@ -132,9 +135,6 @@ impl Runner {
                     });
                     shown.enter(TaskStage::Failed);
                 }
-            }
-            if began.elapsed() > pause {
-                pause = PAUSE_MIN;
             }
             if hold.sleep(pause).await.is_err() {
                 return;
