@@ -1,5 +1,6 @@
 //! `cargo xtask check` only reads, `cargo xtask fix` writes.
 
+mod chart;
 mod evidence;
 mod interface;
 mod recording;
@@ -30,6 +31,7 @@ usage: cargo xtask check    formatting, lints, documentation, public items, repo
                             --others chooses those that plain `cargo test` leaves out
        cargo xtask release  makes the last commit a release, and gives the working tree the next number
        cargo xtask record   runs the demo and draws docs/pictures/demo.svg
+       cargo xtask chart    draws docs/pictures/performance.svg from bench/results
        cargo xtask evidence [WORD..]
                             runs the steps in CORRECTNESS.md, or those with one of the words, and writes their results
        cargo xtask interface [libraries | programs] [--add] [--built-in FOLDER]
@@ -57,6 +59,7 @@ fn main() -> ExitCode {
         ["deep", ref words @ ..] => steps::run(Group::Deep, words),
         ["release"] => release::run(),
         ["record"] => record().map(|()| true),
+        ["chart"] => chart::write().map(|()| true),
         ["evidence", ref words @ ..] => evidence::run(words),
         ["interface", ref words @ ..] => interface::run(words).ok_or(USAGE.into()),
         ["rolling", ..] => Ok(rolling::run(words[1..].to_vec())),

@@ -56,9 +56,10 @@ fn methods(listings: &str) -> BTreeSet<String> {
     listings.lines().filter_map(method).collect()
 }
 
-/// The options of the program `slimcluster`. Its command `agent` has all options of a node.
+/// The command `agent` has all options of a node. The page with the other commands is generated.
 fn options(listings: &str) -> BTreeSet<String> {
-    let lines = listings.lines().filter(|line| line.starts_with("slimcluster ") && !line.contains(" exits with "));
+    let lines =
+        listings.lines().filter(|line| line.starts_with("slimcluster agent ") && !line.contains(" exits with "));
     let words = lines.flat_map(|line| line.split([' ', ':'])).filter(|word| word.starts_with("--"));
     words.filter(|word| !["--help", "--version"].contains(word)).map(|word| format!("`{word}`")).collect()
 }

@@ -176,6 +176,7 @@ pub fn check(tree: &Tree) -> Vec<String> {
         names,
         comments,
         architecture,
+        module_heads,
         program,
         citations,
         links,
@@ -316,27 +317,35 @@ fn comments(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// ARCHITECTURE.md names every package and every module folder in backticks. Every folder and file that it names
-/// exists. A file may be named by the end of its path, if that is unique.
+/// ARCHITECTURE.md names every package under `crates` in backticks. The rule for links checks the files that it names.
 fn architecture(tree: &Tree) -> Vec<String> {
     let page = tree.get(ARCHITECTURE).map(String::as_str).unwrap_or_default();
-    let named: BTreeSet<&str> = page.split('`').skip(1).step_by(2).collect();
-    let modules = sources(tree).filter_map(|(path, _)| path.rsplit_once('/')).map(|(folder, _)| folder);
-    let folders: BTreeSet<&str> = modules
-        .filter(|folder| folder.contains("/src/"))
-        .chain(tree.keys().filter_map(|path| path.strip_suffix("/Cargo.toml")))
-        .collect();
-    let unnamed = folders.difference(&named).map(|folder| format!("{ARCHITECTURE} does not name `{folder}`"));
-    let is_missing = |name: &&str| match name.strip_suffix(".rs") {
-        // The page uses these names for files in general.
-        Some("lib" | "mod") => false,
-        Some(_) => rust(tree).filter(|(path, _)| format!("/{path}").ends_with(&format!("/{name}"))).count() != 1,
-        None => ["crates/", "examples/"].iter().any(|start| name.starts_with(start)) && !folders.contains(name),
-    };
-    let missing = named.iter().copied().filter(is_missing);
-    unnamed
-        .chain(missing.map(|name| format!("{ARCHITECTURE} names `{name}`, which is missing or not unique")))
-        .collect()
+    let is_crate = |name: &&str| name.starts_with("crates/") && name.matches('/').count() == 1;
+    let named: BTreeSet<&str> = quoted(page).filter(is_crate).collect();
+    let crates = tree.keys().filter_map(|path| path.strip_suffix("/Cargo.toml")).filter(is_crate).collect();
+    let wrong = named.symmetric_difference(&crates);
+    wrong.map(|name| format!("`{name}` must be both in the repository and in {ARCHITECTURE}")).collect()
+}
+
+/// Each `mod.rs` and `lib.rs` of a crate begins with a description. The files that it names exist.
+fn module_heads(tree: &Tree) -> Vec<String> {
+    let mut found = Vec::new();
+    let is_head = |path: &str| path.starts_with("crates/") && (path.ends_with("/mod.rs") || path.ends_with("/lib.rs"));
+    let exists = |name: &str| tree.keys().any(|path| path == name || path.ends_with(&format!("/{name}")));
+    for (path, text) in sources(tree).filter(|(path, _)| is_head(path)) {
+        if !text.starts_with("//!") {
+            found.push(format!("{path} must begin with a description of its module"));
+        }
+        let names = text.lines().filter(|line| line.starts_with("//")).flat_map(quoted);
+        let missing = names.filter(|name| name.ends_with(".rs") && !exists(name));
+        found.extend(missing.map(|name| format!("{path} names `{name}`, which is missing")));
+    }
+    found
+}
+
+/// The parts of a text that stand in backticks.
+fn quoted(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
 }
 
 fn program(tree: &Tree) -> Vec<String> {
@@ -491,8 +500,10 @@ mod tests {
         assert_eq!(violations(comments, "a.rs", "/// The link is closed for good."), 1);
         assert_eq!(violations(comments, "a.rs", "/// The reason for every goodbye."), 0);
 
-        assert_eq!(violations(architecture, leader, ""), 1);
-        assert_eq!(violations(architecture, ARCHITECTURE, "`crates/core/src/raft`, `raft/leader.rs`"), 2);
+        assert_eq!(violations(architecture, "crates/a/Cargo.toml", ""), 1);
+        assert_eq!(violations(architecture, ARCHITECTURE, "`crates/a`"), 1);
+        assert_eq!(violations(module_heads, "crates/a/src/b/mod.rs", "mod c;"), 1);
+        assert_eq!(violations(module_heads, "crates/a/src/b/mod.rs", "//! `b/mod.rs`, `c.rs`, `od.rs`"), 2);
         assert_eq!(violations(program, README, "```rust\nfn main() {}\n```"), 1);
         assert_eq!(violations(citations, "a.rs", "// By rules 8, 9: a ruler."), 2);
         let lost = |text| violations(links, "docs/use/a.md", &format!("## The `b`, too\n{text}"));

@@ -6,16 +6,17 @@ use super::programs::{EXAMPLES, Programs, SIMULATOR, TOOL};
 
 pub fn offer(programs: &Programs) -> Result<Offer> {
     let mut offer = Offer::default();
-    let help = |command: &str| -> Result<String> {
-        Ok(String::from_utf8(programs.command(&format!("{command} --help"))?.output()?.stdout)?)
-    };
     let mut commands: Vec<String> = EXAMPLES.into_iter().chain([TOOL]).map(str::to_owned).collect();
     while let Some(command) = commands.pop() {
-        commands.extend(read_help(&command, &help(&command)?, &mut offer));
+        commands.extend(read_help(&command, &programs.help(&command)?, &mut offer));
     }
-    simulator(programs, &help(SIMULATOR)?, &mut offer)?;
+    simulator(programs, &programs.help(SIMULATOR)?, &mut offer)?;
     variables_of_the_libraries(&mut offer);
     Ok(offer)
+}
+
+pub fn subcommands(command: &str, help: &str) -> Vec<String> {
+    read_help(command, help, &mut Offer::default())
 }
 
 /// Reads the help of `clap`, in its short or long form. Returns the subcommands.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::listing::{self, Offer};
 use super::programs::Programs;
-use super::{Result, command_line, library, rustdoc, tour};
+use super::{Result, command_line, library, manual, rustdoc, tour};
 
 /// Says what happens to a line that is offered but not listed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,12 +42,15 @@ pub fn libraries(mode: Mode) -> bool {
 
 /// Guards options, variables, routes, JSON fields, metrics and exit codes. Builds the programs if there is no `folder`.
 pub fn programs(mode: Mode, folder: Option<&Path>) -> bool {
-    judge(mode, || {
+    let mut is_manual_current = false;
+    let listings_hold = judge(mode, || {
         let programs = Programs::find(folder)?;
+        is_manual_current = manual::compare(&programs, mode)?;
         let mut offers = tour::offers(&programs)?;
         offers.push(("command-lines".to_owned(), command_line::offer(&programs)?));
         Ok(offers)
-    })
+    });
+    listings_hold && is_manual_current
 }
 
 fn judge(mode: Mode, offers: impl FnOnce() -> Result<Vec<(String, Offer)>>) -> bool {

@@ -5,7 +5,8 @@
 //!
 //! Reading order: `guard` (the command), `listing` (the comparison). For the libraries: `rustdoc` (their description by
 //! the compiler), `library` (the lines of each item), `signature` (types as text). For the programs: `programs` (builds
-//! and runs them), `command_line` (options and variables), `session` (records answers), `tour` (the questions).
+//! and runs them), `command_line` (options and variables), `session` (records answers), `tour` (the questions),
+//! `manual` (the page with the help).
 
 mod guard;
 mod listing;
@@ -15,6 +16,7 @@ mod rustdoc;
 mod signature;
 
 mod command_line;
+mod manual;
 mod programs;
 mod session;
 mod tour;

@@ -25,6 +25,10 @@ impl Programs {
         Ok(Programs(built.map(|it| (it.target.name, it.executable)).collect()))
     }
 
+    pub fn help(&self, command: &str) -> Result<String> {
+        crate::output_of(&mut self.command(&format!("{command} --help"))?)
+    }
+
     /// Prepares a command. Its first word is the name of a program.
     pub fn command(&self, line: &str) -> Result<Command> {
         let mut words = line.split_whitespace();

@@ -1,4 +1,4 @@
-//! Replaces the nodes one by one, as "Take a copy out of service" in `docs/operate/operations.md` says.
+//! Replaces the nodes one by one, as "Drain a node" in `docs/operate/operations.md` says.
 
 use std::path::Path;
 use std::time::Duration;
