@@ -18,7 +18,7 @@ pub struct Wanted {
     /// majority of them stops at the same time.
     #[arg(long)]
     without_disks: bool,
-    /// The memory limit of each pod. The volume size and an agent's maximum queue size are derived from it.
+    /// The memory limit of each pod, at least 256MiB. The volume size and an agent's maximum queue size follow from it.
     #[arg(long = "memory", value_name = "N", default_value = "1GiB", value_parser = memory_mib)]
     memory_mib: u64,
 }

@@ -125,7 +125,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 fn main() -> ExitCode {
     let program = Program {
         name: "bank",
-        about: "Accounts and transfers in a SQLite database that several copies of this program keep together",
+        about: "Accounts and transfers in a SQLite database that several nodes keep together",
         first_steps: "bank --help    every option of one node\n",
     };
     slimcluster_options::run(program, serve)

@@ -83,7 +83,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 fn main() -> ExitCode {
     let program = Program {
         name: "cache",
-        about: "Prices in a local cache, which the other copies of this program keep fresh",
+        about: "Prices in a local cache, which the other nodes keep fresh",
         first_steps: "slimcluster dev -- cache    three nodes\ncache --help                every option of one node\n",
     };
     slimcluster_options::run(program, serve)

@@ -18,7 +18,7 @@ use slimcluster_options::Program;
 
 pub const PROGRAM: Program = Program {
     name: "counter",
-    about: "A counter that several copies of this program keep together",
+    about: "A counter that several nodes keep together",
     first_steps: "\
 counter demo            start three nodes here, kill their leader, see that nothing is lost
 counter demo --keep     the same, and leave them running for you to try

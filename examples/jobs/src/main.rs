@@ -116,7 +116,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 fn main() -> ExitCode {
     let program = Program {
         name: "jobs",
-        about: "A shop whose background jobs run once, however many copies of this program run",
+        about: "A shop whose background jobs run once, however many nodes run",
         first_steps: "jobs --help    every option of one node\n",
     };
     slimcluster_options::run(program, serve)

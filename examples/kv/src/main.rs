@@ -134,7 +134,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 fn main() -> ExitCode {
     let program = Program {
         name: "kv",
-        about: "A key-value store that several copies of this program keep together",
+        about: "A key-value store that several nodes keep together",
         first_steps: "kv --help    every option of one node\n",
     };
     slimcluster_options::run(program, serve)

@@ -115,7 +115,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 fn main() -> ExitCode {
     let program = Program {
         name: "rooms",
-        about: "Chat rooms, each of which lives on one copy of this program",
+        about: "Chat rooms, each of which lives on one node",
         first_steps: "slimcluster dev -- rooms    three nodes\nrooms --help                every option of one node\n",
     };
     slimcluster_options::run(program, serve)

@@ -98,7 +98,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 fn main() -> ExitCode {
     let program = Program {
         name: "sql",
-        about: "A SQLite database that several copies of this program keep together",
+        about: "A SQLite database that several nodes keep together",
         first_steps: "sql --help    every option of one node\n",
     };
     slimcluster_options::run(program, serve)

@@ -17,7 +17,7 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
 }
 
 fn main() -> std::process::ExitCode {
-    let about = "Delivers webhooks and keeps their history, however many copies of this program run";
+    let about = "Delivers webhooks and keeps their history, however many nodes run";
     let first_steps = "webhooks --help    every option of one node\n";
     slimcluster_options::run(Program { name: "webhooks", about, first_steps }, serve)
 }

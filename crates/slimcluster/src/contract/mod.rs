@@ -17,70 +17,7 @@
 //!
 //! There are no tests for speed or power loss. The faults in [`storage::Fault`] only come close to a power loss.
 //!
-//! # A transport that prints the size of each datagram
-//!
-//! ```
-//! use std::{io, net::SocketAddr, task::{Context, Poll}};
-//! use slimcluster::{IpTransport, StartError, discovery::BoxFuture};
-//! use slimcluster::transport::{BindOptions, DatagramSocket, Endpoint, Transport};
-//!
-//! struct Printed(IpTransport);
-//! struct PrintedSocket(Box<dyn DatagramSocket>);
-//!
-//! impl Transport for Printed {
-//!     fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
-//!         Box::pin(async move {
-//!             let endpoint = Transport::bind(&self.0, options).await?;
-//!             Ok(Endpoint { datagrams: Box::new(PrintedSocket(endpoint.datagrams)), ..endpoint })
-//!         })
-//!     }
-//! }
-//! impl DatagramSocket for PrintedSocket {
-//!     fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>> {
-//!         self.0.poll_receive(cx, buffer)
-//!     }
-//!     fn try_send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-//!         println!("{} bytes to {to}", bytes.len());
-//!         self.0.try_send(bytes, to)
-//!     }
-//! }
-//! slimcluster::contract::transport_tests!(|_| Printed(IpTransport::port(0)));
-//! ```
-//!
-//! # A storage that prints the time of each write
-//!
-//! ```
-//! use slimcluster::{Durability, Wal, storage::*};
-//!
-//! struct Timed(Wal);
-//! struct TimedWriter(Box<dyn StorageWriter>);
-//!
-//! impl Storage for Timed {
-//!     fn open(&self, options: &OpenOptions) -> Result<Opened, StorageError> {
-//!         let opened = self.0.open(options)?;
-//!         Ok(Opened { writer: Box::new(TimedWriter(opened.writer)), ..opened })
-//!     }
-//!     fn durability(&self) -> Durability { self.0.durability() }
-//!     fn describe(&self) -> String { self.0.describe() }
-//!     fn wal_directory(&self) -> Option<&std::path::Path> { self.0.wal_directory() }
-//! }
-//! impl StorageWriter for TimedWriter {
-//!     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
-//!         let begin = std::time::Instant::now();
-//!         self.0.write(batch).inspect(|()| println!("{} writes in {:?}", batch.len(), begin.elapsed()))
-//!     }
-//!     fn prepare(&mut self) -> Result<(), StorageError> { self.0.prepare() }
-//!     fn needs_idle(&self) -> bool { self.0.needs_idle() }
-//!     fn idle(&mut self) -> Result<(), StorageError> { self.0.idle() }
-//!     fn full(&self) -> Option<String> { self.0.full() }
-//!     fn stored(&self) -> Stored { self.0.stored() }
-//!     fn keep_snapshot(&mut self, at: &Baseline) -> Result<(), StorageError> { self.0.keep_snapshot(at) }
-//!     fn free_log(&mut self, until: &Baseline) -> Result<bool, StorageError> { self.0.free_log(until) }
-//!     fn remember_peers(&mut self, peers: &[KnownPeer]) -> Result<(), StorageError> { self.0.remember_peers(peers) }
-//!     fn give_up_damaged(&mut self) -> Result<(), StorageError> { self.0.give_up_damaged() }
-//! }
-//! slimcluster::contract::storage_tests!(durable: Timed(Wal::at(tempfile::tempdir().unwrap().path())));
-//! ```
+//! The page "Plug-ins" of the book has a whole transport and a whole storage, with their tests.
 
 mod macros;
 

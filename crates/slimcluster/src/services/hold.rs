@@ -53,7 +53,8 @@ impl Hold {
     }
 
     /// A number that is higher than those of all earlier holders. A system that remembers the highest number can refuse
-    /// an earlier holder that does not know yet that it has lost its hold.
+    /// an earlier holder that does not know yet that it has lost its hold. Holders of a semaphore that get their
+    /// permits at the same moment may share a number.
     pub fn fencing_token(&self) -> u64 {
         self.grant.token().0
     }
