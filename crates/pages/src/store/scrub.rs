@@ -113,3 +113,24 @@ pub(super) fn write_back(version: &Version) -> Result<(), DiskError> {
     // Half a copy would hide the loss from the next upkeep.
     copy().inspect_err(|_| drop(folder.remove(MAIN_FILE)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StdFolder;
+
+    #[test]
+    fn the_next_pass_begins_after_a_pause_and_finds_new_damage() {
+        // With its head and its length, each record is the work of exactly one upkeep.
+        let value = "x".repeat(RECORD_BYTES as usize - 19);
+        for damaged in 0..3 {
+            let folder = tempfile::tempdir().unwrap();
+            let mut records = RecordWriter::new(StdFolder::open(folder.path()).unwrap().create(MANIFEST).unwrap());
+            (0..3).for_each(|_| records.append(&value).unwrap());
+            (0..3).for_each(|_| records.scrub(false).unwrap());
+            records.file.write(damaged * RECORD_BYTES + 100, b"y").unwrap();
+            let found_in = (0..100).find(|_| records.scrub(false).is_err());
+            assert_eq!(found_in, Some(PASS_BYTES / RECORD_BYTES + damaged));
+        }
+    }
+}
