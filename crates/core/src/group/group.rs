@@ -10,6 +10,7 @@ use super::commands::{self, FirstCommands, Origin, Proposals, ReceivedForwards, 
 use super::configuration::{self, Changes, Departure};
 use super::leadership::{Abdication, LeadershipTransfers, Tenures, TransferStep};
 use super::odd_nodes::OddNodes;
+use super::questions::Reader;
 use super::readiness;
 use super::reads::Reads;
 use super::snapshots::{Healing, KeptSnapshots, SnapshotReceiver, SnapshotSender};
@@ -166,7 +167,7 @@ impl Group {
     pub(crate) fn read(&mut self, cx: &mut Context, request: RequestId, by_lease: bool) {
         match self.refusal_unless_full(cx) {
             Some(refused) => cx.output(Output::ReadReady { request, index: Err(refused) }),
-            None => self.reads.read(cx.now(), request, by_lease),
+            None => self.reads.read(cx.now(), Reader::Application(request), by_lease),
         }
     }
 
@@ -435,6 +436,7 @@ impl Group {
 
     /// Returns true if it was time for that. Then the node must take the departures, and call [`Group::reconcile`].
     pub(crate) fn follow_up_changes(&mut self, cx: &mut Context) -> bool {
+        self.changes.begin_reads(cx.now(), &mut self.reads);
         self.changes.follow_up(cx, &mut self.state, &mut self.transfers)
     }
 
@@ -535,6 +537,9 @@ impl Group {
             self.on_outcomes(cx, origin, outcomes);
         }
         self.reads.flush(cx.outbox_mut());
+        while let Some((request, index)) = self.reads.poll_answer_for_change() {
+            self.changes.on_read(cx.now(), request, index);
+        }
         has_commands
     }
 

@@ -21,6 +21,14 @@ const QUESTIONS_PER_ROUND: u32 = 8;
 const DISTANCE_MIN: Duration = Duration::from_micros(500);
 const OPEN_MAX: usize = 2 * QUESTIONS_PER_ROUND as usize;
 
+/// The part that waits for a read index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reader {
+    Application(RequestId),
+    /// An operator's request for another configuration or leader.
+    Change(RequestId),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Questions {
     /// The oldest read first.
@@ -35,7 +43,7 @@ pub(super) struct Questions {
 
 #[derive(Debug)]
 struct Waiting {
-    request: RequestId,
+    reader: Reader,
     deadline: Instant,
     /// The first question that included this read. An answer to this or any later question confirms the read.
     asked_as: Option<u64>,
@@ -51,8 +59,8 @@ impl Questions {
     }
 
     /// Deadlines must not fall.
-    pub(super) fn push(&mut self, request: RequestId, deadline: Instant) {
-        self.waiting.push_back(Waiting { request, deadline, asked_as: None });
+    pub(super) fn push(&mut self, reader: Reader, deadline: Instant) {
+        self.waiting.push_back(Waiting { reader, deadline, asked_as: None });
     }
 
     /// Returns whether a question is due. It then has this `id`.
@@ -70,7 +78,7 @@ impl Questions {
     }
 
     /// Returns the reads that the answer to question `id` confirms.
-    pub(super) fn answered(&mut self, now: Instant, id: u64) -> impl Iterator<Item = RequestId> {
+    pub(super) fn answered(&mut self, now: Instant, id: u64) -> impl Iterator<Item = Reader> {
         if let Some(place) = self.open.iter().position(|(open, _)| *open == id) {
             self.round = now.since(self.open[place].1);
             self.open.drain(..=place);
@@ -84,7 +92,7 @@ impl Questions {
     }
 
     /// Returns the reads whose time is over.
-    pub(super) fn handle_timeout(&mut self, now: Instant) -> impl Iterator<Item = RequestId> {
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> impl Iterator<Item = Reader> {
         self.advance(now);
         self.take_while(move |waiting| waiting.deadline <= now)
     }
@@ -95,7 +103,7 @@ impl Questions {
         Some(self.open.back().map_or(deadline, |(_, asked)| deadline.min(*asked + wait)))
     }
 
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = RequestId> {
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Reader> {
         self.take_while(|_| true)
     }
 
@@ -116,9 +124,9 @@ impl Questions {
         (self.round / QUESTIONS_PER_ROUND).clamp(DISTANCE_MIN, REPEAT_AFTER)
     }
 
-    fn take_while(&mut self, is_done: impl Fn(&Waiting) -> bool) -> impl Iterator<Item = RequestId> {
+    fn take_while(&mut self, is_done: impl Fn(&Waiting) -> bool) -> impl Iterator<Item = Reader> {
         let count = self.waiting.partition_point(is_done);
-        self.waiting.drain(..count).map(|waiting| waiting.request)
+        self.waiting.drain(..count).map(|waiting| waiting.reader)
     }
 }
 
@@ -132,12 +140,15 @@ mod tests {
 
     /// The read and its question get the time as their id.
     fn read(questions: &mut Questions, millis: u64) -> bool {
-        questions.push(RequestId(millis), at(millis + 3_000));
+        questions.push(Reader::Application(RequestId(millis)), at(millis + 3_000));
         questions.ask(at(millis), millis)
     }
 
     fn answer(questions: &mut Questions, millis: u64, id: u64) -> Vec<u64> {
-        questions.answered(at(millis), id).map(|request| request.0).collect()
+        questions
+            .answered(at(millis), id)
+            .map(|(Reader::Application(request) | Reader::Change(request))| request.0)
+            .collect()
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::questions::Questions;
+use super::questions::{Questions, Reader};
 use super::state::State;
 use crate::context::Context;
 use crate::io::{Lane, Output, Refused, RequestId};
@@ -31,7 +31,24 @@ pub(super) struct Reads {
     /// As leader: the reads that Raft is confirming, with their askers and the ids of their questions.
     confirming: BTreeMap<u64, (NodeId, u64)>,
     last_confirming: u64,
+    answers: Answers,
+}
+
+/// The results that their readers have not taken yet.
+#[derive(Debug, Default)]
+struct Answers {
     outputs: VecDeque<Output>,
+    /// The index is `None` if the read has failed.
+    for_changes: Vec<(RequestId, Option<Index>)>,
+}
+
+impl Answers {
+    fn push(&mut self, reader: Reader, index: Result<Index, Refused>) {
+        match reader {
+            Reader::Application(request) => self.outputs.push_back(Output::ReadReady { request, index }),
+            Reader::Change(request) => self.for_changes.push((request, index.ok())),
+        }
+    }
 }
 
 impl Reads {
@@ -43,21 +60,24 @@ impl Reads {
             questions: Default::default(),
             confirming: BTreeMap::new(),
             last_confirming: 0,
-            outputs: VecDeque::new(),
+            answers: Answers::default(),
         }
     }
 
     /// Moves the answers to the end of `outbox`.
     pub(super) fn flush(&mut self, outbox: &mut Outbox) {
-        outbox.append(&mut self.outputs);
+        outbox.append(&mut self.answers.outputs);
     }
 
-    pub(super) fn read(&mut self, now: Instant, request: RequestId, by_lease: bool) {
+    pub(super) fn poll_answer_for_change(&mut self) -> Option<(RequestId, Option<Index>)> {
+        self.answers.for_changes.pop()
+    }
+
+    pub(super) fn read(&mut self, now: Instant, reader: Reader, by_lease: bool) {
         if self.waiting() >= WAITING_MAX {
-            self.outputs.push_back(Output::ReadReady { request, index: Err(Refused::Overloaded) });
-            return;
+            return self.answers.push(reader, Err(Refused::Overloaded));
         }
-        self.questions[usize::from(by_lease)].push(request, now + self.leader_wait);
+        self.questions[usize::from(by_lease)].push(reader, now + self.leader_wait);
     }
 
     /// Sends the questions that are due. Returns false if there are none.
@@ -84,7 +104,7 @@ impl Reads {
         // Without an index, the reads wait. The question is repeated later, or immediately when the leader changes.
         let Some(index) = index.filter(|_| !mutant!(ReadAnswersIgnored)) else { return };
         let confirmed = self.questions[(id % 2) as usize].answered(now, id);
-        self.outputs.extend(confirmed.map(|request| Output::ReadReady { request, index: Ok(index) }));
+        confirmed.for_each(|reader| self.answers.push(reader, Ok(index)));
     }
 
     /// The leader changed or cannot be reached, so the questions must be asked again.
@@ -150,7 +170,7 @@ impl Reads {
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         let late = self.questions.iter_mut().flat_map(|questions| questions.handle_timeout(now));
-        self.outputs.extend(late.map(|request| Output::ReadReady { request, index: Err(Refused::NoLeader) }));
+        late.for_each(|reader| self.answers.push(reader, Err(Refused::NoLeader)));
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
@@ -159,7 +179,7 @@ impl Reads {
 
     pub(super) fn shut_down(&mut self, reason: &Refused) {
         let waiting = self.questions.iter_mut().flat_map(Questions::drain);
-        self.outputs.extend(waiting.map(|request| Output::ReadReady { request, index: Err(reason.clone()) }));
+        waiting.for_each(|reader| self.answers.push(reader, Err(reason.clone())));
         self.confirming.clear();
     }
 

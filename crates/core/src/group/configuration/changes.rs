@@ -11,14 +11,16 @@ use super::survey::view;
 use super::view::View;
 use crate::context::Context;
 use crate::group::leadership::LeadershipTransfers;
+use crate::group::questions::Reader;
 use crate::group::readiness::missing_voters;
+use crate::group::reads::Reads;
 use crate::group::state::{ASK_AGAIN, State};
 use crate::io::{Lane, Output, RequestId, Unchanged};
 use crate::peers::message::{Change, ChangeRefusal, PROTOCOL_OF_CHOICE, PeerMessage};
 use crate::raft::{Configuration, Raft};
 use crate::situations::{Situation, sometimes_if};
 use crate::time::earliest;
-use crate::{Instant, NodeId};
+use crate::{Index, Instant, NodeId};
 
 /// How often the leader looks for a change to make, and a node whether its request is fulfilled.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -62,6 +64,19 @@ struct PendingChange {
     until: Instant,
     /// Why the leader has refused the latest request. After a request without an answer, the outcome is unknown.
     reason: Option<String>,
+    read: ReadIndex,
+}
+
+/// An operator's request begins with a linearizable read, because the log of this node may be outdated.
+///
+/// For example, a node that has just joined replays old configurations, and one of them lacks the node that the
+/// operator wants to remove. If it reported that as success, the operator would wipe a voter that is still needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadIndex {
+    Unasked,
+    Asked,
+    /// The leader had committed this index when the request arrived.
+    Known(Index),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +90,18 @@ enum Purpose {
 }
 
 impl PendingChange {
+    fn is_fulfilled(&self, cx: &Context, state: &State) -> bool {
+        let is_up_to_date = match (self.purpose, self.read) {
+            (Purpose::Answer(_), ReadIndex::Known(index)) => {
+                state.raft.as_ref().is_some_and(|raft| raft.commit_index() >= index)
+            }
+            (Purpose::Answer(_), _) => false,
+            // These requests begin on a node that is in the configuration, and concern only that node.
+            (Purpose::Leave(_) | Purpose::Stop, _) => true,
+        };
+        is_up_to_date && is_fulfilled(cx, state, &self.change)
+    }
+
     fn unanswered(&self, reason: String) -> Unchanged {
         if self.asked.is_some() { Unchanged::Unknown(reason) } else { Unchanged::Unavailable(reason) }
     }
@@ -130,6 +157,25 @@ impl Changes {
         earliest([look, self.roll_calls.poll_timeout(cx, state.raft.as_ref())])
     }
 
+    /// Begins the read of each request that has none. A read fails if there is no leader for some time.
+    pub(in crate::group) fn begin_reads(&mut self, now: Instant, reads: &mut Reads) {
+        for pending in self.pending.iter_mut().filter(|pending| pending.read == ReadIndex::Unasked) {
+            if let Purpose::Answer(request) = pending.purpose {
+                pending.read = ReadIndex::Asked;
+                reads.read(now, Reader::Change(request), false);
+            }
+        }
+    }
+
+    pub(crate) fn on_read(&mut self, now: Instant, request: RequestId, index: Option<Index>) {
+        let mut asked = self.pending.iter_mut().filter(|pending| pending.read == ReadIndex::Asked);
+        let Some(pending) = asked.find(|pending| pending.purpose == Purpose::Answer(request)) else { return };
+        pending.read = index.map_or(ReadIndex::Unasked, ReadIndex::Known);
+        if index.is_some() {
+            self.next_look = Some(now);
+        }
+    }
+
     /// Repeats or ends the open requests. Returns false if it is not time for that. Otherwise [`Changes::reconcile`]
     /// must follow.
     pub(crate) fn follow_up(
@@ -167,7 +213,7 @@ impl Changes {
         let Some(raft) = &state.raft else {
             return Some(Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
         };
-        if is_fulfilled(cx, state, &pending.change) {
+        if pending.is_fulfilled(cx, state) {
             return Some(Ok(()));
         }
         let is_stop = pending.purpose == Purpose::Stop;
@@ -223,13 +269,14 @@ impl Changes {
     pub(crate) fn shut_down(&mut self, cx: &mut Context, state: &State) {
         for pending in std::mem::take(&mut self.pending) {
             let unanswered = || pending.unanswered("this node is stopping".to_owned());
-            let result = if is_fulfilled(cx, state, &pending.change) { Ok(()) } else { Err(unanswered()) };
+            let result = if pending.is_fulfilled(cx, state) { Ok(()) } else { Err(unanswered()) };
             self.end(cx, &pending, result);
         }
     }
 
     fn add(&mut self, now: Instant, change: Change, purpose: Purpose, patience: Duration) {
-        self.pending.push(PendingChange { change, purpose, asked: None, until: now + patience, reason: None });
+        let (until, read) = (now + patience, ReadIndex::Unasked);
+        self.pending.push(PendingChange { change, purpose, asked: None, until, reason: None, read });
         self.next_look = Some(now);
     }
 

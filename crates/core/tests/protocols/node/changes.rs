@@ -111,3 +111,19 @@ fn a_node_that_could_not_leave_repeats_that_it_stays() {
     assert!(host.node.status().leader.is_some() && !host.node.is_stopping());
     assert!(repeats_that_it_stays(&mut host));
 }
+
+/// A node that is cut off cannot know whether the others have added the node, or changed the voters or the leader.
+#[test]
+fn an_outdated_log_fulfils_no_request() {
+    for change in [Change::Remove(NodeId(9)), Change::KeepVoters(3), Change::Lead(NodeId(1))] {
+        for is_cut_off in [false, true] {
+            let mut host = settled();
+            if is_cut_off {
+                host.agrees_on = None;
+            }
+            host.turn([Input::Change { request: RequestId(1), change: change.clone() }]);
+            host.wait(20 * SECOND);
+            assert_eq!(host.changed, [!is_cut_off], "{change:?}");
+        }
+    }
+}

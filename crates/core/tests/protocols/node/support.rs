@@ -49,6 +49,8 @@ pub struct Host {
     pub messages: Vec<topics::Output>,
     /// The reads that were answered.
     pub answered: Vec<RequestId>,
+    /// Whether each ended request for a change has succeeded.
+    pub changed: Vec<bool>,
     accepted: u64,
     assemblers: BTreeMap<LinkId, Assembler>,
 }
@@ -114,6 +116,7 @@ impl Host {
             events: Vec::new(),
             messages: Vec::new(),
             answered: Vec::new(),
+            changed: Vec::new(),
             accepted: 0,
             assemblers: BTreeMap::new(),
         }
@@ -200,6 +203,7 @@ impl Host {
                 Output::Message(output) => self.messages.push(output),
                 Output::Event(event) => self.events.push(event),
                 Output::ReadReady { request, .. } => self.answered.push(request),
+                Output::Changed { result, .. } => self.changed.push(result.is_ok()),
                 _ => {}
             }
         }
