@@ -7,7 +7,7 @@ use slimcluster_core::Instant;
 use slimcluster_core::health::SqlWrites;
 
 use crate::answer::{Answer, lock};
-use crate::store::{BlockCache, Checkpoints, Pin, Version, Versions};
+use crate::store::{BlockCache, CacheCounts, Checkpoints, Pin, Version, Versions};
 use crate::writers::{LockId, Tip, Verdict, Writers};
 use crate::{Command, CommitId, File, Limits, PageError, WriterId};
 
@@ -44,6 +44,7 @@ pub struct Pages {
     transaction_bytes_max: AtomicU64,
     pub(crate) versions: Versions,
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) cache_counts: Arc<CacheCounts>,
     /// A new version appears only under this lock, so that the pending commits always fit the current version.
     writers: Mutex<Writers>,
 }
@@ -73,6 +74,7 @@ impl Pages {
             transaction_bytes_max: limits.transaction_bytes_max.into(),
             versions: Versions::default(),
             checkpoints: Checkpoints::default(),
+            cache_counts: Arc::default(),
             writers,
         })
     }
@@ -139,6 +141,23 @@ impl Pages {
     /// The last commit that a new reader would see.
     pub fn head(&self) -> Result<CommitId, PageError> {
         Ok(self.versions.current()?.position.ledger.head)
+    }
+
+    /// Copies the beginning of the current version, and returns its last commit. This never waits for a disk, so it
+    /// returns `None` if the first block is not in memory.
+    pub fn peek(&self, start: &mut [u8]) -> Option<CommitId> {
+        let version = self.versions.current().ok()?;
+        version.peek(start).map(|()| version.position.ledger.head)
+    }
+
+    /// The reads that the [`BlockCache`] has answered.
+    pub fn cache_hits(&self) -> u64 {
+        self.cache_counts.hits.load(Ordering::Relaxed)
+    }
+
+    /// The reads that went to the main file, because the [`BlockCache`] lacked their block.
+    pub fn cache_misses(&self) -> u64 {
+        self.cache_counts.misses.load(Ordering::Relaxed)
     }
 
     /// A file without a name. `scratch.rs` has the rule for its place.

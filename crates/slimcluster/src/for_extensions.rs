@@ -1,13 +1,27 @@
 //! The questions that only an extension asks its node.
 
-use crate::Cluster;
+use std::sync::Arc;
+
+use crate::memory::{Limits, cache_size};
+use crate::{Cluster, ElasticCache};
 
 /// # For extensions: the resources of the node
 impl Cluster {
     /// The [memory limit](crate::ClusterBuilder::memory_limit) in bytes that this node was given or has found. An
     /// extension sizes its caches by it.
     pub fn memory_limit(&self) -> Option<u64> {
-        self.shared().memory.usage().map(|usage| usage.limit.saturating_sub(usage.unusable))
+        self.shared().memory.usage().map(|usage| usage.usable())
+    }
+
+    /// The size of the cache for SQL databases: the [setting](crate::ClusterBuilder::sql_cache), or its default.
+    pub fn sql_cache_bytes(&self) -> u64 {
+        cache_size(self.shared().settings.sql_cache, self.memory_limit(), Limits::of_system())
+    }
+
+    /// Lets the node shrink this cache before it warns of low memory or refuses data, and lets it grow again
+    /// afterwards. The node does not keep the cache alive. A repeated call changes nothing.
+    pub fn add_cache(&self, cache: &Arc<dyn ElasticCache>) {
+        self.shared().memory.add_cache(cache);
     }
 
     /// The absolute path of the data directory. `None` if the storage has none, like [`Memory`](crate::Memory).

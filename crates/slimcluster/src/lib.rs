@@ -160,6 +160,7 @@ pub use events::{Event, EventKind, Events};
 pub use export::Export;
 pub use extension::Extension;
 pub use extension_error::ExtensionError;
+pub use memory::ElasticCache;
 pub use replicated::{Emitted, EventError, EventPosition, Found, Replicated, Subscriber};
 pub use serialization::{Json, Protobuf, Serialization};
 pub use services::{

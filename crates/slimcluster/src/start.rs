@@ -49,6 +49,7 @@ impl Cluster {
     /// | `SLIMCLUSTER_PROBE_INTERVAL`, `SLIMCLUSTER_PROBE_TIMEOUT`, `SLIMCLUSTER_SUSPICION_MULT` | the timing of SWIM |
     /// | `SLIMCLUSTER_SNAPSHOT_BYTES` | the state is saved after this much log, such as `64MiB` |
     /// | `SLIMCLUSTER_MEMORY_LIMIT` | the memory of this process, such as `2GiB`. Default: the limit of its container |
+    /// | `SLIMCLUSTER_SQL_CACHE` | the cache of all SQL databases, such as `1GiB`. Default: an eighth of the memory |
     /// | `SLIMCLUSTER_REPLACE_AFTER` | another node takes the place of a voter after this much silence, such as `60s` |
     /// | `SLIMCLUSTER_LEASES` | allows lease reads, if no clock drifts by more than this share, such as 0.1 |
     ///

@@ -6,19 +6,45 @@
 //! Each block has exactly one slot, and neighbouring blocks have neighbouring slots. So a file that fits has no
 //! conflicts, and readers of different blocks share no lock. A list by recent use would need one lock for all.
 //!
+//! When memory is short, the host lets the cache fill only some of its slots. A new block then evicts another one by the
+//! CLOCK algorithm: the oldest block goes, unless it was read again since its last turn. Only a miss takes the lock of
+//! that list, and never while it holds a slot.
+//!
 //! The cache needs no versions. No reader takes a block from the main file while a checkpoint overwrites it: a newer
 //! reader finds it in a layer, and an older one has its own copy (invariant 2 of the store).
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use crate::answer::lock;
 use crate::block::Block;
 
+/// The slots themselves are allocated in groups of this many, so that a large cache costs nothing until it fills.
+const SLOTS_PER_GROUP: usize = 1_024;
+const ENTRY_BYTES: u64 = size_of::<CachedBlock>() as u64;
+
+type Slot = Mutex<Option<Entry>>;
+
 /// Any number of files can share one cache. A slot takes its memory when it gets its first block.
 pub struct BlockCache {
-    slots: Box<[Mutex<Option<Entry>>]>,
+    groups: Box<[OnceLock<Box<[Slot]>>]>,
+    slot_count: usize,
+    clock: Mutex<Clock>,
     opened: AtomicU64,
+}
+
+struct Clock {
+    /// The slots that have a block. The next one to be evicted comes first.
+    filled: VecDeque<usize>,
+    filled_max: usize,
+}
+
+/// The reads of one file since the start of the process.
+#[derive(Default)]
+pub(crate) struct CacheCounts {
+    pub hits: AtomicU64,
+    pub misses: AtomicU64,
 }
 
 struct Entry {
@@ -40,19 +66,67 @@ pub struct CachedBlock {
 
 impl BlockCache {
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        let slots = (0..(bytes_max / size_of::<CachedBlock>()).max(1)).map(|_| Mutex::default()).collect();
-        Arc::new(BlockCache { slots, opened: AtomicU64::new(0) })
+        let slot_count = (bytes_max / size_of::<CachedBlock>()).max(1);
+        let groups = (0..slot_count.div_ceil(SLOTS_PER_GROUP)).map(|_| OnceLock::new()).collect();
+        let clock = Mutex::new(Clock { filled: VecDeque::new(), filled_max: slot_count });
+        Arc::new(BlockCache { groups, slot_count, clock, opened: AtomicU64::new(0) })
+    }
+
+    /// The memory of the cached blocks.
+    pub fn bytes(&self) -> u64 {
+        lock(&self.clock).filled.len() as u64 * ENTRY_BYTES
+    }
+
+    /// Evicts blocks until the cache has at most this size, and keeps it there. It never exceeds its first size.
+    pub fn set_bytes_max(&self, bytes: u64) {
+        lock(&self.clock).filled_max = usize::try_from(bytes / ENTRY_BYTES).unwrap_or(usize::MAX);
+        // Readers that miss can take the lock between two steps.
+        while self.evict_excess(&mut lock(&self.clock)) {}
     }
 
     /// Each opening of a file has its own blocks, because an image may have replaced the file in between.
-    pub(super) fn open(self: Arc<Self>) -> CachedFile {
-        CachedFile { id: self.opened.fetch_add(1, Ordering::Relaxed), cache: self }
+    pub(super) fn open(self: Arc<Self>, counts: Arc<CacheCounts>) -> CachedFile {
+        CachedFile { id: self.opened.fetch_add(1, Ordering::Relaxed), cache: self, counts }
+    }
+
+    fn on_filled(&self, index: usize) {
+        let mut clock = lock(&self.clock);
+        clock.filled.push_back(index);
+        self.evict_excess(&mut clock);
+    }
+
+    /// Evicts one block if there are too many. Returns whether it has.
+    fn evict_excess(&self, Clock { filled, filled_max }: &mut Clock) -> bool {
+        // Busy readers could otherwise mark the blocks again for ever.
+        let mut second_chances = filled.len();
+        while filled.len() > *filled_max
+            && let Some(index) = filled.pop_front()
+        {
+            match &mut *self.slot(index) {
+                Some(entry) if entry.is_reused && second_chances > 0 => {
+                    entry.is_reused = false;
+                    second_chances -= 1;
+                    filled.push_back(index);
+                }
+                slot => {
+                    *slot = None;
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    fn slot(&self, index: usize) -> MutexGuard<'_, Option<Entry>> {
+        let new_group = || (0..SLOTS_PER_GROUP.min(self.slot_count)).map(|_| Slot::default()).collect();
+        lock(&self.groups[index / SLOTS_PER_GROUP].get_or_init(new_group)[index % SLOTS_PER_GROUP])
     }
 }
 
 pub(super) struct CachedFile {
     cache: Arc<BlockCache>,
     id: u64,
+    counts: Arc<CacheCounts>,
 }
 
 impl CachedFile {
@@ -60,21 +134,26 @@ impl CachedFile {
         let mut slot = self.slot(number);
         let entry = slot.as_mut().filter(|entry| entry.key == (self.id, number))?;
         entry.is_reused = true;
+        self.counts.hits.fetch_add(1, Ordering::Relaxed);
         Some(Arc::clone(&entry.cached))
     }
 
     /// The block was just read from the file, and verified.
     pub fn offer(&self, number: u32, block: &Block) {
+        self.counts.misses.fetch_add(1, Ordering::Relaxed);
         let key = (self.id, number);
-        match &mut *self.slot(number) {
+        let mut slot = self.slot(number);
+        match &mut *slot {
             Some(entry) if entry.is_reused => entry.is_reused = false,
             Some(entry) => {
                 entry.key = key;
                 Arc::make_mut(&mut entry.cached).bytes = *block;
             }
-            empty => {
+            None => {
                 let cached = Arc::new(CachedBlock { bytes: *block, margin: [0; 256] });
-                *empty = Some(Entry { key, is_reused: false, cached });
+                *slot = Some(Entry { key, is_reused: false, cached });
+                drop(slot);
+                self.cache.on_filled(self.index(number));
             }
         }
     }
@@ -88,10 +167,14 @@ impl CachedFile {
     }
 
     fn slot(&self, number: u32) -> MutexGuard<'_, Option<Entry>> {
-        let slots = &self.cache.slots;
+        self.cache.slot(self.index(number))
+    }
+
+    fn index(&self, number: u32) -> usize {
+        let count = self.cache.slot_count as u64;
         // Steps of the golden ratio spread the beginnings of the files evenly, however many there are.
-        let first = self.id * (slots.len() as u64 * 618 / 1_000);
-        lock(&slots[((first + u64::from(number)) % slots.len() as u64) as usize])
+        let first = self.id * (count * 618 / 1_000);
+        ((first + u64::from(number)) % count) as usize
     }
 }
 
@@ -106,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_block_that_is_read_again_survives_one_conflict() {
-        let file = BlockCache::new(2 * size_of::<CachedBlock>()).open();
+        let file = BlockCache::new(2 * size_of::<CachedBlock>()).open(Arc::default());
         let offer = |number: u32| file.offer(number, &[number as u8; BLOCK_BYTES]);
         (0..2).for_each(offer);
         assert_eq!(first_byte(&file, 0), Some(0));
@@ -115,9 +198,28 @@ mod tests {
     }
 
     #[test]
+    fn a_shrunk_cache_keeps_the_blocks_in_use_and_can_grow_again() {
+        let cache = BlockCache::new(3_000 * size_of::<CachedBlock>());
+        let file = Arc::clone(&cache).open(Arc::default());
+        let offer = |number: u32| file.offer(number, &[number as u8; BLOCK_BYTES]);
+        (0..3_000).for_each(offer);
+        assert_eq!(first_byte(&file, 1), Some(1));
+        cache.set_bytes_max(2 * ENTRY_BYTES);
+        assert_eq!((cache.bytes(), first_byte(&file, 1)), (2 * ENTRY_BYTES, Some(1)));
+        offer(7);
+        assert_eq!([1, 7, 2_999].map(|number| first_byte(&file, number)), [Some(1), Some(7), None]);
+        cache.set_bytes_max(0);
+        offer(8);
+        assert_eq!((cache.bytes(), first_byte(&file, 8)), (0, None));
+        cache.set_bytes_max(u64::MAX);
+        (0..6_000).for_each(offer);
+        assert_eq!(cache.bytes(), 3_000 * ENTRY_BYTES);
+    }
+
+    #[test]
     fn files_that_share_a_slot_never_see_each_other() {
         let cache = BlockCache::new(0);
-        let (first, second) = (Arc::clone(&cache).open(), cache.open());
+        let (first, second) = (Arc::clone(&cache).open(Arc::default()), cache.open(Arc::default()));
         first.offer(7, &[1; BLOCK_BYTES]);
         first.on_overwrite(7, &[2; BLOCK_BYTES]);
         second.on_overwrite(7, &[3; BLOCK_BYTES]);

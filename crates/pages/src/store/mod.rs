@@ -41,6 +41,7 @@ mod store;
 mod version;
 mod versions;
 
+pub(crate) use cache::CacheCounts;
 pub use cache::{BlockCache, CachedBlock};
 pub(crate) use checkpoint::Checkpoints;
 pub use draft::Draft;

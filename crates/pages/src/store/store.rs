@@ -5,7 +5,6 @@ use std::sync::Arc;
 use slimcluster_core::machine::disk::{Bookmark, DiskError, Image};
 use slimcluster_core::situations::{Situation, sometimes_if};
 
-use super::cache::BlockCache;
 use super::draft::Draft;
 use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};
 use super::image::{Exported, Summary};
@@ -215,7 +214,8 @@ impl Open {
         if !names.iter().any(|name| name == MANIFEST) {
             create(&**folder, &names)?;
         }
-        let mut version = manifest::load(folder, pages.host.cache().map(BlockCache::open))?;
+        let cache = pages.host.cache().map(|cache| cache.open(Arc::clone(&pages.cache_counts)));
+        let mut version = manifest::load(folder, cache)?;
         // Verifies the first block, which another program changes with any write.
         version.read(0, &mut { ZEROS })?;
         let mut last_file = names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0);

@@ -96,6 +96,15 @@ impl Version {
         if is_replaced || number >= self.count() { None } else { self.main.cache.as_ref()?.get(number) }
     }
 
+    /// Copies the beginning of the first block, if that needs no disk.
+    pub(crate) fn peek(&self, start: &mut [u8]) -> Option<()> {
+        match self.recent.get(&0) {
+            Some(recent) if self.count() > 0 => start.copy_from_slice(recent.get(..start.len())?),
+            _ => start.copy_from_slice(self.cached(0)?.bytes.get(..start.len())?),
+        }
+        Some(())
+    }
+
     /// Applies a patch to a file that had `count` blocks.
     pub(super) fn patch(&mut self, count: u32, bytes: &[u8]) -> Result<(), DiskError> {
         for patch in patch::parse(bytes).ok_or_else(|| DiskError::Damaged("a patch is malformed".to_owned()))? {

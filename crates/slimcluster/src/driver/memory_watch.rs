@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use slimcluster_core::Durability;
@@ -18,7 +18,7 @@ use super::shared::Shared;
 use crate::error::Refused;
 use crate::latest::Latest;
 use crate::log;
-use crate::memory::{Copies, Heap, Level, Limits, Usage};
+use crate::memory::{Copies, ElasticCache, Heap, Level, Limits, Usage, cache_budget};
 use crate::spawn::spawn_local;
 use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapshot};
 
@@ -28,6 +28,7 @@ pub(crate) struct MemoryState {
     usage: Latest<Option<Usage>>,
     own: Latest<Option<Arc<Problem>>>,
     of_voter: Latest<Option<Arc<Problem>>>,
+    caches: Mutex<Vec<Weak<dyn ElasticCache>>>,
 }
 
 impl MemoryState {
@@ -41,6 +42,25 @@ impl MemoryState {
             Some(full) if full.kind == ProblemKind::MemoryFull => Err(Refused::MemoryFull { reason: full.to_string() }),
             _ => Ok(()),
         }
+    }
+
+    pub fn add_cache(&self, cache: &Arc<dyn ElasticCache>) {
+        let (mut caches, new) = (self.caches.lock().unwrap_or_else(PoisonError::into_inner), Arc::downgrade(cache));
+        caches.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&new));
+        caches.push(new);
+    }
+
+    /// Gives each cache its budget, and returns whether that has freed memory. `usage` is `None` without a limit.
+    fn fit_caches(&self, usage: Option<&Usage>) -> bool {
+        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut has_freed = false;
+        for cache in caches.iter().filter_map(Weak::upgrade) {
+            let held = cache.bytes();
+            let budget = usage.map_or(u64::MAX, |usage| cache_budget(usage, held));
+            cache.set_bytes_max(budget);
+            has_freed |= budget < held;
+        }
+        has_freed
     }
 
     pub(super) fn add_problem(&self, problems: &mut Vec<Problem>) {
@@ -136,12 +156,18 @@ impl MemoryWatch {
             self.find_at = now + FIND_EVERY;
         }
         if self.limits.is_empty() {
+            self.shared.memory.fit_caches(None);
             self.publish(now, None);
             return FIND_EVERY;
         }
         let stored = *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner);
         // A measurement fails if the process has no descriptor left. The last one then stays in force.
-        let Some(usage) = self.measure(now, stored) else { return PAUSE_MAX };
+        let Some(mut usage) = self.measure(now, stored) else { return PAUSE_MAX };
+        if self.shared.memory.fit_caches(Some(&usage)) {
+            // The freed blocks count as used until the heap is trimmed, so the next look would shrink the caches again.
+            self.heap = Heap::trimmed();
+            usage = self.measure(now, stored).unwrap_or(usage);
+        }
         self.publish(now, Some(usage));
         if self.level < Level::Full {
             return Duration::from_micros(usage.room() / GROWTH_PER_MICROSECOND).clamp(PAUSE_MIN, PAUSE_MAX);

@@ -34,6 +34,13 @@ impl Limits {
         Limits(Cgroup::all(Path::new("/proc/self")).into_iter().map(Limit::Cgroup).chain(addresses).collect())
     }
 
+    /// The most memory that the system would give to this process, whatever the setting says.
+    pub fn of_system() -> Option<u64> {
+        let host = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| field(&text, "MemTotal:"));
+        let nearest = Limits::find(None).measure(Heap::default(), 0).map(|usage| usage.usable());
+        host.map(|kib| kib.saturating_mul(1024)).into_iter().chain(nearest).min()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -32,7 +32,7 @@ impl Usage {
         let slack = |level| if before >= level { self.margin() / 8 } else { 0 };
         match self.room() {
             room if room <= slack(Level::Full) => Level::Full,
-            room if room <= self.usable() / 5 + slack(Level::Low) => Level::Low,
+            room if room <= self.warning_room() + slack(Level::Low) => Level::Low,
             _ => Level::Fine,
         }
     }
@@ -45,15 +45,20 @@ impl Usage {
         free.saturating_sub(self.copies).saturating_sub(self.margin()).min(untouched)
     }
 
+    /// The room at which the node warns.
+    pub(super) fn warning_room(&self) -> u64 {
+        self.usable() / 5
+    }
+
     /// The room for commands that are under way when the refusal begins, and for reads and deletes.
-    fn margin(&self) -> u64 {
+    pub(super) fn margin(&self) -> u64 {
         // A program may fill its container with other things. To refuse its few keys would not help it.
         let by_state =
             if self.is_setting { u64::MAX } else { self.copies.saturating_mul(2).max(MARGIN_OF_SMALL_STATE) };
         (self.usable() / 5).min(by_state).clamp(MARGIN_MIN, MARGIN_MAX)
     }
 
-    fn usable(&self) -> u64 {
+    pub fn usable(&self) -> u64 {
         self.limit.saturating_sub(self.unusable)
     }
 }

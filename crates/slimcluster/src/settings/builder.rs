@@ -280,6 +280,16 @@ impl ClusterBuilder {
         self
     }
 
+    /// The size of the cache that all SQL databases of this process share, in bytes. Queries are fastest if it holds
+    /// the databases. It takes its memory as it fills, and shrinks when the process nears its memory limit.
+    ///
+    /// Default: the environment variable `SLIMCLUSTER_SQL_CACHE`, or an eighth of the
+    /// [memory limit](ClusterBuilder::memory_limit), or 64 MiB without one.
+    pub fn sql_cache(mut self, bytes: u64) -> Self {
+        self.settings.sql_cache = Some(bytes);
+        self
+    }
+
     /// Adds an [`Extension`]. Extensions take each step in the order of these calls.
     pub fn with(mut self, extension: impl Extension) -> Self {
         self.claims.names.extend(extension.variables());
@@ -389,6 +399,12 @@ impl ClusterBuilder {
                 Some(values::enough(bytes).map_err(|problem| StartError::option("memory_limit", bytes, problem))?)
             }
             None => environment::memory_limit()?,
+        };
+        settings.sql_cache = match settings.sql_cache {
+            Some(bytes) => {
+                Some(values::enough(bytes).map_err(|problem| StartError::option("sql_cache", bytes, problem))?)
+            }
+            None => environment::sql_cache()?,
         };
         settings.meta.consensus = settings.has_consensus();
         Ok((settings, plug_ins))
@@ -563,6 +579,7 @@ mod tests {
         for zone in ["", "a,b", &"x".repeat(65)] {
             assert!(problem(builder().zone(zone)).contains("is refused: give 1 to 64 bytes"), "{zone}");
         }
+        assert!(problem(builder().sql_cache(512)).contains("sql_cache \"512\" is refused: give at least"));
         assert!(problem(builder().memory_limit(512)).contains("memory_limit \"512\" is refused: give at least"));
         assert!(problem(builder().request_timeout(Duration::ZERO)).contains("request_timeout"));
         assert!(problem(builder().transport(IpTransport::port(1).bind(""))).contains("bind"));

@@ -6,10 +6,21 @@ use crate::log;
 pub(super) const PREFIX: &str = "SLIMCLUSTER_";
 /// The only variable of another crate whose neglect is a problem, because data is then at risk.
 pub(super) const BACKUP: &str = "SLIMCLUSTER_BACKUP";
-/// Every node reads the first six, and a database the next one after the start. The others belong to the command
+/// Every node reads the first seven, and a database the next one after the start. The others belong to the command
 /// `slimcluster`, which may share the environment.
-const ALWAYS_CLAIMED: [&str; 10] =
-    ["BUILD", "KEY", "KEY_FILE", "MEMORY_LIMIT", "REQUIRE_TOKEN", "ZONE", "SQL_SKIP", "ETCD_FROM_USER", "TOKEN", "URL"];
+const ALWAYS_CLAIMED: [&str; 11] = [
+    "BUILD",
+    "KEY",
+    "KEY_FILE",
+    "MEMORY_LIMIT",
+    "REQUIRE_TOKEN",
+    "ZONE",
+    "SQL_CACHE",
+    "SQL_SKIP",
+    "ETCD_FROM_USER",
+    "TOKEN",
+    "URL",
+];
 /// The beginnings of names that the book has, and what a program must do to read them.
 const READERS: [(&str, &str); 3] = [
     ("BACKUP", "calls slimcluster_backup::start, with a target in SLIMCLUSTER_BACKUP"),

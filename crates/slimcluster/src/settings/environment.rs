@@ -101,6 +101,9 @@ fn describe(
     if let Some(bytes) = variables.read(MEMORY_LIMIT, values::memory)? {
         builder = builder.memory_limit(bytes);
     }
+    if let Some(bytes) = variables.read(SQL_CACHE, values::memory)? {
+        builder = builder.sql_cache(bytes);
+    }
     if let Some(name) = variables.get("SLIMCLUSTER_NAME") {
         builder = builder.node_name(name);
     }
@@ -177,6 +180,11 @@ pub(super) fn zone() -> Option<String> {
 /// Reads `SLIMCLUSTER_MEMORY_LIMIT`, which also counts for every node of the process.
 pub(super) fn memory_limit() -> Result<Option<u64>, StartError> {
     Variables(values::variable).read(MEMORY_LIMIT, values::memory)
+}
+
+/// Reads `SLIMCLUSTER_SQL_CACHE`, which also counts for every node of the process.
+pub(super) fn sql_cache() -> Result<Option<u64>, StartError> {
+    Variables(values::variable).read(SQL_CACHE, values::memory)
 }
 
 impl IpTransport {
@@ -309,6 +317,7 @@ const ADVERTISE_HTTP: &str = "SLIMCLUSTER_ADVERTISE_HTTP";
 /// The requests under way need the rest of the five seconds that a server has for its stop.
 const STOP_DELAY_MAX: Duration = Duration::from_secs(4);
 const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
+const SQL_CACHE: &str = "SLIMCLUSTER_SQL_CACHE";
 const BIND: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;

@@ -68,6 +68,8 @@ pub(super) fn table() -> Table {
         .counter("failed_commits", "The commits of this node that have failed, or whose outcome is unknown.")
         .gauge("last_migration", "The number of the last migration, or 0.")
         .gauge("oldest_transaction_seconds", "The age of the oldest open transaction of this node, or 0.")
+        .counter("cache_hits", "The reads of 4 KiB that the SQL cache has answered.")
+        .counter("cache_misses", "The reads of 4 KiB that went to the file, because the SQL cache lacked them.")
 }
 
 pub(super) fn row(replica: &Replica) -> Vec<u64> {
@@ -80,6 +82,8 @@ pub(super) fn row(replica: &Replica) -> Vec<u64> {
         figures.failed_commits,
         replica.gauges.last_migration.load(Ordering::Relaxed),
         replica.gauges.oldest_transaction(replica.now()).as_secs(),
+        replica.pages.cache_hits(),
+        replica.pages.cache_misses(),
     ]
 }
 

@@ -2,20 +2,16 @@
 
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-use slimcluster::{Cluster, log};
+use slimcluster::{Cluster, ElasticCache, log};
 use slimcluster_pages::{BlockCache, CommitId, Host, Instant};
 use tokio::sync::{Notify, watch};
 
 use super::lock;
 use super::sender::Sender;
 
-/// The kernel caches the files, too. So a larger cache would only save system calls for rarely used blocks.
-const CACHE_BYTES_MAX: u64 = 64 << 20;
-const CACHE_SHARE_OF_LIMIT: u64 = 16;
-
 pub(super) struct Signals {
     began: std::time::Instant,
-    cache: Arc<BlockCache>,
+    cache: Arc<SharedCache>,
     pub sender: OnceLock<Weak<Sender>>,
     pub commands: Notify,
     pub checkpoint: Notify,
@@ -51,7 +47,7 @@ impl Host for Signals {
     }
 
     fn cache(&self) -> Option<Arc<BlockCache>> {
-        Some(Arc::clone(&self.cache))
+        Some(Arc::clone(&self.cache.0))
     }
 
     fn wake_checkpoint(&self) {
@@ -68,11 +64,24 @@ impl Host for Signals {
 }
 
 /// All databases share one cache, because the memory limit is that of the process.
-fn cache_of_process(cluster: &Cluster) -> Arc<BlockCache> {
-    static CACHE: Mutex<Weak<BlockCache>> = Mutex::new(Weak::new());
+struct SharedCache(Arc<BlockCache>);
+
+impl ElasticCache for SharedCache {
+    fn bytes(&self) -> u64 {
+        self.0.bytes()
+    }
+
+    fn set_bytes_max(&self, bytes: u64) {
+        self.0.set_bytes_max(bytes);
+    }
+}
+
+fn cache_of_process(cluster: &Cluster) -> Arc<SharedCache> {
+    static CACHE: Mutex<Weak<SharedCache>> = Mutex::new(Weak::new());
     let mut known = lock(&CACHE);
-    let bytes = CACHE_BYTES_MAX.min(cluster.memory_limit().unwrap_or(u64::MAX) / CACHE_SHARE_OF_LIMIT);
-    let cache = known.upgrade().unwrap_or_else(|| BlockCache::new(bytes as usize));
+    let bytes = || usize::try_from(cluster.sql_cache_bytes()).unwrap_or(usize::MAX);
+    let cache = known.upgrade().unwrap_or_else(|| Arc::new(SharedCache(BlockCache::new(bytes()))));
     *known = Arc::downgrade(&cache);
+    cluster.add_cache(&(Arc::clone(&cache) as _));
     cache
 }
