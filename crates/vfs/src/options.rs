@@ -16,12 +16,18 @@ const TRANSACTION_BYTES_MIN: u64 = 64 << 10;
 pub struct Options {
     pub(crate) hold_max: Duration,
     pub(crate) is_pipelined: bool,
+    pub(crate) has_stable_plans: bool,
     pub(crate) limits: Limits,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { hold_max: Duration::from_secs(10), is_pipelined: true, limits: Limits::default() }
+        Options {
+            hold_max: Duration::from_secs(10),
+            is_pipelined: true,
+            has_stable_plans: false,
+            limits: Limits::default(),
+        }
     }
 }
 
@@ -51,6 +57,18 @@ impl Options {
     #[must_use]
     pub fn pipelined(mut self, is_pipelined: bool) -> Self {
         self.is_pipelined = is_pipelined;
+        self
+    }
+
+    /// Whether SQLite plans each statement once, whatever its parameters are: its
+    /// [query planner stability guarantee](https://www.sqlite.org/queryplanner-ng.html#qpstab). This is off by default.
+    ///
+    /// After `ANALYZE`, SQLite otherwise compiles many statements again for each execution, to fit the plan to the
+    /// values. But with stable plans, a query cannot use an index that depends on a value: for `name LIKE ?`, or a
+    /// partial index whose condition it meets by a parameter. Such a query then reads the whole table.
+    #[must_use]
+    pub fn stable_query_plans(mut self, is_stable: bool) -> Self {
+        self.has_stable_plans = is_stable;
         self
     }
 

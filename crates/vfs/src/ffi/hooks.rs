@@ -25,6 +25,8 @@ const BEGINS: c_uint = 1;
 const ENDS: c_uint = 2;
 /// After a change of the schema, a statement ends and runs again without `BEGINS`. Only this event shows that.
 const HAS_ROW: c_uint = 4;
+/// `SQLITE_DBCONFIG_ENABLE_QPSG`, which the oldest bindings lack.
+const STABLE_QUERY_PLANS: c_int = 1007;
 /// A lost transaction rejects writes for this long, the default of `hold_max`. rusqlite sends no `ROLLBACK` when SQLite
 /// has no transaction, so a pool would otherwise lend a connection that never writes again.
 const LOST_FOR: Duration = Duration::from_secs(10);
@@ -91,6 +93,9 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
         // Callbacks have no destructor. So the main file, a module and a function each keep the hooks alive. A program
         // can lose any of them while its connection is open, for example the file by `sqlite3_deserialize`.
         hooks.with_file(|file| file.owner.hooks().is_some());
+        if hooks.with_session(|session| session.replica.options().has_stable_plans) == Some(true) {
+            sqlite3_db_config(connection, STABLE_QUERY_PLANS, c_int::from(true), ptr::null_mut::<c_int>());
+        }
         let this = hooks.share();
         let name = c"slimcluster_hooks".as_ptr();
         let code = sqlite3_create_function_v2(
