@@ -76,4 +76,5 @@ pub use failure::{Cause, Failure};
 #[cfg(feature = "http")]
 pub use layer::{Confirm, ConfirmService};
 pub use options::Options;
+pub use session::schema_may_have_changed;
 pub use stored::attach_stored;

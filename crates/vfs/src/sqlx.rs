@@ -16,10 +16,20 @@
 macro_rules! sqlx_pool_options {
     () => {{
         const CHECK: &str = "PRAGMA slimcluster_same_schema";
+        // The program may replace `after_connect`. Each acquisition then needs the statement, to switch the check on.
+        let checks_new_connections = ::std::sync::Arc::new(::std::sync::OnceLock::new());
+        let has_run = ::std::sync::Arc::clone(&checks_new_connections);
         sqlx::sqlite::SqlitePoolOptions::new()
-            .after_connect(|db, _| Box::pin(async { sqlx::Executor::execute(db, CHECK).await.map(drop) }))
-            .before_acquire(|db, _| {
-                Box::pin(async { ::std::result::Result::Ok(sqlx::Executor::execute(db, CHECK).await.is_ok()) })
+            .after_connect(move |db, _| {
+                has_run.get_or_init(|| ());
+                Box::pin(async { sqlx::Executor::execute(db, CHECK).await.map(drop) })
+            })
+            .before_acquire(move |db, connection| {
+                let is_current =
+                    checks_new_connections.get().is_some() && !$crate::schema_may_have_changed(connection.age);
+                Box::pin(async move {
+                    ::std::result::Result::Ok(is_current || sqlx::Executor::execute(db, CHECK).await.is_ok())
+                })
             })
             .test_before_acquire(false)
     }};

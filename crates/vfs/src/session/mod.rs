@@ -39,6 +39,7 @@ mod nesting;
 mod page_file;
 mod retry;
 mod same_schema;
+mod schema_watch;
 #[allow(clippy::module_inception)]
 mod session;
 mod statement;
@@ -52,5 +53,6 @@ pub(crate) use nesting::Nesting;
 pub(crate) use page_file::PageFile;
 pub(crate) use retry::defer_sleep;
 pub(crate) use same_schema::Schemas;
+pub use schema_watch::schema_may_have_changed;
 pub(crate) use session::{Purpose, Session, WAIT_MIN};
 pub(crate) use statement::{Statement, without_comments};

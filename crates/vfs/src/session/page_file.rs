@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use slimcluster_pages::{CachedBlock, Connection};
+use slimcluster_pages::{CachedBlock, CommitId, Connection, Pages};
 
 use super::loans::Loans;
 use crate::replica::{Replica, TransactionStart};
@@ -121,6 +121,12 @@ impl Header {
     pub fn of(connection: &Connection) -> Result<Self, Failure> {
         let mut bytes = [0; HEADER_BYTES];
         connection.read(0, &mut bytes).map(|_| Header(bytes)).map_err(Failure::of)
+    }
+
+    /// The header of the current version, if it is in memory.
+    pub fn peek(pages: &Pages) -> Option<(CommitId, Self)> {
+        let mut bytes = [0; HEADER_BYTES];
+        pages.peek(&mut bytes).map(|head| (head, Header(bytes)))
     }
 
     pub fn schema_cookie(&self) -> u32 {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_URI};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::schema_watch;
 use super::statement::Statement;
 use crate::address::Reads;
 use crate::ffi::Handle;
@@ -51,6 +52,7 @@ impl SameSchema {
         }
         let present = Schema::with_cookie(replica, cookie);
         self.has_met_another = true;
+        schema_watch::on_outdated_connection();
         match (&known.definitions, &present.definitions) {
             (Some(old), Some(new)) if old.is_subset(new) => *known = present,
             // The later statements of a transaction take no lock, so they cannot be refused.
@@ -63,6 +65,7 @@ impl SameSchema {
     /// The migrations on this connection must go on.
     pub fn on_own_change(&mut self) {
         *self = SameSchema { known: None, has_met_another: true };
+        schema_watch::on_outdated_connection();
     }
 }
 

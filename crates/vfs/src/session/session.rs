@@ -9,6 +9,7 @@ use super::forecast::Guess;
 use super::migrations::{Migrations, Step};
 use super::page_file::{Header, PageFile};
 use super::same_schema::SameSchema;
+use super::schema_watch::{self, SeenSchema};
 use super::statement::{Sort, Statement};
 use super::writing::Stage;
 use super::{retry, temporary};
@@ -144,9 +145,13 @@ impl Session {
     /// Switches the check on. Fails if the connection has seen another schema than the present one.
     pub fn keep_schema(&mut self) -> Result<(), Failure> {
         let same_schema = self.same_schema.get_or_insert_default();
+        let pages = &self.replica.pages;
+        let reader = Connection::reader(Arc::clone(pages)).ok();
+        let cookie = reader.as_ref().map(Header::of).transpose()?.map(|header| header.schema_cookie());
+        let head = reader.as_ref().and_then(Connection::version);
+        schema_watch::on_pragma(pages, head.zip(cookie).map(|(head, cookie)| SeenSchema { head, cookie }));
         // A node without a version has its own errors.
-        let Ok(reader) = Connection::reader(Arc::clone(&self.replica.pages)) else { return Ok(()) };
-        same_schema.check(Header::of(&reader)?.schema_cookie())
+        cookie.map_or(Ok(()), |cookie| same_schema.check(cookie))
     }
 
     pub fn bytes(&self) -> u64 {
