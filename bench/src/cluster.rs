@@ -33,6 +33,10 @@ pub struct Cluster {
     folder: PathBuf,
     nodes: Vec<Process>,
     leader: u16,
+    /// Chooses the ports. Only the first slot can be reached through [`node::client_address`].
+    slot: u16,
+    /// Another build of this benchmark.
+    program: Option<PathBuf>,
 }
 
 struct Process {
@@ -47,7 +51,17 @@ impl Cluster {
     }
 
     pub async fn start_as(system: System, layout: Layout) -> Result<Cluster> {
-        let mut cluster = Cluster { system, layout, folder: empty_folder()?, nodes: Vec::new(), leader: 0 };
+        Cluster::start_with(system, layout, 0, None).await
+    }
+
+    /// Clusters in different slots can run at the same time.
+    pub async fn start_beside(system: System, slot: u16, program: Option<PathBuf>) -> Result<Cluster> {
+        Cluster::start_with(system, Layout::Durable, slot, program).await
+    }
+
+    async fn start_with(system: System, layout: Layout, slot: u16, program: Option<PathBuf>) -> Result<Cluster> {
+        let mut cluster =
+            Cluster { system, layout, folder: empty_folder()?, nodes: Vec::new(), leader: 0, slot, program };
         let is_alone = layout == Layout::OneProcess || matches!(system, System::Axum | System::SqlAlone);
         let processes = if is_alone { 1 } else { 3 };
         for _ in 0..processes {
@@ -86,6 +100,10 @@ impl Cluster {
 
     pub fn nodes_processor_time(&self) -> Result<Duration> {
         self.nodes.iter().map(|node| processor_time_of(node.child.id())).sum()
+    }
+
+    pub fn process_ids(&self) -> Vec<u32> {
+        self.nodes.iter().map(|node| node.child.id()).collect()
     }
 
     pub fn kill(&mut self, number: u16) -> Result<()> {
@@ -130,17 +148,16 @@ impl Cluster {
     /// Starts one more node. Returns its number.
     pub fn add(&mut self) -> Result<u16> {
         let number = self.nodes.len() as u16 + 1;
-        self.nodes.push(Process::start(self.system, self.layout, number, &self.data(number), None)?);
+        self.nodes.push(Process::start(self, number, None)?);
         Ok(number)
     }
 
     /// Kills a node, and starts it again with its data.
     pub fn restart(&mut self, number: u16) -> Result<()> {
-        let data = self.data(number);
         let node = &mut self.nodes[usize::from(number) - 1];
         node.child.kill()?;
         node.child.wait()?;
-        *node = Process::start(self.system, self.layout, number, &data, None)?;
+        self.nodes[usize::from(number) - 1] = Process::start(self, number, None)?;
         Ok(())
     }
 
@@ -148,8 +165,7 @@ impl Cluster {
     pub async fn deploy(&mut self, number: u16, keys: &str) -> Result<()> {
         self.stop(number).await?;
         let keys = Some(keys).filter(|keys| !keys.is_empty());
-        self.nodes[usize::from(number) - 1] =
-            Process::start(self.system, self.layout, number, &self.data(number), keys)?;
+        self.nodes[usize::from(number) - 1] = Process::start(self, number, keys)?;
         Ok(())
     }
 
@@ -278,13 +294,15 @@ pub async fn until<T>(attempt: impl AsyncFn() -> Option<T>) -> Result<T> {
 }
 
 impl Process {
-    fn start(system: System, layout: Layout, number: u16, folder: &Path, keys: Option<&str>) -> io::Result<Process> {
-        let mut command = match system {
+    fn start(cluster: &Cluster, number: u16, keys: Option<&str>) -> io::Result<Process> {
+        let folder = &cluster.data(number);
+        let mut command = match cluster.system {
             System::Etcd => etcd(number, folder),
             System::Agent => agent::command(number, folder)?,
             System::Hiqlite => other_program(HIQLITE_PROGRAM, number, folder),
-            _ => node(system, layout, number, folder)?,
+            _ => node(cluster, number, folder)?,
         };
+        command.env(hosts::SLOT, cluster.slot.to_string());
         keys.map(|keys| command.env("SLIMCLUSTER_KEY", keys));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let orders = child.stdin.take().expect("the input is piped");
@@ -303,8 +321,8 @@ impl Drop for Cluster {
     }
 }
 
-fn node(system: System, layout: Layout, number: u16, folder: &Path) -> io::Result<Command> {
-    let mut command = hosts::command(number - 1, &std::env::current_exe()?, None);
+fn node(Cluster { system, layout, program, .. }: &Cluster, number: u16, folder: &Path) -> io::Result<Command> {
+    let mut command = hosts::command(number - 1, &program.clone().map_or_else(std::env::current_exe, Ok)?, None);
     command.arg("node").arg(system.to_string()).arg(format!("{layout:?}")).arg(number.to_string()).arg(folder);
     Ok(command)
 }

@@ -1,6 +1,7 @@
 //! The cases that compare systems. Each round starts every system anew, so that a slow minute hits all of them.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -23,13 +24,19 @@ const COMMANDS_PER_CALL: u32 = 256;
 pub struct Plan {
     /// How many clients there are at a time. Each sends its next request when it has the answer to the last one.
     #[arg(long, value_delimiter = ',', default_value = "1,64,256,1024,4096")]
-    clients: Vec<usize>,
+    pub clients: Vec<usize>,
     /// The size of a value.
     #[arg(long, default_value_t = 256)]
-    bytes: u16,
+    pub bytes: u16,
     /// With one key, the state costs almost nothing.
     #[arg(long, default_value_t = KEYS, value_parser = clap::value_parser!(u32).range(1..=i64::from(KEYS)))]
     keys: u32,
+    /// How many slices of 0.3 s each system gets in the case `durable`, before the rounds.
+    #[arg(long, default_value_t = 14)]
+    pub slices: u64,
+    /// This benchmark, built in a tree with an earlier release. It adds that release to the slices.
+    #[arg(long)]
+    pub earlier: Option<PathBuf>,
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// How long each measurement takes.
@@ -56,6 +63,10 @@ impl Plan {
             }
             _ => (in_flight, work),
         }
+    }
+
+    pub fn wanted(&self, systems: &[System]) -> Vec<System> {
+        turns(systems, &self.only, 1)
     }
 
     fn turns(&self, systems: &[System]) -> Vec<System> {

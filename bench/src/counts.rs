@@ -1,7 +1,5 @@
 //! The costs of this process and all its descendants, so of clients and servers together. `bench/vfs` includes this
 //! file, too.
-//!
-//! Throughput on a shared machine varies by 30 %, and counts by a few percent. So only counts can show a small gain.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -54,6 +52,36 @@ pub fn processor_time() -> Result<Duration> {
     Ok(family()?.iter().map(|process| Duration::from_millis(10 * process.ticks)).sum())
 }
 
+/// The processor time of this process and of some servers, in nanoseconds. It misses threads that end meanwhile.
+pub struct Stopwatch {
+    /// This process comes last, so that it does not count the time for reading the others.
+    processes: Vec<u64>,
+    before: BTreeMap<PathBuf, u64>,
+}
+
+impl Stopwatch {
+    /// The descendants of the servers count, too.
+    pub fn start(servers: &[u32]) -> Result<Stopwatch> {
+        let servers = family_of(servers)?.into_iter().map(|process| process.id);
+        let processes: Vec<u64> = servers.chain([std::process::id().into()]).collect();
+        Ok(Stopwatch { before: processes.iter().flat_map(thread_nanos).collect(), processes })
+    }
+
+    pub fn processor_time(&self) -> Duration {
+        let since_start =
+            |(thread, nanos): (PathBuf, u64)| nanos.saturating_sub(*self.before.get(&thread).unwrap_or(&0));
+        Duration::from_nanos(self.processes.iter().rev().flat_map(thread_nanos).map(since_start).sum())
+    }
+}
+
+fn thread_nanos(process: &u64) -> impl Iterator<Item = (PathBuf, u64)> + use<> {
+    let of_thread = |thread: fs::DirEntry| {
+        let nanos = fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+        Some((thread.path(), nanos))
+    };
+    fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten().filter_map(of_thread)
+}
+
 /// The voluntary context switches of each thread.
 fn sleeps() -> Result<BTreeMap<PathBuf, u64>> {
     let of_thread = |thread: fs::DirEntry| {
@@ -73,8 +101,13 @@ struct Process {
 }
 
 fn family() -> Result<Vec<Process>> {
+    family_of(&[std::process::id()])
+}
+
+fn family_of(roots: &[u32]) -> Result<Vec<Process>> {
     let all: Vec<Process> = fs::read_dir("/proc")?.flatten().filter_map(|entry| process(&entry)).collect();
-    let mut unvisited: Vec<&Process> = all.iter().filter(|it| it.id == u64::from(std::process::id())).collect();
+    let mut unvisited: Vec<&Process> =
+        all.iter().filter(|it| roots.iter().any(|root| it.id == u64::from(*root))).collect();
     let mut family = Vec::new();
     while let Some(process) = unvisited.pop() {
         family.push(*process);

@@ -83,16 +83,21 @@ struct Tally {
 }
 
 pub async fn run<C: Client>(clients: Vec<C>, work: Workload, seconds: u64) -> Figures {
-    measure(async { tokio::time::sleep(Duration::from_secs(seconds)).await }, clients, work).await.1
+    measure(WARM_UP, async { tokio::time::sleep(Duration::from_secs(seconds)).await }, clients, work).await.1
 }
 
 /// Keeps the clients busy until `event` ends. It begins after a warm-up.
 pub async fn run_during<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>) -> (T, Figures) {
-    measure(event, clients, Workload::USUAL).await
+    measure(WARM_UP, event, clients, Workload::USUAL).await
 }
 
-async fn measure<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>, work: Workload) -> (T, Figures) {
-    let begin = Instant::now() + WARM_UP;
+pub async fn measure<T, C: Client>(
+    warm_up: Duration,
+    event: impl Future<Output = T>,
+    clients: Vec<C>,
+    work: Workload,
+) -> (T, Figures) {
+    let begin = Instant::now() + warm_up;
     let end = Arc::new(OnceLock::new());
     let each = clients.into_iter().enumerate().map(|(number, client)| {
         let first_key = number as u32 % KEYS * 7919;

@@ -9,6 +9,7 @@ mod cluster;
 mod compare;
 mod coordination;
 mod counts;
+mod durable;
 mod etcd;
 mod growth;
 mod handover;
@@ -21,6 +22,7 @@ mod queue;
 mod rolling;
 mod servers;
 mod shards;
+mod slices;
 mod slim;
 mod sql;
 mod standby;
@@ -99,6 +101,10 @@ enum System {
     Slimcluster,
     /// SlimCluster, with the default of `StateMachine::INLINE`.
     NotInline,
+    /// The same with a cluster key, so that it encrypts its messages.
+    Keyed,
+    /// An earlier release, with the default of `StateMachine::INLINE`.
+    Earlier,
     /// SlimCluster, with leased reads.
     Leased,
     /// SlimCluster, with many commands per call.
@@ -122,7 +128,12 @@ enum System {
     /// The ceiling that applies each command to a state.
     Applying,
     Axum,
+    /// openraft, which sends further entries without waiting for any answer.
     Openraft,
+    /// openraft, with one request under way to each follower.
+    OpenraftWindow1,
+    /// openraft, with two.
+    OpenraftWindow2,
     /// The program `slimcluster agent`, with the protocol of etcd.
     Agent,
     Etcd,
@@ -130,10 +141,13 @@ enum System {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    use System::{Applying, Axum, Ceiling, Etcd, Leased, NotInline, Openraft, Queue, Slimcluster, SubmitAll};
+    use System::{
+        Applying, Axum, Ceiling, Etcd, Leased, NotInline, Openraft, OpenraftWindow1, Queue, Slimcluster, SubmitAll,
+    };
     match Args::parse() {
         Args::Durable(plan) => {
-            let systems = [Slimcluster, NotInline, Ceiling, Applying, Openraft, Etcd];
+            durable::compare(&plan).await?;
+            let systems = [Slimcluster, NotInline, Ceiling, Applying, Openraft, OpenraftWindow1, Etcd];
             throughput(&plan, &systems, Layout::Durable, plan.puts(), false).await
         }
         Args::SubmitAll(plan) => compare::submit_all(plan).await,
@@ -167,11 +181,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Args::Sql(plan) => sql::run(&plan).await,
         Args::Etcd(plan) => etcd::run(&plan),
         Args::Node { system, layout, number, folder } => match system {
-            Slimcluster | NotInline | Leased | SubmitAll | Queue => slim::run(system, layout, number, &folder).await,
+            Slimcluster | NotInline | Leased | SubmitAll | Queue | System::Keyed | System::Earlier => {
+                slim::run(system, layout, number, &folder).await
+            }
             Ceiling => ceiling::run(layout, number, &folder, false).await,
             Applying => ceiling::run(layout, number, &folder, true).await,
             Axum => node::obey(number, ceiling::Plain::default()).await,
-            Openraft => openraft_node::run(layout, number, &folder).await,
+            Openraft => openraft_node::run(layout, number, &folder, usize::MAX).await,
+            OpenraftWindow1 => openraft_node::run(layout, number, &folder, 1).await,
+            System::OpenraftWindow2 => openraft_node::run(layout, number, &folder, 2).await,
             System::Sql => sql::inside::run(number, &folder, 3, None).await,
             System::SqlShipped => sql::inside::run(number, &folder, 3, Some(sql::shipping::settings(&folder)?)).await,
             System::SqlBackedUp => sql::inside::run(number, &folder, 3, Some(sql::backup::settings(&folder)?)).await,

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -23,6 +24,13 @@ pub enum Order {
         clients: usize,
         work: Workload,
         seconds: u64,
+    },
+    /// The same for a short time.
+    Slice {
+        clients: usize,
+        work: Workload,
+        warm_up: Duration,
+        time: Duration,
     },
     /// The node holds or awaits the same lock as the others, until it ends.
     WantLock,
@@ -57,11 +65,11 @@ pub trait Node: Client + Clone + Sync {
 }
 
 pub fn peer_address(number: u16) -> SocketAddr {
-    SocketAddr::from((hosts::address(number - 1), 23_700 + number))
+    SocketAddr::from((hosts::address(number - 1), hosts::port(23_700) + number))
 }
 
 pub fn client_address(number: u16) -> SocketAddr {
-    SocketAddr::from((hosts::address(number - 1), 23_710 + number))
+    SocketAddr::from((hosts::address(number - 1), hosts::port(23_710) + number))
 }
 
 /// Serves HTTP and carries out orders until the node stops, or until the standard input ends because the benchmark
@@ -84,6 +92,10 @@ pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::erro
             Order::AreYouLeader => serde_json::to_string(&node.is_leader())?,
             Order::Load { clients, work, seconds } => {
                 serde_json::to_string(&load::run(vec![node.clone(); clients], work, seconds).await)?
+            }
+            Order::Slice { clients, work, warm_up, time } => {
+                let end = async { tokio::time::sleep(time).await };
+                serde_json::to_string(&load::measure(warm_up, end, vec![node.clone(); clients], work).await.1)?
             }
             order => node.obey(order).await?.to_string(),
         };

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::cluster::Result;
@@ -24,6 +25,11 @@ impl Servers {
         File::open("/dev/urandom")?.read_exact(&mut random)?;
         let secret = format!("{:032x}", u128::from_le_bytes(random));
         Ok(Servers { folder: empty_folder()?, secret, signal, children: Vec::new() })
+    }
+
+    #[allow(dead_code, reason = "only `bench/vfs` measures these servers in slices")]
+    pub fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.children.iter().map(|(child, _)| child.id())
     }
 
     pub fn start(&mut self, name: &str, command: &mut Command) -> Result<()> {
@@ -76,13 +82,19 @@ pub fn write_secret(path: &Path, secret: &str) -> Result<()> {
     Ok(File::options().write(true).create_new(true).mode(0o400).open(path)?.write_all(secret.as_bytes())?)
 }
 
-/// The folder for the data of one round. It is beside the program, because temporary folders are often in memory.
+/// A new folder for the data of one cluster. It is beside the program, because temporary folders are often in memory.
 pub fn empty_folder() -> Result<PathBuf> {
-    let folder = match std::env::var_os("BENCH_FOLDER") {
+    static FOLDERS: AtomicU32 = AtomicU32::new(0);
+    let all = match std::env::var_os("BENCH_FOLDER") {
         Some(folder) => Path::new(&folder).join("bench-data"),
         None => std::env::current_exe()?.with_file_name("bench-data"),
     };
-    drop(fs::remove_dir_all(&folder));
+    let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
+    if number == 0 {
+        // An interrupted run leaves its data behind.
+        drop(fs::remove_dir_all(&all));
+    }
+    let folder = all.join(number.to_string());
     fs::create_dir_all(&folder)?;
     Ok(folder)
 }

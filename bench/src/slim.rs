@@ -11,11 +11,11 @@ use serde_json::Value;
 use slimcluster::MemoryNetwork;
 use slimcluster::prelude::*;
 
-use crate::System;
 use crate::cluster::until;
 use crate::load::{Client, Put, Store};
 use crate::node::{self, Layout, Node, Order};
 use crate::queue::inside::Jobs;
+use crate::{System, hosts};
 
 impl StateMachine for Store {
     type Command = Put;
@@ -66,7 +66,7 @@ pub async fn run(system: System, layout: Layout, number: u16, folder: &Path) -> 
         let port = node::peer_address(number).port();
         let host = node::peer_address(number).ip();
         let builder = match layout {
-            // The other hosts are namespaces without a way out, and openraft encrypts nothing either.
+            // The other hosts are namespaces without a way out, and openraft encrypts nothing.
             Layout::Durable if !host.is_loopback() => builder
                 .allow_insecure()
                 .transport(IpTransport::port(port).bind(host.to_string()))
@@ -75,8 +75,9 @@ pub async fn run(system: System, layout: Layout, number: u16, folder: &Path) -> 
             Layout::Memory => builder.transport(IpTransport::port(port)).storage(Memory),
             Layout::OneProcess => builder.transport(network.port(port)).storage(Memory),
         };
+        let builder = if system == System::Keyed { builder.key(hosts::KEY) } else { builder };
         let cluster = builder.start().await?;
-        if system == System::NotInline {
+        if matches!(system, System::NotInline | System::Keyed | System::Earlier) {
             cluster.replicate::<NotInline>("other").await?;
         }
         let jobs = if system == System::Queue { Some(Arc::new(Jobs::attach(&cluster).await?)) } else { None };

@@ -48,14 +48,10 @@ impl Client for Inserter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [number, folder, flags @ ..] = args.as_slice() else { return Err("a number and a folder are required".into()) };
+    let [number, folder] = args.as_slice() else { return Err("a number and a folder are required".into()) };
     let node_id = number.parse()?;
     std::fs::create_dir_all(folder)?;
-    let mut config = config(node_id, folder);
-    if flags != ["--no-sync"] {
-        config.wal_sync = LogSync::Immediate;
-    }
-    let client = hiqlite::start_node(config).await?;
+    let client = hiqlite::start_node(config(node_id, folder)).await?;
 
     let (mut orders, mut has_table) = (BufReader::new(tokio::io::stdin()).lines(), false);
     while let Some(line) = orders.next_line().await? {
@@ -96,6 +92,7 @@ fn config(node_id: u64, folder: &str) -> NodeConfig {
         // The other systems have as many connections, and copy no whole database during a measurement.
         read_pool_size: 30,
         raft_config: NodeConfig::default_raft_config(1_000_000),
+        wal_sync: LogSync::Immediate,
         secret_raft: "only for the benchmark".to_owned(),
         secret_api: "only for the benchmark".to_owned(),
         ..NodeConfig::default()

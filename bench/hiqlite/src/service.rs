@@ -23,6 +23,8 @@ impl From<&mut Row<'_>> for Found {
 pub fn start(socket: &std::path::Path, client: Client) -> std::io::Result<()> {
     let app = Router::new().route("/shop/{orders}", get(browse::<true>).post(buy));
     let app = app.route("/stale/{orders}", get(browse::<false>)).with_state(client);
+    // The benchmark names the pool in each path.
+    let app = Router::new().nest("/Native30", app);
     tokio::spawn(axum::serve(UnixListener::bind(socket)?, app).into_future());
     Ok(())
 }

@@ -31,10 +31,12 @@ struct Openraft {
     machine: Machine,
 }
 
-pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let node = start(layout, number, folder).await?;
+/// `window` is the number of requests that may be under way to each follower.
+pub async fn run(layout: Layout, number: u16, folder: &Path, window: usize) -> Result<(), Box<dyn std::error::Error>> {
+    let start = |number| start(layout, number, folder, window);
+    let node = start(number).await?;
     if layout == Layout::OneProcess {
-        let nodes = [node.raft.clone(), start(layout, 2, folder).await?.raft, start(layout, 3, folder).await?.raft];
+        let nodes = [node.raft.clone(), start(2).await?.raft, start(3).await?.raft];
         network::LOCAL.get_or_init(|| nodes);
     } else {
         tokio::spawn(network::serve(node::peer_address(number), node.raft.clone()));
@@ -46,7 +48,12 @@ pub async fn run(layout: Layout, number: u16, folder: &Path) -> Result<(), Box<d
     node::obey(number, node).await
 }
 
-async fn start(layout: Layout, number: u16, folder: &Path) -> Result<Openraft, Box<dyn std::error::Error>> {
+async fn start(
+    layout: Layout,
+    number: u16,
+    folder: &Path,
+    window: usize,
+) -> Result<Openraft, Box<dyn std::error::Error>> {
     // Long timeouts prevent elections on a busy machine.
     let config = Config {
         heartbeat_interval: 200,
@@ -57,7 +64,7 @@ async fn start(layout: Layout, number: u16, folder: &Path) -> Result<Openraft, B
         ..Config::default()
     };
     let (log, machine) = (log::Log::new(Ring::create(layout, folder)?), Machine::default());
-    let raft = Raft::new(u64::from(number), Arc::new(config), network::Peers, log, machine.clone()).await?;
+    let raft = Raft::new(u64::from(number), Arc::new(config), network::Peers { window }, log, machine.clone()).await?;
     Ok(Openraft { raft, machine })
 }
 

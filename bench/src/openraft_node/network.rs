@@ -1,6 +1,8 @@
 //! One connection for each client of a peer. A frame is a length, then the message in `postcard`'s format.
 //!
-//! Replication is pipelined: the leader sends further entries before it has the answer to the last ones.
+//! The leader has a *window* of requests under way to each follower. A wide one hides the round trip. A narrow one
+//! makes larger batches, because openraft builds a request only when it is asked for one. Frames that are ready at the
+//! same time share one write.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +11,7 @@ use std::sync::OnceLock;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
@@ -30,6 +32,9 @@ type RpcError = RPCError<Types>;
 type Connection = (BufReader<OwnedReadHalf>, OwnedWriteHalf);
 type Answers<'a> = BoxStream<'a, Result<StreamAppendResult<Types>, RpcError>>;
 
+const FRAMES_PER_WRITE: usize = 64;
+const READ_BYTES: usize = 256 << 10;
+
 /// Nodes in one process call each other directly.
 pub static LOCAL: OnceLock<[Raft; 3]> = OnceLock::new();
 
@@ -41,18 +46,22 @@ enum Opening {
     Vote(VoteRequest<Types>),
 }
 
-pub struct Peers;
+pub struct Peers {
+    pub window: usize,
+}
 
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, node: &BasicNode) -> Peer {
-        Peer { address: node.addr.clone(), idle: None, local: LOCAL.get().map(|nodes| &nodes[id as usize - 1]) }
+        let local = LOCAL.get().map(|nodes| &nodes[id as usize - 1]);
+        Peer { address: node.addr.clone(), window: self.window, idle: None, local }
     }
 }
 
 pub struct Peer {
     address: String,
+    window: usize,
     local: Option<&'static Raft>,
     /// Each heartbeat and each round of reads is a stream of one request, and must not pay for a new connection.
     idle: Option<Connection>,
@@ -62,7 +71,7 @@ impl Peer {
     async fn connect(&self, opening: Opening) -> Result<Connection, RpcError> {
         let stream = TcpStream::connect(&self.address).await.map_err(|error| Unreachable::new(&error))?;
         let mut connection = split(stream).map_err(failed)?;
-        write(&mut connection.1, &opening).await.map_err(failed)?;
+        write(&mut connection.1, &[opening]).await.map_err(failed)?;
         Ok(connection)
     }
 
@@ -84,14 +93,23 @@ struct Pipeline<'a, S> {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
+    /// Also sends the further requests that are ready, as far as the window has room.
+    async fn send(&mut self, writer: &mut OwnedWriteHalf, first: AppendEntriesRequest<Types>) -> Result<(), RpcError> {
+        let ready = std::iter::from_fn(|| self.requests.next().now_or_never()?);
+        let room = (self.peer.window - self.unanswered).min(FRAMES_PER_WRITE);
+        let requests: Vec<_> = std::iter::once(first).chain(ready).take(room).collect();
+        self.unanswered += requests.len();
+        write(writer, &requests).await.map_err(failed)
+    }
+
     async fn next_answer(mut self) -> Result<Option<(StreamAppendResult<Types>, Self)>, RpcError> {
         let (mut reader, mut writer) = match self.busy.take() {
             Some(connection) => connection,
             None => {
                 let Some(request) = self.requests.next().await else { return Ok(None) };
                 let mut connection = self.peer.take_connection().await?;
-                write(&mut connection.1, &request).await.map_err(failed)?;
-                self.unanswered = 1;
+                self.unanswered = 0;
+                self.send(&mut connection.1, request).await?;
                 connection
             }
         };
@@ -100,9 +118,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             loop {
                 tokio::select! {
                     answer = &mut answer => break answer.map_err(failed)?,
-                    Some(request) = self.requests.next() => write(&mut writer, &request).await.map_err(failed)?,
+                    Some(request) = self.requests.next(), if self.unanswered < self.peer.window => {
+                        self.send(&mut writer, request).await?;
+                    }
                 }
-                self.unanswered += 1;
             }
         };
         self.unanswered -= 1;
@@ -168,12 +187,12 @@ pub async fn serve(address: SocketAddr, raft: Raft) {
 async fn answer(stream: TcpStream, raft: Raft) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let (mut reader, mut writer) = split(stream)?;
     if let Opening::Vote(request) = read(&mut reader).await? {
-        return Ok(write(&mut writer, &raft.vote(request).await?).await?);
+        return Ok(write(&mut writer, &[raft.vote(request).await?]).await?);
     }
     let requests = stream::unfold(reader, |mut reader| async { Some((read(&mut reader).await.ok()?, reader)) });
-    let mut answers = pin!(raft.stream_append(requests));
-    while let Some(answer) = answers.next().await {
-        write(&mut writer, &answer?).await?;
+    let mut answers = pin!(raft.stream_append(requests).ready_chunks(FRAMES_PER_WRITE));
+    while let Some(ready) = answers.next().await {
+        write(&mut writer, &ready.into_iter().collect::<Result<Vec<_>, _>>()?).await?;
     }
     Ok(())
 }
@@ -181,18 +200,23 @@ async fn answer(stream: TcpStream, raft: Raft) -> Result<(), Box<dyn std::error:
 fn split(stream: TcpStream) -> io::Result<Connection> {
     stream.set_nodelay(true)?;
     let (reader, writer) = stream.into_split();
-    Ok((BufReader::new(reader), writer))
+    Ok((BufReader::with_capacity(READ_BYTES, reader), writer))
 }
 
 fn failed(error: io::Error) -> RpcError {
     NetworkError::new(&error).into()
 }
 
-async fn write(connection: &mut OwnedWriteHalf, message: &impl Serialize) -> io::Result<()> {
-    let mut frame = postcard::to_extend(message, vec![0; 4]).map_err(io::Error::other)?;
-    let length = frame.len() as u32 - 4;
-    frame[..4].copy_from_slice(&length.to_le_bytes());
-    connection.write_all(&frame).await
+async fn write(connection: &mut OwnedWriteHalf, messages: &[impl Serialize]) -> io::Result<()> {
+    let mut frames = Vec::new();
+    for message in messages {
+        let start = frames.len();
+        frames.extend([0; 4]);
+        frames = postcard::to_extend(message, frames).map_err(io::Error::other)?;
+        let length = (frames.len() - start - 4) as u32;
+        frames[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    }
+    connection.write_all(&frames).await
 }
 
 async fn read<A: DeserializeOwned>(connection: &mut BufReader<OwnedReadHalf>) -> io::Result<A> {

@@ -1,4 +1,4 @@
-//! Three copies of the service with their database, started for one round.
+//! Three copies of the service with their database.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::load::{CREATE_EVENTS, Workload};
 use crate::node::{OTHER_DATABASE, Order, State};
 use crate::servers::{Servers, empty_folder};
+use crate::service::Pool;
 use crate::{Plan, hosts, standby};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -29,12 +30,16 @@ pub enum System {
     Follower,
     /// slimcluster-vfs with its layer, in the rows `service` and `mixed`.
     Layer,
+    /// The same with a block cache that holds the database.
+    Cache,
+    /// The same with stable query plans.
+    Plans,
+    /// The same with both.
+    Tuned,
     /// An earlier release, with its layer or with the clients on its leader.
     Earlier,
     /// hiqlite, which syncs its log before it answers.
     Hiqlite,
-    /// hiqlite with its default: a sync every 200 ms.
-    HiqliteNoSync,
     /// PostgreSQL with two standbys, over TCP.
     Postgresql,
     /// A plain SQLite file in WAL mode, with synchronous=FULL.
@@ -46,10 +51,12 @@ impl System {
         match self {
             System::Leader => "leader",
             System::Follower => "follower",
-            System::Layer => "layer",
+            System::Layer => "defaults",
+            System::Cache => "large cache",
+            System::Plans => "stable plans",
+            System::Tuned => "tuned",
             System::Earlier => "earlier release",
             System::Hiqlite => "hiqlite",
-            System::HiqliteNoSync => "hiqlite, no sync",
             System::Postgresql => "postgresql",
             System::File => "file",
         }
@@ -71,8 +78,6 @@ impl Cluster {
     pub async fn start(plan: &Plan, system: System) -> Result<Cluster> {
         let mut cluster = Cluster { copies: Vec::new(), term: None, folder: empty_folder()?, postgresql: None };
         let url = match system {
-            System::Leader | System::Follower | System::Layer | System::Earlier => None,
-            System::Hiqlite | System::HiqliteNoSync => None,
             System::File => Some(format!("sqlite:{}", cluster.folder.join("plain.db").display())),
             System::Postgresql => {
                 let servers = cluster.postgresql.insert(standby::start(POSTGRESQL_PORTS, POSTGRESQL_SETTINGS).await?);
@@ -83,6 +88,7 @@ impl Cluster {
                     POSTGRESQL_PORTS[0]
                 ))
             }
+            _ => None,
         };
         let program = plan.program(system).ok_or("the program of this system is missing")?;
         for number in 0..3 {
@@ -120,12 +126,17 @@ impl Cluster {
     }
 
     /// Starts the service on each copy, and returns its sockets.
-    pub fn serve(&mut self, has_layer: bool) -> Result<Vec<PathBuf>> {
-        let sockets: Vec<_> = (0..3).map(|number| self.folder.join(format!("{number}.sock"))).collect();
+    pub fn serve(&mut self, has_layer: bool, pool: Pool) -> Result<Vec<PathBuf>> {
+        let sockets: Vec<_> = (0..3).map(|number| self.folder.join(format!("{number}-{}.sock", pool.path()))).collect();
         for (copy, socket) in self.copies.iter_mut().zip(sockets.clone()) {
-            copy.order::<()>(&Order::Serve { socket, has_layer })?;
+            copy.order::<()>(&Order::Serve { socket, has_layer, pool })?;
         }
         Ok(sockets)
+    }
+
+    pub fn process_ids(&self) -> Vec<u32> {
+        let copies = self.copies.iter().map(|copy| copy.child.id());
+        copies.chain(self.postgresql.iter().flat_map(Servers::process_ids)).collect()
     }
 
     /// The terms that have begun since the start.
@@ -162,9 +173,12 @@ impl Process {
         let data = folder.join(number.to_string());
         match system {
             System::Hiqlite => command.arg((number + 1).to_string()).arg(data),
-            System::HiqliteNoSync => command.arg((number + 1).to_string()).arg(data).arg("--no-sync"),
             _ => command.args(["--node", &number.to_string(), "--data"]).arg(data),
         };
+        command.args(matches!(system, System::Cache | System::Tuned).then_some("--large-cache"));
+        command.args(matches!(system, System::Plans | System::Tuned).then_some("--stable-plans"));
+        // Each system has its own ports, so that all can run at the same time.
+        command.env(hosts::SLOT, (system as u8).to_string());
         command.env_remove(OTHER_DATABASE).envs(other_database.map(|url| (OTHER_DATABASE, url)));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let orders = child.stdin.take().expect("the input is piped");

@@ -8,6 +8,7 @@
 mod cluster;
 #[path = "../../src/counts.rs"]
 mod counts;
+mod drivers;
 mod goals;
 #[path = "../../src/hosts.rs"]
 mod hosts;
@@ -20,6 +21,8 @@ mod rows;
 mod servers;
 mod service;
 mod shop;
+#[path = "../../src/slices.rs"]
+mod slices;
 #[path = "../../src/standby.rs"]
 mod standby;
 #[path = "../../src/table.rs"]
@@ -34,7 +37,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use cluster::{Result, System};
 use goals::Goals;
 
-/// Measures slimcluster-vfs through sqlx. Each round starts its systems anew.
+/// Measures slimcluster-vfs through sqlx.
 #[derive(Parser)]
 struct Plan {
     /// The default is all rows.
@@ -55,14 +58,17 @@ struct Plan {
     /// The program of `bench/hiqlite`. It adds hiqlite to the row `mixed`.
     #[arg(long)]
     hiqlite: Option<PathBuf>,
-    /// This benchmark, built in a tree with an earlier release. It adds that release to most rows.
+    /// This benchmark, built with `--features earlier` in a tree with an earlier release. It adds that release to most rows.
     #[arg(long)]
     earlier: Option<PathBuf>,
     /// Also counts system calls, sleeps and syncs, which lowers the throughput. This needs root and `perf`.
     #[arg(long)]
     counts: bool,
-    /// The row `large` always has one round.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
+    /// How many slices of 0.3 s each contestant gets in the rows `mixed` and `commits`, before their rounds.
+    #[arg(long, default_value_t = 14, value_parser = value_parser!(u64).range(2..))]
+    slices: u64,
+    /// The long runs of each system. The row `large` always has one round.
+    #[arg(long, default_value_t = 3)]
     rounds: u64,
     /// How long each measurement takes.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
@@ -77,6 +83,8 @@ struct Plan {
     node: Option<u16>,
     #[arg(long, hide = true)]
     data: Option<PathBuf>,
+    #[command(flatten)]
+    tuning: node::Tuning,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -111,7 +119,7 @@ impl Plan {
     fn program(&self, system: System) -> Option<PathBuf> {
         match system {
             System::Earlier => self.earlier.clone(),
-            System::Hiqlite | System::HiqliteNoSync => self.hiqlite.clone(),
+            System::Hiqlite => self.hiqlite.clone(),
             _ => std::env::current_exe().ok(),
         }
     }
@@ -125,7 +133,7 @@ impl Plan {
 #[tokio::main]
 async fn run(plan: &Plan) -> Result<()> {
     if let (Some(number), Some(data)) = (plan.node, &plan.data) {
-        return node::run(number, data).await;
+        return node::run(number, data, plan.tuning).await;
     }
     let cases = if plan.rows.is_empty() { Case::value_variants() } else { &plan.rows };
     if cases.contains(&Case::Large) && plan.transaction_mib > plan.mib {

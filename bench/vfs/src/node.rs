@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use slimcluster::{Cluster, IpTransport, Raft, Wal};
+use slimcluster_vfs::DatabaseFile;
 
 use crate::cluster::Result;
 use crate::load::{self, Client, Workload};
@@ -14,6 +15,15 @@ use crate::{hosts, service};
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
 const FIRST_PORT: u16 = 23_731;
+
+/// The settings that differ from the defaults.
+#[derive(Clone, Copy, clap::Args)]
+pub struct Tuning {
+    #[arg(long, hide = true)]
+    large_cache: bool,
+    #[arg(long, hide = true)]
+    stable_plans: bool,
+}
 
 #[derive(Serialize, Deserialize)]
 pub enum Order {
@@ -34,6 +44,7 @@ pub enum Order {
     Serve {
         socket: PathBuf,
         has_layer: bool,
+        pool: service::Pool,
     },
     CountEvents,
     HoldLock,
@@ -52,18 +63,18 @@ pub struct State {
 }
 
 /// Ends with its standard input, so it never outlives the benchmark.
-pub async fn run(number: u16, data: &Path) -> Result<()> {
+pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
     let (node, url, local_url) = match std::env::var(OTHER_DATABASE) {
         Ok(url) => (None, url.clone(), url),
         Err(_) => {
-            let cluster = start(number, data).await?;
-            let db = slimcluster_vfs::attach(&cluster, "bench").await?;
+            let (cluster, db) = start(number, data, tuning).await?;
             let (url, local_url) = (db.url(), db.local().url());
             (Some((cluster, db)), url, local_url)
         }
     };
     let cluster = node.as_ref().map(|(cluster, _)| cluster).ok_or("this copy has no node");
     let (mut clients, mut guard) = (Vec::<Client>::new(), None);
+    let mut services = service::Services::default();
     // This blocks only the main thread, which runs no task.
     for line in std::io::stdin().lines() {
         let first = clients.first_mut().ok_or("this copy has no connection");
@@ -80,8 +91,9 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
             Order::Run { work, time } => json!(load::run(&mut clients, work, time).await),
             Order::Rescan(time) => json!(load::rescan(&mut clients, time).await?),
             Order::Execute(sql) => json!(first?.execute(sql).await?),
-            Order::Serve { socket, has_layer } => {
-                json!(service::start(number, &socket, &url, node.as_ref().filter(|_| has_layer)).await?)
+            Order::Serve { socket, has_layer, pool } => {
+                let layer = if has_layer { node.as_ref() } else { None };
+                json!(services.start(number, &socket, &url, layer, pool).await?)
             }
             Order::CountEvents => json!(first?.count_events().await?),
             Order::HoldLock => {
@@ -104,16 +116,25 @@ pub async fn run(number: u16, data: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn start(number: u16, data: &Path) -> Result<Cluster> {
+async fn start(number: u16, data: &Path, tuning: Tuning) -> Result<(Cluster, DatabaseFile)> {
+    let port = |number| hosts::port(FIRST_PORT) + number;
     let builder = Cluster::builder("bench")
         .node_name(format!("n{number}"))
-        .seeds((0..3).map(|number| format!("{}:{}", hosts::address(number), FIRST_PORT + number)))
+        .seeds((0..3).map(|number| format!("{}:{}", hosts::address(number), port(number))))
         .consensus(Raft::nodes(3))
-        .transport(IpTransport::port(FIRST_PORT + number).bind(hosts::address(number).to_string()))
-        // The other hosts are namespaces without a way out, and PostgreSQL has no TLS here either.
-        .allow_insecure()
+        .transport(IpTransport::port(port(number)).bind(hosts::address(number).to_string()))
+        .key(hosts::KEY)
         .storage(Wal::at(data));
-    Ok(builder.start().await?)
+    let options = slimcluster_vfs::Options::default();
+    #[cfg(not(feature = "earlier"))]
+    let (builder, options) = (
+        // PostgreSQL has as much for its shared buffers.
+        if tuning.large_cache { builder.sql_cache(2 << 30) } else { builder },
+        options.stable_query_plans(tuning.stable_plans),
+    );
+    let cluster = builder.start().await?;
+    let db = options.attach(&cluster, "bench").await?;
+    Ok((cluster, db))
 }
 
 /// The largest resident size of this process so far.

@@ -10,12 +10,15 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Result;
 use crate::load::Samples;
+use crate::service::Pool;
 
 pub const CLIENTS: usize = 30;
 
-/// A client draws each request at random from `mix`, which has methods with their paths.
-pub fn run(sockets: &[PathBuf], clients: usize, mix: &[&str], time: Duration) -> Result<Samples> {
-    let mix: Vec<_> = mix.iter().map(|request| format!("{request} HTTP/1.1\r\nhost: bench\r\n\r\n")).collect();
+/// A client draws each request at random from `mix`, which has methods with their paths below that of the `pool`.
+pub fn run(sockets: &[PathBuf], pool: Pool, clients: usize, mix: &[&str], time: Duration) -> Result<Samples> {
+    let below_pool = format!(" /{}/", pool.path());
+    let head = |request: &&str| format!("{} HTTP/1.1\r\nhost: bench\r\n\r\n", request.replacen(" /", &below_pool, 1));
+    let mix: Vec<_> = mix.iter().map(head).collect();
     let tasks: JoinSet<_> = (0..clients).map(|first| repeat(sockets.to_vec(), first, mix.clone(), time)).collect();
     let results = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(tasks.join_all()));
     results.into_iter().try_fold(Samples::default(), |all, one| Ok(all.merge(one?)))

@@ -4,10 +4,12 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::System::{self, Earlier, File, Follower, Layer, Leader, Postgresql};
 use crate::cluster::{Cluster, Result};
-use crate::counts::{self, Counter};
+use crate::counts::{self, Counter, Stopwatch};
 use crate::goals::Goals;
 use crate::load::{self, BODY_BYTES, Samples, Workload};
 use crate::node::{Order, State};
+use crate::service::{Driver, Pool};
+use crate::slices::{SLICE, Slice, Slices, THROUGHPUT};
 use crate::table::{Row, Table, percentile};
 use crate::{Plan, requests, service};
 
@@ -28,9 +30,10 @@ pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
     for system in plan.turns(&[Layer, Leader, Earlier, Postgresql]) {
         let mut cluster = Cluster::start(plan, system).await?;
         cluster.order::<()>(1, &Order::Execute(format!("{}; {}", load::create_items(), service::CREATE_ACCOUNTS)))?;
-        let sockets = cluster.serve(system != Leader)?;
+        let pool = Pool::for_all_clients(if system == Postgresql { Driver::Sqlx } else { Driver::Readme });
+        let sockets = cluster.serve(system != Leader, pool)?;
         for (request, table) in REQUESTS.into_iter().zip(&mut tables) {
-            let run = |_: &mut Cluster, time| requests::run(&sockets, plan.clients, &[request], time);
+            let run = |_: &mut Cluster, time| requests::run(&sockets, pool, plan.clients, &[request], time);
             // The pools open their connections first.
             run(&mut cluster, WARM_UP)?;
             table.add(plan.clients, name(system), measure(plan, &mut cluster, run)?);
@@ -45,6 +48,7 @@ pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
 }
 
 pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    commits_in_slices(plan, goals).await?;
     let mut table = Table::new(HEADINGS);
     for system in plan.turns(&ALL) {
         let mut cluster = Cluster::start(plan, system).await?;
@@ -57,11 +61,27 @@ pub async fn commits(plan: &Plan, goals: &mut Goals) -> Result<()> {
         let name = format!("{} of a lone commit", column.replace('_', " "));
         goals.at_most(goal, &name, table.median(1, Leader.name(), column));
     }
-    for (count, goal) in [(1, 1.0), (10, 1.5), (64, 1.3)] {
-        for own in OURS.map(System::name) {
-            let name = format!("commits, {count} on the {own} / PostgreSQL");
-            goals.at_least(goal, &name, ratio(&table, count, own, Postgresql.name()));
+    Ok(())
+}
+
+async fn commits_in_slices(plan: &Plan, goals: &mut Goals) -> Result<()> {
+    let systems: Vec<System> = ALL.into_iter().filter(|system| plan.wants(*system)).collect();
+    let mut clusters = Vec::new();
+    for &system in &systems {
+        clusters.push(Cluster::start(plan, system).await?);
+    }
+    for &count in &plan.connections {
+        for cluster in &mut clusters {
+            cluster.order::<()>(1, &Order::Connect { count, work: Workload::Insert })?;
         }
+        let names = systems.iter().map(|system| system.name().to_owned()).collect();
+        let insert =
+            |cluster: &mut Cluster| cluster.copies[0].order(&Order::Run { work: Workload::Insert, time: SLICE });
+        let slices = Slices::measure(names, plan.slices, |place| slice(&mut clusters[place], insert))?;
+        slices.print(&format!("{count} connections"), Leader.name());
+        let name = format!("commits, {count} on the leader / earlier release");
+        let goal = if count >= 64 { 1.1 } else { 1.0 };
+        goals.at_least(goal, &name, slices.ratio(THROUGHPUT, Leader.name(), Earlier.name()));
     }
     Ok(())
 }
@@ -233,6 +253,24 @@ fn under_load(plan: &Plan, cluster: &mut Cluster, copies: usize, count: usize, w
     })
 }
 
+pub fn slice(cluster: &mut Cluster, run: impl FnOnce(&mut Cluster) -> Result<Samples>) -> Result<Slice> {
+    let stopwatch = Stopwatch::start(&cluster.process_ids())?;
+    let Samples { nanos, errors, last_error, time } = run(cluster)?;
+    let used = stopwatch.processor_time();
+    if let Some(error) = last_error {
+        eprintln!("{errors} operations have failed, the last one with: {error}");
+    }
+    if nanos.is_empty() {
+        return Err("no operation has succeeded".into());
+    }
+    let count = nanos.len() as f64;
+    Ok(Slice {
+        per_second: count / time.as_secs_f64(),
+        cpu_micros: used.as_secs_f64() * 1e6 / count,
+        mean_latency_ms: nanos.iter().sum::<u64>() as f64 / 1e6 / count,
+    })
+}
+
 pub fn measure(
     plan: &Plan,
     cluster: &mut Cluster,
@@ -240,9 +278,9 @@ pub fn measure(
 ) -> Result<Row> {
     run(cluster, WARM_UP)?;
     let counter = plan.counts.then(Counter::start).transpose()?;
-    let before = counts::processor_time()?;
+    let stopwatch = Stopwatch::start(&cluster.process_ids())?;
     let Samples { nanos, errors, last_error, time } = run(cluster, Duration::from_secs(plan.seconds))?;
-    let used = counts::processor_time()?.saturating_sub(before);
+    let used = stopwatch.processor_time();
     let counts = counter.map(|counter| counter.per_operation(nanos.len() as u64)).transpose()?;
     if let Some(error) = last_error {
         eprintln!("{errors} operations have failed, the last one with: {error}");

@@ -1,0 +1,68 @@
+//! Durable commands beside openraft, in [slices](crate::slices).
+
+use std::time::Duration;
+
+use crate::System::{self, Earlier, Keyed, NotInline, Openraft, OpenraftWindow1, OpenraftWindow2, Slimcluster};
+use crate::cluster::{Cluster, Result};
+use crate::compare::Plan;
+use crate::counts::Stopwatch;
+use crate::load::{Figures, KEYS, Workload};
+use crate::node::Order;
+use crate::slices::{SLICE, Slice, Slices, THROUGHPUT};
+
+const SYSTEMS: [System; 7] = [NotInline, Slimcluster, Keyed, Earlier, OpenraftWindow1, OpenraftWindow2, Openraft];
+/// Thousands of clients need this time to start.
+const RAMP_UP: Duration = Duration::from_millis(100);
+/// Our log uses its files again after this many bytes. openraft begins with a complete file.
+const WARM_BYTES: u64 = 256 << 20;
+const WARM_VALUE_BYTES: usize = 4 << 10;
+
+pub async fn compare(plan: &Plan) -> Result<()> {
+    if plan.slices == 0 {
+        return Ok(());
+    }
+    let mut systems = plan.wanted(&SYSTEMS);
+    systems.retain(|system| *system != Earlier || plan.earlier.is_some());
+    let mut clusters = Vec::new();
+    for (slot, &system) in (0..).zip(&systems) {
+        let program = if system == Earlier { plan.earlier.clone() } else { None };
+        let mut cluster = Cluster::start_beside(system, slot, program).await?;
+        let mut written = 0;
+        while written < WARM_BYTES && !matches!(system, Openraft | OpenraftWindow1 | OpenraftWindow2) {
+            let work = Workload::Put { bytes: WARM_VALUE_BYTES, keys: KEYS };
+            written += run_slice(&mut cluster, 64, work)?.answered * WARM_VALUE_BYTES as u64;
+        }
+        // The snapshots must have the size of the measured state.
+        run_slice(&mut cluster, 256, plan.puts())?;
+        clusters.push(cluster);
+    }
+    let mut against_best = String::new();
+    for &clients in &plan.clients {
+        let names = systems.iter().map(System::to_string).collect();
+        let slices = Slices::measure(names, plan.slices, |place| measure(&mut clusters[place], clients, plan.puts()))?;
+        slices.print(&format!("{clients} clients, {} bytes", plan.bytes), &NotInline.to_string());
+        let Some(best) = slices.best("openraft") else { continue };
+        for own in [NotInline, Slimcluster, Keyed, Earlier] {
+            if let Some(ratio) = slices.ratio(THROUGHPUT, &own.to_string(), best) {
+                against_best += &format!("| {clients} | {own} | {best} | {ratio} |\n");
+            }
+        }
+    }
+    println!("\n| clients | system | best window | throughput / that |\n| --: | --- | --- | --: |\n{against_best}");
+    Ok(())
+}
+
+fn measure(cluster: &mut Cluster, clients: usize, work: Workload) -> Result<Slice> {
+    let stopwatch = Stopwatch::start(&cluster.process_ids())?;
+    let Figures { per_second, answered, errors, .. } = run_slice(cluster, clients, work)?;
+    let cpu_micros = stopwatch.processor_time().as_secs_f64() * 1e6 / answered as f64;
+    if errors > 0 {
+        return Err(format!("{errors} commands have failed, perhaps after an election").into());
+    }
+    // Each client always has one command under way (Little's law).
+    Ok(Slice { per_second, cpu_micros, mean_latency_ms: 1e3 * clients as f64 / per_second })
+}
+
+fn run_slice(cluster: &mut Cluster, clients: usize, work: Workload) -> Result<Figures> {
+    cluster.order(cluster.leader(), Order::Slice { clients, work, warm_up: RAMP_UP, time: SLICE })
+}
