@@ -350,7 +350,10 @@ pub enum Event {
     ConsensusStopped(String),
     Damaged(String),
     Repaired(String),
+    /// Another process runs on a copy of a data directory. This node keeps its id.
     IdentityClash(String),
+    /// A peer has proved that this process runs on an old copy of its data directory, so this node takes a new id.
+    IdentityOutdated(String),
 }
 
 impl Event {

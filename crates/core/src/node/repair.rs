@@ -89,7 +89,7 @@ impl Repair {
             "the data directory of this node was copied or restored: {proof}. This node takes a new id, and joins as a \
              new member once the other voters have a leader"
         );
-        self.report_damage(Event::IdentityClash, report, outbox);
+        self.report_damage(Event::IdentityOutdated, report, outbox);
     }
 
     fn report_damage(&mut self, event: fn(String) -> Event, report: String, outbox: &mut Outbox) {

@@ -47,7 +47,7 @@ impl<S: Scenario> Cluster<S> {
             Event::ConsensusStopped(reason) if !self.is_hurt(place) && !self.checkers.has_lost_its_cluster(place) => {
                 Err(Violation::of("no broken invariant", format!("n{} stopped: {reason}", place + 1)))
             }
-            Event::IdentityClash(text) if text.contains("takes a new id") && !self.checkers.is_outdated(place) => {
+            Event::IdentityOutdated(text) if !self.checkers.is_outdated(place) => {
                 Err(Violation::of("a sound node keeps its id", format!("n{}: {text}", place + 1)))
             }
             _ => Ok(()),

@@ -195,7 +195,7 @@ impl Publisher {
             io::Event::Formed(uuid) => EventKind::Formed(uuid),
             io::Event::Damaged(text) => EventKind::Damaged(text),
             io::Event::Repaired(text) => EventKind::Repaired(text),
-            io::Event::IdentityClash(text) => EventKind::IdentityClash(text),
+            io::Event::IdentityClash(text) | io::Event::IdentityOutdated(text) => EventKind::IdentityClash(text),
             io::Event::Warning(text) => EventKind::Warning(text),
             io::Event::ConsensusStopped(reason) => {
                 self.shared.failed.send_replace(Some(reason.as_str().into()));

@@ -86,7 +86,7 @@ fn an_outdated_process_takes_a_new_id_and_keeps_its_log() {
     assert_eq!((host.node.status().role, host.node.raft().unwrap().last()), (Role::Learner, last));
     let identity = host.written.iter().rev().find_map(|write| write.identity.as_ref()).unwrap();
     assert_eq!((identity.node, &identity.phase, identity.abandoned.len()), (host.node.id(), &formed_by(2), 0));
-    assert!(host.events.iter().any(|event| matches!(event, Event::IdentityClash(_))));
+    assert!(host.events.iter().any(|event| matches!(event, Event::IdentityOutdated(_))));
 }
 
 #[test]
