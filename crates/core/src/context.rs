@@ -1,4 +1,8 @@
-//! The parts of a process that both the node and its group use.
+//! The state that a node shares with its Raft group: the time, the identity, the options, the links to peers, the
+//! member list, the bootstrap, and the queue of outputs.
+//!
+//! The group gets a [`Context`] as an argument, so it can send messages and emit outputs without a reference to the
+//! node.
 
 use std::net::SocketAddr;
 
@@ -30,24 +34,24 @@ pub(crate) struct Context {
     activity: Activity,
     /// Also knows which peers want to join. `None` if consensus is off or has stopped.
     bootstrap: Option<Bootstrap>,
-    /// While a restored node must not name its cluster, it greets with this claim.
-    stand_in: Option<bootstrap::Hello>,
+    /// While a restored node must not name its cluster, its greetings have this bootstrap state.
+    anonymous_hello: Option<bootstrap::Hello>,
     links: Links,
-    older: OlderPeers,
+    older_peers: OlderPeers,
     members: Members,
     outbox: Outbox,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    Runs,
+    Running,
     /// The node is stopping. Leader tasks and the holders of locks may still save their work.
-    EndsWork,
+    FinishingWork,
     /// The node is stopping, and takes no more requests.
-    Stops,
+    Stopping,
 }
 
-/// Questions.
+/// Queries.
 impl Context {
     pub(crate) fn now(&self) -> Instant {
         self.now
@@ -118,7 +122,7 @@ impl Context {
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        self.activity != Activity::Runs
+        self.activity != Activity::Running
     }
 
     /// All members, including this node.
@@ -126,6 +130,7 @@ impl Context {
         self.members.list(&self.options, &self.identity, self.now)
     }
 
+    /// Whether this node can send to `node` now.
     pub(crate) fn reaches(&self, node: NodeId) -> bool {
         node == self.id() || self.links.is_up(node)
     }
@@ -136,7 +141,7 @@ impl Context {
     }
 
     pub(crate) fn is_too_old(&self, peer: NodeId) -> bool {
-        self.older.is_too_old(peer)
+        self.older_peers.is_too_old(peer)
     }
 }
 
@@ -178,6 +183,7 @@ impl Context {
         self.outbox.warn(text);
     }
 
+    /// Warns with a rate limit for each `subject`. Use this for everything that a peer can cause.
     pub(crate) fn warn_of(&mut self, subject: Subject, text: String) {
         self.outbox.warn_of(self.now, subject, text);
     }
@@ -190,11 +196,11 @@ impl Context {
         Context {
             links: Links::new(options.codec, options.strangers_max, timing.election_timeout_max, rng.fork(1)),
             members: Members::new(&options, &identity, rng, now),
-            older: OlderPeers::default(),
+            older_peers: OlderPeers::default(),
             outbox: Outbox::default(),
-            activity: Activity::Runs,
+            activity: Activity::Running,
             bootstrap: None,
-            stand_in: None,
+            anonymous_hello: None,
             now,
             identity,
             options,
@@ -231,7 +237,7 @@ impl Context {
 
     /// Later greetings name no cluster, and have this claim. `None` ends that.
     pub(crate) fn greet_as(&mut self, claim: Option<bootstrap::Hello>) {
-        self.stand_in = claim;
+        self.anonymous_hello = claim;
     }
 
     pub(crate) fn end_bootstrap(&mut self) {
@@ -260,7 +266,7 @@ impl Context {
     }
 
     pub(crate) fn on_connected(&mut self, link: LinkId, raft: Option<&Raft>) {
-        let own = hello(&self.options, &self.identity, self.bootstrap.as_ref(), self.stand_in.as_ref(), raft);
+        let own = hello(&self.options, &self.identity, self.bootstrap.as_ref(), self.anonymous_hello.as_ref(), raft);
         self.links.handle_connected(link, own);
     }
 
@@ -271,10 +277,10 @@ impl Context {
         bytes: &Bytes,
         raft: Option<&Raft>,
         format_needed: u32,
-        clash: impl FnOnce(&Hello) -> Option<String>,
+        outdated_proof: impl FnOnce(&Hello) -> Option<String>,
     ) -> Option<(Sender, PeerMessage)> {
-        let own = || hello(&self.options, &self.identity, self.bootstrap.as_ref(), self.stand_in.as_ref(), raft);
-        let received = self.links.handle_frame(self.now, link, bytes, own, format_needed, clash);
+        let own = || hello(&self.options, &self.identity, self.bootstrap.as_ref(), self.anonymous_hello.as_ref(), raft);
+        let received = self.links.handle_frame(self.now, link, bytes, own, format_needed, outdated_proof);
         if let Some((sender, _)) = &received {
             self.members.on_peer_message(self.now, sender.id);
             if sender.uuid.is_some() && sender.uuid == self.uuid() {
@@ -284,16 +290,17 @@ impl Context {
         received
     }
 
+    /// Tests whether the peer runs release 0.1.0, which cannot share a cluster with this one.
     pub(crate) fn probe_release(&mut self, hello: &Hello) {
-        self.older.probe(self.now, hello, &mut self.links);
+        self.older_peers.probe(self.now, hello, &mut self.links);
     }
 
     pub(crate) fn on_too_old(&mut self, peer: NodeId, reason: String) {
-        self.older.on_too_old(self.now, peer, reason, &mut self.outbox);
+        self.older_peers.on_too_old(self.now, peer, reason, &mut self.outbox);
     }
 
     pub(crate) fn on_link_lost(&mut self, peer: NodeId) {
-        self.older.on_link_lost(self.now, peer, &mut self.links, &mut self.outbox);
+        self.older_peers.on_link_lost(self.now, peer, &mut self.links, &mut self.outbox);
         self.members.on_link_lost(self.now, peer);
         self.feed_bootstrap(bootstrap::Input::PeerGone(peer));
     }
@@ -359,6 +366,7 @@ impl Context {
         self.members.rename(&self.options, &self.identity, cluster, rng, self.now);
     }
 
+    /// Tells the members that this node stops: permanently if it `is_leaving`.
     pub(crate) fn say_goodbye(&mut self, is_leaving: bool) {
         self.members.say_goodbye(self.now, &self.options, is_leaving);
     }
@@ -369,12 +377,12 @@ fn hello(
     options: &NodeOptions,
     identity: &Identity,
     bootstrap: Option<&Bootstrap>,
-    stand_in: Option<&bootstrap::Hello>,
+    anonymous_hello: Option<&bootstrap::Hello>,
     raft: Option<&Raft>,
 ) -> Hello {
     Hello {
         cluster_id: identity.cluster_id.clone(),
-        uuid: uuid_of(identity, bootstrap).filter(|_| stand_in.is_none()),
+        uuid: if anonymous_hello.is_some() { None } else { uuid_of(identity, bootstrap) },
         from: identity.node,
         to: None,
         name: options.name.clone(),
@@ -383,7 +391,7 @@ fn hello(
         nonce: options.nonce,
         last: raft.map(Raft::last).unwrap_or_default(),
         meta: options.meta.clone(),
-        bootstrap: stand_in.cloned().or_else(|| bootstrap.map(Bootstrap::hello)),
+        bootstrap: anonymous_hello.cloned().or_else(|| bootstrap.map(Bootstrap::hello)),
         format_max: Some(FORMAT_MAX),
         protocol: PROTOCOL,
     }

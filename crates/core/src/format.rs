@@ -12,6 +12,10 @@
 //! | 7 | 0.1.5 and later, in the same way, before the first secret | as before |
 //! | 8 | 0.1.6 and later, in the same way, for a `HUMAN_READABLE` machine | as before; codec 7 is for that machine |
 //!
+//! Some terms: a *fenced* command carries the fencing token of a hold. The effect of an *engine-free* command does not
+//! depend on the engine of its on-disk state machine. A *machine entry* is a log entry in which a node announces what
+//! its build can read.
+//!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 0.1.0 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
 //! the same place on every replica.
@@ -48,7 +52,7 @@ pub const FORMAT_MAX: u32 = FORMAT_HUMAN_READABLE;
 pub struct Era {
     /// The highest of these versions that a machine entry has asked for, or 0.
     pub raised_to: u32,
-    /// See [`crate::recovery`].
+    /// The offset of ids and fencing tokens after a recovery. See [`crate::recovery`].
     pub base: u64,
 }
 
@@ -111,7 +115,8 @@ pub fn raised_by(run: &Run) -> Option<u32> {
 
 /// The version that `command` needs. Returns `None` if it is not for a machine on disk.
 fn needed_on_disk(command: Command<'_>) -> Option<u32> {
-    // 0x81 begins a variant with data. A bare text may be the input of a user, which must not end the way back.
+    // In MessagePack, 0x81 begins an enum variant with data. A bare string may be the input of a user, which must not
+    // raise the format and so prevent a downgrade.
     let is_new = command.bytes.starts_with(b"\x81") && is_engine_free(command.codec, command.bytes);
     (command.codec == CODEC_DISK).then_some(if is_new { FORMAT_ENGINE_FREE } else { FORMAT_DISK })
 }

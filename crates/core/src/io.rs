@@ -1,4 +1,8 @@
 //! Inputs and outputs of a node: plain data, one enum each, so that everything a node did can be replayed exactly.
+//!
+//! The *host* is the code that runs the node and does its I/O: the driver or the simulator. A *link* is a stream
+//! connection to a peer, a *run* is consecutive log entries of one term, and a *baseline* is the log position of a
+//! snapshot.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,8 +52,8 @@ pub enum Input {
         link: LinkId,
         from: SocketAddr,
     },
-    /// The peer on an accepted link has begun as only a member can, unless it repeats a recording. Its greeting
-    /// follows.
+    /// The peer on an accepted link has sent bytes that are valid for the cluster key, although they may be a replay.
+    /// Its greeting follows.
     Opened(LinkId),
     /// One frame, without its length prefix.
     Frame {
@@ -287,9 +291,11 @@ pub enum Unchanged {
 
 /// The time in which this leader may run leader tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "lease")]
 pub struct Tenure {
     pub term: Term,
-    /// The first entry of this leader, plus the base of [`crate::recovery`]. Later tenures have higher tokens.
+    /// The fencing token: the index of the first entry of this leader, plus the base of [`crate::recovery`]. Later
+    /// tenures have higher tokens.
     pub token: Index,
     /// The tenure ends at this time, unless the node moves it.
     pub until: Instant,
@@ -299,6 +305,7 @@ pub struct Tenure {
 
 /// Each link has three lanes, so that a heartbeat never waits for data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "priority")]
 pub enum Lane {
     /// Votes, heartbeats, answers.
     Control,
@@ -423,7 +430,7 @@ pub struct Status {
     pub links: Arc<[(NodeId, LinkHealth)]>,
 }
 
-/// The fate of the links to one peer. Other connections to its host probably share it.
+/// The health of the links to one peer. Other connections to its host probably have the same problems.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkHealth {
     /// The peer has not answered for about an election timeout.

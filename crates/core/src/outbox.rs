@@ -1,6 +1,7 @@
-//! Everything that a node has to say: outputs for its host, warnings, and the reasons of dropped inputs.
+//! The queue of a node's outputs for its host. It also limits the rate of warnings, and counts dropped inputs.
 //!
-//! All writes, of the identity and of Raft, share one numbered stream. An acknowledgement covers all earlier writes.
+//! All disk writes, of the identity and of Raft, share one numbered stream. An acknowledgement covers all earlier
+//! writes.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,7 @@
 //! Proposals: commands that were submitted and have no outcome yet.
 //!
-//! Commands that arrive together are collected in the layout of a run. So the same bytes become the entries of the log,
-//! and a node pays for a batch as it would for one command.
+//! Commands that arrive together are collected in the byte layout of a *run*, which is consecutive log entries. So the
+//! same bytes become the entries of the log, and a node pays for a batch as it would for one command.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -151,7 +151,7 @@ pub enum Refused {
     },
     /// These nodes run a build that cannot read the command.
     Unreadable(Vec<NodeId>),
-    /// The command is fenced, and its sender has lost the lock or the leadership.
+    /// The command was submitted through a hold, and its sender has lost the lock or the leadership.
     Lost,
     ShuttingDown,
     /// Consensus or apply has stopped on this node, or consensus is not configured.

@@ -1,13 +1,16 @@
-//! Ids and tokens never repeat, although the log goes back when a cluster is recovered or restored (rule 50).
+//! Keeps ids and fencing tokens from repeating after `slimcluster recover` or `restore` has rolled the log back (rule
+//! 50).
 //!
-//! Such a number is a count plus the *base*, which is 0 until the first recovery. The lost entries are unknown, and one
-//! backup may be restored twice. So only the date can give a base above all lost numbers.
+//! Such a number is a count plus the *base*, an offset that is 0 until the first recovery. The lost entries are
+//! unknown, and one backup may be restored twice. So only the wall clock can give a base above all lost numbers.
 //!
-//! This module also has the mark by which a restored node knows that it must first ask for its original cluster.
+//! This module also has the mark by which a restored node knows that it must first check whether its original cluster
+//! still works (`node/restore_check.rs`).
 
 use crate::{ClusterUuid, HardState, NodeId, WallTime};
 
-/// Lua writes numbers from here on with an exponent, and so rounds them.
+/// All ids and tokens stay below this number. A client in Lua would print larger ones with an exponent, and so round
+/// them.
 pub const NUMBERS_END: u64 = 100_000_000_000_000;
 
 /// The start of 2026.
@@ -16,6 +19,7 @@ const FIRST_DATE: WallTime = WallTime(1_767_225_600_000_000);
 const MICROS_PER_NUMBER: u64 = 20;
 /// The date reaches this base in 2083.
 const BASE_END: u64 = NUMBERS_END / 10 * 9;
+/// The base rises by this much if the clock gives no usable value.
 const STEP_WITH_A_WRONG_DATE: u64 = 1_000_000_000;
 
 /// The base after a recovery at `now`.
@@ -26,8 +30,8 @@ pub fn next_base(before: u64, now: WallTime) -> u64 {
 
 /// The vote that marks a store whose node must first ask whether the cluster `original` has a leader (rule 46).
 ///
-/// The term of a restore has no election, so its vote is free. The node's first election ends the mark, and earlier
-/// releases take it for an ordinary vote.
+/// The term of a restore has no election, so its stored vote is unused and can hold the mark. The node's first election
+/// ends the mark, and earlier releases treat it as an ordinary vote.
 pub fn mark_of(original: ClusterUuid) -> NodeId {
     NodeId(original.0)
 }

@@ -64,8 +64,8 @@ impl RunKind {
     }
 }
 
-/// The first entry of a leader. Later leaders learn from it how long its tenure may last. The leader repeats it
-/// with a longer time if the round trips grow.
+/// The payload of a leader's first entry. Later leaders learn from it the length of its *tenure*, the time in which it
+/// may run the application's leader tasks. The leader repeats it with a longer time if the round trips grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opening {
     /// The tenure ends this long after the last proof that the leader still leads.
@@ -157,19 +157,20 @@ impl RunHeader {
 /// Why bytes are not a valid run. The caller rejects the whole message or record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
-    #[error("the run's length does not match its header")]
+    #[error("the length of a batch of log entries does not match its header")]
     Length,
-    #[error("run layout version {0} is not known")]
+    #[error("a batch of log entries has the unknown layout version {0}")]
     Version(u8),
-    #[error("run kind {0} is not known")]
+    #[error("a batch of log entries has the unknown kind {0}")]
     Kind(u8),
     /// The counts, lengths or indices are impossible.
-    #[error("the run contradicts itself: {0}")]
+    #[error("a batch of log entries is malformed: {0}")]
     Contradiction(&'static str),
 }
 
 /// One or more consecutive entries of one term.
 #[derive(Clone)]
+#[doc(alias = "batch")]
 pub struct Run {
     header: RunHeader,
     /// Shared, so that a clone of the run allocates nothing.

@@ -1,5 +1,5 @@
-//! The snapshots of a storage. A snapshot is a stream of bytes. The storage keeps it in pieces, so that nobody has the
-//! whole snapshot in memory.
+//! The snapshots of a storage. A snapshot is a stream of bytes. The storage keeps it in pieces, so that the whole
+//! snapshot never has to be in memory.
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -248,7 +248,9 @@ impl SnapshotStore for MemorySnapshots {
         }
         let pieces = snapshots.get_mut(&index).filter(|pieces| !*is_closed && pieces.len() as u64 >= piece);
         let Some(pieces) = pieces else {
-            return Err(StorageError::Failed(format!("the snapshot at {index} is no longer wanted")));
+            return Err(StorageError::Failed(format!(
+                "the snapshot at {index} was discarded, because a newer one has replaced it or the node stops"
+            )));
         };
         pieces.truncate(piece as usize);
         pieces.push(Bytes::copy_from_slice(bytes));

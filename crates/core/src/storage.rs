@@ -154,6 +154,7 @@ impl LatentDamage {
 
 /// Everything that a node must know to continue after the entry `last` without the entries before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "SnapshotMeta")]
 pub struct Baseline {
     /// A committed entry.
     pub last: LogId,
@@ -243,7 +244,7 @@ pub struct TermStart {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpliceError {
     /// The run would leave a gap, or would replace entries before the start of the log.
-    #[error("a run that starts at {first} cannot follow a log of {base} to {last}")]
+    #[error("entries that start at index {first} do not fit a log that starts after {base} and ends at {last}")]
     NotContiguous {
         first: Index,
         /// The log starts after this index.

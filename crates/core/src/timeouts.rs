@@ -28,7 +28,7 @@ impl Delays {
         2 * self.round_trip + self.write
     }
 
-    /// A cluster that has stood still for a minute must not wait for minutes afterwards.
+    /// Limits the delays. Otherwise a cluster that was paused for a minute would have timeouts of minutes afterwards.
     pub(crate) fn bounded(self) -> Self {
         Delays {
             round_trip: self.round_trip.min(ROUND_TRIP_MAX),
@@ -113,8 +113,8 @@ impl Timeouts {
         self.with_commit(self.election_max)
     }
 
-    /// A leader waits this long for the answers to a roll call. A busy node must not miss it, and a hung one delays
-    /// each change of the voters by it.
+    /// A leader waits this long for the answers to a roll call, the heartbeat before a change of the voters. A busy
+    /// node must not miss it, and a hung one delays each change of the voters by it.
     pub(crate) fn roll_call(&self) -> Duration {
         self.with_commit(self.election_min) + self.delays.farthest
     }
@@ -168,8 +168,8 @@ pub fn last_chance(usual: Duration, commit: Duration) -> Duration {
     usual + 2 * commit
 }
 
-/// A link is silent if an echo gets no answer within this time. A new link that falls silent again may only be very
-/// narrow, so each such relapse doubles the wait.
+/// A link is silent if an echo (a ping) gets no answer within this time. A new link that falls silent again may only
+/// have very little bandwidth, so each such relapse doubles the wait.
 pub(crate) fn echo(election_max: Duration, relapses: u32, round_trip: Duration) -> Duration {
     election_max * (1 << relapses) + round_trip.min(ECHO_ROUND_TRIP_MAX)
 }
@@ -178,7 +178,7 @@ pub(crate) fn echo(election_max: Duration, relapses: u32, round_trip: Duration) 
 pub(crate) const LEARNER_REST: Duration = Duration::from_secs(1);
 /// Twice the longest round trip that needs no tuning.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
-/// An echo on a narrow link waits behind data, so it may take much longer.
+/// An echo on a link with little bandwidth waits behind data, so it may take much longer.
 const ECHO_ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
 /// A disk that takes this long hangs. The longest fsync that needs no tuning is 2 s, and a write may wait for three.
 pub(crate) const WRITE_MAX: Duration = Duration::from_secs(6);

@@ -1,4 +1,4 @@
-//! Warnings that other nodes can cause. A flood of them can neither fill the log nor hide other warnings.
+//! Limits the rate of warnings that other nodes can cause, so that a flood can neither fill the log nor hide others.
 
 use std::time::Duration;
 
@@ -23,27 +23,30 @@ pub(crate) enum Subject {
     Identity,
     /// Two members have the same name.
     Name,
+    /// A peer refuses this node, or cannot be dialled.
     Refused,
     /// A peer runs a release that cannot work with this build.
     Release,
+    /// The bootstrap cannot continue.
     Forming,
+    /// A snapshot cannot be written, sent or received.
     Snapshot,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Warnings {
-    said: VecMap<Subject, VecMap<String, Instant>>,
+    logged: VecMap<Subject, VecMap<String, Instant>>,
 }
 
 impl Warnings {
     /// Whether this text may be logged now.
     pub(crate) fn admit(&mut self, now: Instant, subject: Subject, text: &str) -> bool {
-        let said = self.said.get_or_default(subject);
-        said.retain(|_, at| now.since(*at) < AGAIN_AFTER);
-        let is_flood = said.len() >= AT_ONCE_MAX && said.values().any(|at| now.since(*at) < PAUSE);
-        let is_admitted = !is_flood && !said.contains_key(text);
+        let logged = self.logged.get_or_default(subject);
+        logged.retain(|_, at| now.since(*at) < AGAIN_AFTER);
+        let is_flood = logged.len() >= AT_ONCE_MAX && logged.values().any(|at| now.since(*at) < PAUSE);
+        let is_admitted = !is_flood && !logged.contains_key(text);
         if is_admitted {
-            said.insert(text.to_owned(), now);
+            logged.insert(text.to_owned(), now);
         }
         is_admitted
     }

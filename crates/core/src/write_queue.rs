@@ -11,6 +11,7 @@ use crate::mutants::mutant;
 use crate::storage::{Baseline, KnownPeer, LatentDamage, StorageError, StorageWriter, Stored, Write};
 use crate::{Instant, Run};
 
+/// Work for the storage. Each variant carries out the output of the same name.
 #[derive(Clone, Debug)]
 pub enum Job {
     Write(Write),
@@ -30,16 +31,18 @@ pub struct WriteQueue {
     peers: Option<Vec<KnownPeer>>,
     snapshot: Option<Baseline>,
     free_until: Option<Baseline>,
-    gives_up: bool,
+    must_give_up_damaged: bool,
     /// [`StorageWriter::prepare`] is due, after an acknowledged batch or to look for space.
-    is_unprepared: bool,
+    needs_prepare: bool,
     /// The core was told that the storage is full.
     is_full: bool,
     has_failed: bool,
-    /// The earliest times of the next calls, so that a full disk is not tried again immediately.
+    /// The earliest time of the next write, so that a full disk is not tried again immediately.
     write_at: Instant,
-    aside_at: Instant,
-    rest_at: Instant,
+    /// The same for snapshots, log compaction, saved peers and damaged stores.
+    housekeeping_at: Instant,
+    /// When the log counts as idle, or a full storage is checked for space again.
+    idle_at: Instant,
     /// `None` for a storage without a device.
     verify_at: Option<Instant>,
     /// The core was told of this damage.
@@ -56,7 +59,7 @@ enum Task {
     GiveUpDamaged,
     Verify,
     Prepare,
-    Rest,
+    Idle,
 }
 
 impl WriteQueue {
@@ -69,13 +72,13 @@ impl WriteQueue {
             peers: None,
             snapshot: None,
             free_until: None,
-            gives_up: false,
-            is_unprepared: false,
+            must_give_up_damaged: false,
+            needs_prepare: false,
             is_full: false,
             has_failed: false,
             write_at: Instant::ZERO,
-            aside_at: Instant::ZERO,
-            rest_at: Instant::ZERO + IDLE,
+            housekeeping_at: Instant::ZERO,
+            idle_at: Instant::ZERO + IDLE,
             verify_at: if verifies { Some(Instant::ZERO + VERIFY_EVERY) } else { None },
             damage: None,
             verify_error: None,
@@ -93,7 +96,7 @@ impl WriteQueue {
                 }
             }
             Job::FreeLog(baseline) => self.free_until = Some(baseline),
-            Job::GiveUpDamaged => self.gives_up = true,
+            Job::GiveUpDamaged => self.must_give_up_damaged = true,
         }
     }
 
@@ -145,18 +148,18 @@ impl WriteQueue {
         let writes = !self.batch.is_empty() || !self.queued.is_empty();
         // Do other work after a batch, or when there is nothing to write. So neither waits long. If the storage is
         // full, this work may make room for the batch.
-        let is_between = self.is_unprepared || !writes || self.is_full;
+        let is_between_batches = self.needs_prepare || !writes || self.is_full;
         // A batch that waits for space may have changed the files half way.
         let verifies = self.verify_at.is_some() && self.batch.is_empty();
         let tasks = [
-            (self.snapshot.is_some() && is_between, self.aside_at, Task::KeepSnapshot),
-            (self.free_until.is_some() && is_between, self.aside_at, Task::FreeLog),
-            (self.peers.is_some() && is_between, self.aside_at, Task::RememberPeers),
-            (self.gives_up && is_between, self.aside_at, Task::GiveUpDamaged),
-            (verifies && is_between, self.verify_at.unwrap_or_default(), Task::Verify),
-            (self.is_unprepared, Instant::ZERO, Task::Prepare),
+            (self.snapshot.is_some() && is_between_batches, self.housekeeping_at, Task::KeepSnapshot),
+            (self.free_until.is_some() && is_between_batches, self.housekeeping_at, Task::FreeLog),
+            (self.peers.is_some() && is_between_batches, self.housekeeping_at, Task::RememberPeers),
+            (self.must_give_up_damaged && is_between_batches, self.housekeeping_at, Task::GiveUpDamaged),
+            (verifies && is_between_batches, self.verify_at.unwrap_or_default(), Task::Verify),
+            (self.needs_prepare, Instant::ZERO, Task::Prepare),
             (writes, self.write_at, Task::Write),
-            (!writes && (self.is_full || self.writer.needs_idle()), self.rest_at, Task::Rest),
+            (!writes && (self.is_full || self.writer.needs_idle()), self.idle_at, Task::Idle),
         ];
         let has_failed = self.has_failed;
         tasks.into_iter().filter(move |(is_wanted, ..)| *is_wanted && !has_failed).map(|(_, at, task)| (at, task))
@@ -181,12 +184,12 @@ impl WriteQueue {
                 let result = self.writer.write(&self.batch);
                 if let Err(StorageError::Full(_)) = result {
                     self.write_at = now + FULL_RETRY;
-                    return self.look(result, now);
+                    return self.check_full(result, now);
                 }
                 result?;
                 let last = self.batch.last().map(|write| write.seq);
                 self.batch.clear();
-                self.is_unprepared = true;
+                self.needs_prepare = true;
                 Ok(last.map(Input::Written))
             }
             Task::KeepSnapshot => {
@@ -195,7 +198,7 @@ impl WriteQueue {
                     Ok(()) => Some(Input::SnapshotKept(baseline)),
                     Err(StorageError::Full(_)) => {
                         self.snapshot = Some(baseline);
-                        self.aside_at = now + FULL_RETRY;
+                        self.housekeeping_at = now + FULL_RETRY;
                         None
                     }
                     // A lost snapshot does no harm. If the whole storage has failed, the next write says so.
@@ -205,10 +208,10 @@ impl WriteQueue {
             Task::FreeLog => {
                 let Some(baseline) = self.free_until.take() else { return Ok(None) };
                 match self.writer.free_log(&baseline) {
-                    Ok(true) => (self.free_until, self.aside_at) = (Some(baseline), now + FREE_PAUSE),
+                    Ok(true) => (self.free_until, self.housekeeping_at) = (Some(baseline), now + FREE_PAUSE),
                     Err(StorageError::Full(_)) => {
                         self.free_until = Some(baseline);
-                        self.aside_at = now + FULL_RETRY;
+                        self.housekeeping_at = now + FULL_RETRY;
                     }
                     result => {
                         result?;
@@ -222,7 +225,7 @@ impl WriteQueue {
             }
             Task::RememberPeers => {
                 match self.writer.remember_peers(self.peers.as_deref().unwrap_or_default()) {
-                    Err(StorageError::Full(_)) => self.aside_at = now + FULL_RETRY,
+                    Err(StorageError::Full(_)) => self.housekeeping_at = now + FULL_RETRY,
                     result => {
                         result?;
                         self.peers = None;
@@ -232,27 +235,27 @@ impl WriteQueue {
             }
             Task::GiveUpDamaged => match self.writer.give_up_damaged() {
                 Err(StorageError::Full(_)) => {
-                    self.aside_at = now + FULL_RETRY;
+                    self.housekeeping_at = now + FULL_RETRY;
                     Ok(None)
                 }
                 result => {
-                    self.gives_up = false;
+                    self.must_give_up_damaged = false;
                     result.map(|()| Some(Input::DamagedGivenUp))
                 }
             },
             Task::Verify => Ok(self.verify(now)),
             Task::Prepare => {
-                self.is_unprepared = false;
+                self.needs_prepare = false;
                 let result = self.writer.prepare();
-                self.look(result, now)
+                self.check_full(result, now)
             }
-            Task::Rest => {
+            Task::Idle => {
                 // A full storage may have space again. `prepare` finds out.
-                self.is_unprepared = self.is_full;
+                self.needs_prepare = self.is_full;
                 // Finish the log even if the storage is full. The empty last batch needs almost no space. Waiting may
                 // not help, because a log at its size limit stays full until a snapshot covers it.
                 let result = if self.writer.needs_idle() { self.writer.idle() } else { Ok(()) };
-                self.look(result, now)
+                self.check_full(result, now)
             }
         }
     }
@@ -270,14 +273,14 @@ impl WriteQueue {
                 // A background check must not stop a node whose writes work. If the whole storage has failed, as after
                 // a failed fsync, `prepare` or the next write says so.
                 self.verify_error = Some(error.to_string());
-                self.is_unprepared = true;
+                self.needs_prepare = true;
             }
         }
         None
     }
 
     /// Checks after a call whether the storage is full. Returns an input for the core if this has changed.
-    fn look(&mut self, result: Result<(), StorageError>, now: Instant) -> Result<Option<Input>, StorageError> {
+    fn check_full(&mut self, result: Result<(), StorageError>, now: Instant) -> Result<Option<Input>, StorageError> {
         let full = match result {
             Err(StorageError::Full(why)) => Some(why),
             result => {
@@ -285,7 +288,7 @@ impl WriteQueue {
                 self.writer.full()
             }
         };
-        self.rest_at = now + if full.is_some() { FULL_RETRY } else { IDLE };
+        self.idle_at = now + if full.is_some() { FULL_RETRY } else { IDLE };
         let has_changed = self.is_full != full.is_some();
         self.is_full = full.is_some();
         Ok(has_changed.then_some(Input::StorageFull(full)))

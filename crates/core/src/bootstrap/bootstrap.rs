@@ -1,5 +1,6 @@
-//! The bootstrap of one node as a value: inputs change it, and outputs are polled. A *set* is the nodes that form the
-//! cluster together. The parent module explains when a node promises a set, and when a set is dead.
+//! The state machine by which new nodes agree on the first voters of their cluster, or join one that exists. A *set* is
+//! the nodes that form the cluster together. A node *promises* a set by writing to disk that it will form no other one.
+//! The parent module explains when a node promises a set, and when a set is dead.
 
 use std::collections::VecDeque;
 
@@ -20,14 +21,19 @@ use crate::{ClusterUuid, Durability, Instant, NodeId};
 /// needs more.
 const ABANDONED_MAX: usize = 16;
 
-/// The founders of a cluster, and how many of its nodes are linked.
-type Linked = (Vec<NodeId>, usize);
+/// A formed cluster to which this node has links.
+pub(super) struct LinkedCluster {
+    founders: Vec<NodeId>,
+    /// How many of its nodes are linked.
+    linked: usize,
+}
 
 // Invariant: `identity` is durable. While `writing` is `Some`, no new phase is decided.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     pub(super) options: BootstrapOptions,
     pub(super) identity: Identity,
+    /// The identity that is being written to disk.
     writing: Option<Identity>,
     rng: Random,
     now: Instant,
@@ -38,11 +44,11 @@ pub struct Bootstrap {
     /// In `Promised`: the members without which the cluster cannot form, and since when each is missing.
     pub(super) missing: VecMap<NodeId, Instant>,
     /// Ids that their owners have given up, from sets that concern this node.
-    retired: VecSet<NodeId>,
+    abandoned_ids: VecSet<NodeId>,
     /// In `Fresh`: the set to promise, and since when it has not changed.
-    pub(super) settling: Option<(Configuration, Instant)>,
+    pub(super) proposed_set: Option<(Configuration, Instant)>,
     /// The last set that all its members have seen, so that one of them may have promised it.
-    seen_before: Option<Configuration>,
+    agreed_before: Option<Configuration>,
     /// In `JoinOnly` with state in memory: since when no node of the cluster answers.
     alone_since: Option<Instant>,
     is_alone: bool,
@@ -51,7 +57,8 @@ pub struct Bootstrap {
     /// Another cluster with the same cluster id, and when this node last heard of it.
     other_cluster: Option<(ClusterUuid, Instant)>,
     /// The clusters that the seeds of this node belong to. `None` while the node waits for their answer.
-    seeded: Option<Vec<ClusterUuid>>,
+    seed_clusters: Option<Vec<ClusterUuid>>,
+    /// Until this time, the node promises nothing, so that a running cluster can find it.
     listens_until: Option<Instant>,
     resend_at: Instant,
     revision: u64,
@@ -60,6 +67,7 @@ pub struct Bootstrap {
     has_tried_to_leave: bool,
     /// The node knows a leader of the cluster.
     has_leader: bool,
+    /// Why the cluster cannot form until an operator changes something.
     refused: Option<String>,
     outputs: VecDeque<Output>,
 }
@@ -79,14 +87,14 @@ impl Bootstrap {
             peers: VecMap::new(),
             promised: VecSet::new(),
             missing: VecMap::new(),
-            retired: VecSet::new(),
-            settling: None,
-            seen_before: None,
+            abandoned_ids: VecSet::new(),
+            proposed_set: None,
+            agreed_before: None,
             alone_since: None,
             is_alone: false,
             majority_formed: false,
             other_cluster: None,
-            seeded: Some(Vec::new()),
+            seed_clusters: Some(Vec::new()),
             resend_at,
             revision: 0,
             is_leaving: false,
@@ -106,7 +114,7 @@ impl Bootstrap {
             Input::PeerHello { id, hello } => self.on_peer_hello(id, hello),
             Input::PeerGone(id) => drop(self.peers.remove(&id)),
             Input::Message { from, message } => self.on_message(from, message),
-            Input::Seeded(clusters) => self.seeded = clusters,
+            Input::Seeded(clusters) => self.seed_clusters = clusters,
             Input::MajorityFormed => self.majority_formed = true,
             Input::IdentityWritten => self.on_identity_written(),
             Input::Timeout => self.on_timeout(),
@@ -125,16 +133,17 @@ impl Bootstrap {
     /// When to hand in [`Input::Timeout`]; possibly immediately.
     pub fn poll_timeout(&self) -> Option<Instant> {
         // This is the usual state: the cluster is formed and has a leader.
-        if !self.is_unsettled() && self.settling.is_none() && self.missing.is_empty() && self.alone_since.is_none() {
+        if !self.repeats_state() && self.proposed_set.is_none() && self.missing.is_empty() && self.alone_since.is_none()
+        {
             return None;
         }
         let idle = self.writing.is_none();
-        let settling = self.settling.as_ref().filter(|(set, _)| idle && self.all_see(set));
-        let settle = settling.map(|(_, since)| self.promise_at(*since));
+        let proposed_set = self.proposed_set.as_ref().filter(|(set, _)| idle && self.all_propose(set));
+        let settle = proposed_set.map(|(_, since)| self.promise_at(*since));
         let release = self.missing.values().min().filter(|_| idle).map(|since| *since + self.options.release);
         let alone = self.alone_since.filter(|_| !self.is_alone).map(|since| since + self.options.release);
-        let resend = (self.is_unsettled() && !self.peers.is_empty()).then_some(self.resend_at);
-        let listened = self.settling.as_ref().and(self.listens_until);
+        let resend = (self.repeats_state() && !self.peers.is_empty()).then_some(self.resend_at);
+        let listened = self.proposed_set.as_ref().and(self.listens_until);
         earliest([settle, listened, release, alone, resend])
     }
 
@@ -142,7 +151,7 @@ impl Bootstrap {
         let claim = match &self.identity.phase {
             // A peer would promise the set seconds before this node can, and a replacement in between would block both.
             Phase::Fresh if self.listens_until.is_some() => Claim::Fresh { sees: None },
-            Phase::Fresh => Claim::Fresh { sees: self.settling.as_ref().map(|(set, _)| self.uuid_of(set)) },
+            Phase::Fresh => Claim::Fresh { sees: self.proposed_set.as_ref().map(|(set, _)| self.uuid_of(set)) },
             Phase::Promised(set) => Claim::Promised { uuid: self.uuid_of(set) },
             Phase::Formed { uuid, founders } => {
                 let members = founders.nodes().iter().map(|node| node.id).collect();
@@ -177,8 +186,8 @@ impl Bootstrap {
         self.has_leader = has_leader;
     }
 
-    /// Takes a new id and stays in the cluster. Unlike `renew`, this tells no other node that a promise was given up.
-    /// Returns `None` while another write is under way.
+    /// Takes a new id and stays in the cluster. Unlike `abandon_id`, this tells no other node that a promise was given
+    /// up. Returns `None` while another write is under way.
     pub fn take_new_id(&mut self) -> Option<NodeId> {
         if self.writing.is_some() {
             return None;
@@ -247,7 +256,7 @@ impl Bootstrap {
         }
         self.peers.insert(id, hello);
         // The handshake may have described an earlier state of this node, so send the current one.
-        self.say_all(id);
+        self.send_state(id);
     }
 
     fn on_message(&mut self, from: NodeId, message: Message) {
@@ -298,15 +307,15 @@ impl Bootstrap {
         for Abandoned { node, set } in abandoned {
             // Ignore claims that this node's own id was given up. They come from another process that runs on a copy of
             // its data directory.
-            if *node != own && self.sets_of_concern().any(|members| members.contains(node)) {
-                self.retired.insert(*node);
+            if *node != own && self.relevant_sets().any(|members| members.contains(node)) {
+                self.abandoned_ids.insert(*node);
             }
             // This node is in the abandoned set, but has promised nothing. It takes a new id too, so that the set can
             // never form.
             let is_fresh = self.writing.is_none() && self.identity.phase == Phase::Fresh;
             if is_fresh && set.contains(&own) && self.formed_peers().is_empty() {
                 sometimes(Situation::IdGivenUpForAnother);
-                self.renew(Vec::new());
+                self.abandon_id(Vec::new());
             }
         }
     }
@@ -331,7 +340,7 @@ impl Bootstrap {
         self.revision += 1;
         self.promised.clear();
         self.missing.clear();
-        self.settling = None;
+        self.proposed_set = None;
         self.alone_since = None;
         self.is_alone = false;
         if has_new_id {
@@ -348,20 +357,20 @@ impl Bootstrap {
     }
 
     fn on_timeout(&mut self) {
-        if self.listens_until.take_if(|until| *until <= self.now).is_some() && self.settling.is_some() {
+        if self.listens_until.take_if(|until| *until <= self.now).is_some() && self.proposed_set.is_some() {
             self.revision += 1;
             self.broadcast();
         }
-        if self.is_unsettled() && self.now >= self.resend_at {
+        if self.repeats_state() && self.now >= self.resend_at {
             self.resend_at = self.now + self.options.resend;
             self.broadcast();
         }
         if self.writing.is_some() {
             return;
         }
-        if let Some((set, since)) = &self.settling
+        if let Some((set, since)) = &self.proposed_set
             && self.now >= self.promise_at(*since)
-            && self.all_see(set)
+            && self.all_propose(set)
         {
             sometimes(Situation::Promised);
             let phase = Phase::Promised(set.clone());
@@ -377,7 +386,7 @@ impl Bootstrap {
             sometimes(Situation::PromiseGivenUp);
             let members = set.nodes().iter().map(|node| node.id).collect();
             mutant!(SecondPromise => return self.write(Phase::Fresh));
-            self.renew(members);
+            self.abandon_id(members);
         } else if self.alone_since.is_some_and(|since| self.now.since(since) >= self.options.release) && !self.is_alone
         {
             self.is_alone = true;
@@ -390,7 +399,7 @@ impl Bootstrap {
         self.listens_until.unwrap_or_default().max(unchanged_since + self.options.settle_for())
     }
 
-    /// Decides everything that does not depend on a deadline.
+    /// Takes the next step of the current phase, unless that depends on a deadline.
     fn review(&mut self) {
         if self.writing.is_some() {
             return;
@@ -409,9 +418,9 @@ impl Bootstrap {
     }
 
     fn review_fresh(&mut self) -> Result<(), String> {
-        let before = self.settling.take();
+        let before = self.proposed_set.take();
         let result = self.look_for_set(&before);
-        if before.map(|(set, _)| set) != self.settling.as_ref().map(|(set, _)| set.clone()) {
+        if before.map(|(set, _)| set) != self.proposed_set.as_ref().map(|(set, _)| set.clone()) {
             self.revision += 1;
             self.broadcast();
         }
@@ -420,16 +429,16 @@ impl Bootstrap {
 
     fn look_for_set(&mut self, before: &Option<(Configuration, Instant)>) -> Result<(), String> {
         if !self.formed_peers().is_empty() {
-            let Some((uuid, (members, count))) = self.cluster_to_join()? else { return Ok(()) };
-            if members.contains(&self.identity.node) {
+            let Some((uuid, LinkedCluster { founders, linked })) = self.cluster_to_join()? else { return Ok(()) };
+            if founders.contains(&self.identity.node) {
                 return Err(format!(
-                    "cluster {uuid} counts this node in, but this node's data does not know it: the data is an older copy. \
-                     Delete it, so that this node starts under a new identity"
+                    "this node is a member of cluster {uuid}, but its data directory is an old copy from before that \
+                     cluster formed. Delete the directory, so that this node starts under a new identity"
                 ));
             }
             // A node with a disk never leaves `JoinOnly`. If the members give the set up, it would wait forever.
             let is_final = |peer: &Hello| matches!(peer.claim, Claim::Formed { is_final: true, .. });
-            if count > members.len() / 2 || self.peers.values().any(is_final) {
+            if linked > founders.len() / 2 || self.peers.values().any(is_final) {
                 sometimes(Situation::JoinOnly);
                 self.write(Phase::JoinOnly { uuid });
             }
@@ -444,18 +453,18 @@ impl Bootstrap {
             return Ok(());
         }
         let set = Configuration::new(nodes).map_err(|error| error.to_string())?;
-        if let Some((seen, _)) = before.as_ref().filter(|(seen, _)| self.all_see(seen)) {
-            self.seen_before = Some(seen.clone());
+        if let Some((seen, _)) = before.as_ref().filter(|(seen, _)| self.all_propose(seen)) {
+            self.agreed_before = Some(seen.clone());
         }
-        let set = self.seen_before.clone().filter(|seen| self.is_half_promised(seen)).unwrap_or(set);
+        let set = self.agreed_before.clone().filter(|seen| self.is_partly_promised(seen)).unwrap_or(set);
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
-        self.settling = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
+        self.proposed_set = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
     }
 
     /// Whether a peer has promised `set`, and all other members still can. A surplus node that comes in this moment
     /// must not change the set, because that peer would wait for 30 s.
-    fn is_half_promised(&self, set: &Configuration) -> bool {
+    fn is_partly_promised(&self, set: &Configuration) -> bool {
         let promised = Claim::Promised { uuid: self.uuid_of(set) };
         let can_promise = |peer: &Hello| peer.claim == promised || matches!(peer.claim, Claim::Fresh { .. });
         self.peers.values().any(|peer| peer.claim == promised)
@@ -467,11 +476,11 @@ impl Bootstrap {
 
     /// The linked cluster that the seeds belong to, or any linked cluster if they belong to none. Another cluster may
     /// call first, because one of its members had the address of this node.
-    pub(super) fn cluster_to_join(&self) -> Result<Option<(ClusterUuid, Linked)>, String> {
-        let Some(seeded) = &self.seeded else { return Ok(None) };
+    pub(super) fn cluster_to_join(&self) -> Result<Option<(ClusterUuid, LinkedCluster)>, String> {
+        let Some(seed_clusters) = &self.seed_clusters else { return Ok(None) };
         let mut formed = self.formed_peers();
-        if let Some(first) = seeded.first() {
-            if let Some(other) = seeded.iter().find(|other| other.is_foreign_to(*first)) {
+        if let Some(first) = seed_clusters.first() {
+            if let Some(other) = seed_clusters.iter().find(|other| other.is_foreign_to(*first)) {
                 return Err(two_clusters(&self.identity.cluster_id, [first.min(other), first.max(other)].into_iter()));
             }
             formed.retain(|uuid, _| !uuid.is_foreign_to(*first));
@@ -484,7 +493,7 @@ impl Bootstrap {
 
     /// Whether all members of `set` report that they would form exactly this set. Otherwise two groups could promise
     /// and give up sets in turns, forever. A surplus node only reports the set, so that no promise waits for it.
-    fn all_see(&self, set: &Configuration) -> bool {
+    fn all_propose(&self, set: &Configuration) -> bool {
         let uuid = self.uuid_of(set);
         // With surplus nodes, two sets need not share a member. So a set waits while an outsider may form another one.
         // Its members still report it, because only that makes the outsider give up.
@@ -509,7 +518,11 @@ impl Bootstrap {
         }
         let mut nodes = vec![self.configured(self.identity.node, &options.name)];
         if !options.admits(&options.name) {
-            return Err(format!("this node is named {:?}, which is not among the initial names", options.name));
+            return Err(format!(
+                "this node is named {:?}, which is not among the initial names: correct its name or \
+                 SLIMCLUSTER_INITIAL_NAMES",
+                options.name
+            ));
         }
         for (id, peer) in self.peers.iter() {
             let may_form = matches!(peer.claim, Claim::Fresh { .. } | Claim::Promised { .. }) && peer.node_count > 0;
@@ -578,7 +591,7 @@ impl Bootstrap {
     fn review_formed(&mut self, uuid: ClusterUuid, founders: &Configuration) -> Result<(), String> {
         let members: Vec<NodeId> = founders.nodes().iter().map(|node| node.id).collect();
         if self.is_dead(&members) && !self.is_final(founders) {
-            self.renew(members);
+            self.abandon_id(members);
             return Ok(());
         }
         self.check_single(uuid)
@@ -589,6 +602,7 @@ impl Bootstrap {
         self.majority_formed || !founders.contains(self.identity.node)
     }
 
+    /// A node with a disk waits for its cluster forever. Nodes in memory start afresh once enough of them have lost it.
     fn review_join_only(&mut self, uuid: ClusterUuid) -> Result<(), String> {
         // New nodes often meet the last survivor before the operator recovers the cluster from it.
         if let Some(uuid) = self.formed_peers().into_keys().find(|other| other.succeeds(uuid)) {
@@ -622,11 +636,11 @@ impl Bootstrap {
     }
 
     /// The clusters of directly linked peers.
-    pub(super) fn formed_peers(&self) -> VecMap<ClusterUuid, Linked> {
-        let mut formed: VecMap<ClusterUuid, Linked> = VecMap::new();
+    pub(super) fn formed_peers(&self) -> VecMap<ClusterUuid, LinkedCluster> {
+        let mut formed: VecMap<ClusterUuid, LinkedCluster> = VecMap::new();
         for peer in self.peers.values() {
             if let Claim::Formed { uuid, members, .. } = &peer.claim {
-                formed.get_or_insert_with(*uuid, || (members.clone(), 0)).1 += 1;
+                formed.get_or_insert_with(*uuid, || LinkedCluster { founders: members.clone(), linked: 0 }).linked += 1;
             }
         }
         let uuids: Vec<ClusterUuid> = formed.keys().copied().collect();
@@ -656,11 +670,11 @@ impl Bootstrap {
 
     pub(super) fn given_up(&self, members: &[NodeId]) -> usize {
         let own = |id: &NodeId| self.identity.abandoned.iter().any(|abandoned| abandoned.node == *id);
-        members.iter().filter(|id| self.retired.contains(id) || own(id)).count()
+        members.iter().filter(|id| self.abandoned_ids.contains(id) || own(id)).count()
     }
 
     /// The sets whose end matters to this node: its current one and those that it gave up.
-    fn sets_of_concern(&self) -> impl Iterator<Item = Vec<NodeId>> + '_ {
+    fn relevant_sets(&self) -> impl Iterator<Item = Vec<NodeId>> + '_ {
         let current = match &self.identity.phase {
             Phase::Promised(set) | Phase::Formed { founders: set, .. } => Some(set),
             Phase::Fresh | Phase::JoinOnly { .. } => None,
@@ -684,7 +698,7 @@ impl Bootstrap {
     }
 
     /// Takes a new id. `set` is the set that the old id had promised, or empty.
-    fn renew(&mut self, set: Vec<NodeId>) {
+    fn abandon_id(&mut self, set: Vec<NodeId>) {
         let mut abandoned = self.identity.abandoned.clone();
         abandoned.push(Abandoned { node: self.identity.node, set });
         if abandoned.len() > ABANDONED_MAX {
@@ -715,16 +729,16 @@ impl Bootstrap {
     /// Whether this node repeats its state without being asked. A formed node does so while it knows no leader. For
     /// example, it may wait until the leader lets it join again. After an attempt to leave, it always does so: no peer
     /// confirms that it stays, and a leader that has missed this would never give it a vote.
-    fn is_unsettled(&self) -> bool {
+    fn repeats_state(&self) -> bool {
         !matches!(self.identity.phase, Phase::Formed { .. }) || !self.has_leader || self.has_tried_to_leave
     }
 
     fn broadcast(&mut self) {
         let ids: Vec<NodeId> = self.peers.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.say_all(id));
+        ids.into_iter().for_each(|id| self.send_state(id));
     }
 
-    fn say_all(&mut self, to: NodeId) {
+    fn send_state(&mut self, to: NodeId) {
         self.send(to, Message::Hello(self.hello()));
         if let Phase::Promised(set) = &self.identity.phase {
             self.send(to, self.promises(self.uuid_of(set)));
@@ -752,7 +766,8 @@ pub fn founding_uuid(cluster_id: &str, founders: &Configuration) -> ClusterUuid 
 fn two_clusters<'a>(cluster_id: &str, uuids: impl Iterator<Item = &'a ClusterUuid>) -> String {
     let uuids: Vec<String> = uuids.map(ClusterUuid::to_string).collect();
     format!(
-        "there are several clusters named {cluster_id:?}: {}. The nodes of each stay apart; a new node joins neither",
+        "there are several clusters named {cluster_id:?}: {}. The nodes of each stay apart; a new node joins neither. \
+         Correct the seeds, and give each cluster its own name",
         uuids.join(" and ")
     )
 }

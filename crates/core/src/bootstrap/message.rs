@@ -1,4 +1,7 @@
 //! The messages of the bootstrap, and the inputs and outputs of [`super::Bootstrap`].
+//!
+//! A *set* is the nodes that form a new cluster together. A node *promises* a set by writing to disk that it will form
+//! no other one. The parent module describes the protocol.
 
 use crate::raft::Configuration;
 use crate::storage::{Abandoned, Identity};
@@ -41,6 +44,7 @@ pub fn is_zone(name: &str) -> bool {
 
 /// How far a node has come in forming or joining a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(alias = "phase")]
 pub enum Claim {
     /// The node has promised nothing and has met no formed cluster.
     Fresh {

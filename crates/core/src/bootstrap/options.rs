@@ -1,4 +1,6 @@
-//! The options of a bootstrap.
+//! The options of the bootstrap, in which new nodes agree on the first voters of their cluster.
+//!
+//! A node *promises* a set of nodes by writing to disk that it will form a cluster with no other set.
 
 use std::time::Duration;
 

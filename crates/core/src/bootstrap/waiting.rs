@@ -1,4 +1,7 @@
-//! Explains to people why a bootstrap is still waiting.
+//! The status texts that tell an operator why a node is not part of a cluster yet.
+//!
+//! To form a cluster, each node *promises* the same set of first voters, by writing it to disk. The parent module
+//! describes the phases.
 
 use super::bootstrap::Bootstrap;
 use super::message::Claim;
@@ -13,7 +16,8 @@ impl Bootstrap {
             return refused.to_owned();
         }
         if self.gives_up_its_id() {
-            return "an earlier attempt was given up; writing down a new id".to_owned();
+            return "an earlier attempt to form the cluster was given up; saving a new node id for the next one"
+                .to_owned();
         }
         match &self.identity.phase {
             Phase::Fresh => self.waiting_fresh(),
@@ -34,7 +38,10 @@ impl Bootstrap {
             return joins(uuid);
         }
         if let Some(uuid) = self.formed_peers().into_keys().next() {
-            return format!("cluster {uuid} has found this node, which first waits for the cluster of its seeds");
+            return format!(
+                "cluster {uuid} has contacted this node, but the node waits for the cluster that its seeds belong to. \
+                 If that lasts, check the seeds"
+            );
         }
         let node_count = self.options.node_count;
         if node_count == 0 {
@@ -73,8 +80,8 @@ impl Bootstrap {
         if let Some(promise) = self.unresolved_promise() {
             let more = promise.set.len().div_ceil(2) - self.given_up(&promise.set);
             return format!(
-                "an earlier attempt was given up; waiting for {more} more of its {} nodes to give it up too. \
-                 If their data is lost, delete this node's data directory",
+                "an earlier attempt to form the cluster was given up; waiting for {more} more of its {} nodes to \
+                 give it up too. If their data is lost, delete this node's data directory",
                 promise.set.len()
             );
         }
@@ -94,9 +101,9 @@ impl Bootstrap {
         }
         let (silent, silent_names) = names(&|id| !self.promised.contains(&id));
         if silent == 0 {
-            return format!("all {total} have promised; writing it down");
+            return format!("all {total} nodes have agreed to form the cluster; saving that to disk");
         }
-        format!("waiting for the promise of {silent} of {total}: {silent_names}")
+        format!("waiting for {silent} of {total} to agree on the first voters: {silent_names}")
     }
 }
 

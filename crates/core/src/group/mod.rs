@@ -10,8 +10,9 @@
 //!  change, leave ──► configuration ─────────►└──────┘◄─── resignation ──────── leadership
 //! ```
 //!
-//! Reading order: `state`, `group` (dispatch), `commands`, `reads`, `questions`, `snapshots`, `configuration`,
-//! `leadership`, `odd_nodes`, `readiness` (whether this node can work).
+//! Reading order: `state`, `group` (requests of the application), `inputs`, `turn`, `commands`, `reads`, `questions`,
+//! `snapshots`, `configuration`, `leadership`, `incompatible_nodes`, `readiness` (whether this node can work),
+//! `shutdown`.
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 //!
@@ -52,13 +53,16 @@ mod commands;
 mod configuration;
 #[expect(clippy::module_inception, reason = "the group itself, named as the chapter is")]
 mod group;
+mod incompatible_nodes;
+mod inputs;
 mod leadership;
-mod odd_nodes;
 mod questions;
 mod readiness;
 mod reads;
+mod shutdown;
 mod snapshots;
 mod state;
+mod turn;
 
 pub(crate) use configuration::Departure;
 pub(crate) use group::{Group, GroupEvent};

@@ -1,10 +1,10 @@
-//! The waiting reads of a node, and when it asks the leader for their index.
+//! Batches the linearizable reads of a node into ReadIndex requests to the leader, which are called *questions*.
 //!
 //! One question covers all waiting reads. Its id is higher than all earlier ids of the node, also those of its earlier
 //! processes. So a late or repeated answer only confirms reads that were already waiting when the question was asked.
 //!
-//! Questions overlap, so that a read never waits for the whole round of another one. Under load they keep a distance,
-//! and the reads in between share the next one.
+//! Several questions may be in flight, so that a read never waits for the whole round trip of another one. Under load,
+//! there is a minimum interval between them, and the reads that arrive in it share the next question.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use crate::io::RequestId;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes_if};
 
+/// A question without an answer counts as lost after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(300);
-/// A read waits at most this share of a round for its question.
+/// A read waits at most one eighth of a round trip for its question.
 const QUESTIONS_PER_ROUND: u32 = 8;
-/// Within a shorter round, a second question costs more processor time than it saves.
-const DISTANCE_MIN: Duration = Duration::from_micros(500);
+/// With a shorter interval, a second question costs more processor time than it saves.
+const INTERVAL_MIN: Duration = Duration::from_micros(500);
 const OPEN_MAX: usize = 2 * QUESTIONS_PER_ROUND as usize;
 
 /// The part that waits for a read index.
@@ -32,21 +33,21 @@ pub(super) enum Reader {
 #[derive(Debug, Default)]
 pub(super) struct Questions {
     /// The oldest read first.
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<WaitingRead>,
     /// The ids of the questions without an answer, and when they were asked.
     open: VecDeque<(u64, Instant)>,
     /// The time that the last answer has taken.
-    round: Duration,
-    /// The distance to the last question has passed.
-    is_spaced: bool,
+    round_trip: Duration,
+    /// The minimum interval since the last question has passed.
+    has_interval_passed: bool,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingRead {
     reader: Reader,
     deadline: Instant,
     /// The first question that included this read. An answer to this or any later question confirms the read.
-    asked_as: Option<u64>,
+    first_question: Option<u64>,
 }
 
 impl Questions {
@@ -58,21 +59,22 @@ impl Questions {
         self.waiting.iter_mut().for_each(|waiting| waiting.deadline = waiting.deadline.min(deadline));
     }
 
-    /// Deadlines must not fall.
+    /// `deadline` must not be earlier than those of the waiting reads.
     pub(super) fn push(&mut self, reader: Reader, deadline: Instant) {
-        self.waiting.push_back(Waiting { reader, deadline, asked_as: None });
+        self.waiting.push_back(WaitingRead { reader, deadline, first_question: None });
     }
 
     /// Returns whether a question is due. It then has this `id`.
     pub(super) fn ask(&mut self, now: Instant, id: u64) -> bool {
         self.advance(now);
-        let is_due = !self.waiting.is_empty() && (self.open.is_empty() || self.wants_another() && self.is_spaced);
+        let is_due =
+            !self.waiting.is_empty() && (self.open.is_empty() || self.wants_another() && self.has_interval_passed);
         if is_due {
             sometimes_if(!self.open.is_empty(), Situation::QuestionsOverlapped);
             self.open.push_back((id, now));
-            self.is_spaced = false;
-            let new = self.waiting.iter_mut().rev().take_while(|waiting| waiting.asked_as.is_none());
-            new.for_each(|waiting| waiting.asked_as = Some(id));
+            self.has_interval_passed = false;
+            let new = self.waiting.iter_mut().rev().take_while(|waiting| waiting.first_question.is_none());
+            new.for_each(|waiting| waiting.first_question = Some(id));
         }
         is_due
     }
@@ -80,10 +82,12 @@ impl Questions {
     /// Returns the reads that the answer to question `id` confirms.
     pub(super) fn answered(&mut self, now: Instant, id: u64) -> impl Iterator<Item = Reader> {
         if let Some(place) = self.open.iter().position(|(open, _)| *open == id) {
-            self.round = now.since(self.open[place].1);
+            self.round_trip = now.since(self.open[place].1);
             self.open.drain(..=place);
         }
-        self.take_while(move |waiting| waiting.asked_as.is_some_and(|first| first <= id) || mutant!(LaterReadAnswered))
+        self.take_while(move |waiting| {
+            waiting.first_question.is_some_and(|first| first <= id) || mutant!(LaterReadAnswered)
+        })
     }
 
     /// The open questions will get no answer.
@@ -99,7 +103,7 @@ impl Questions {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let deadline = self.waiting.front()?.deadline;
-        let wait = if self.wants_another() && !self.is_spaced { self.distance() } else { REPEAT_AFTER };
+        let wait = if self.wants_another() && !self.has_interval_passed { self.interval() } else { REPEAT_AFTER };
         Some(self.open.back().map_or(deadline, |(_, asked)| deadline.min(*asked + wait)))
     }
 
@@ -110,21 +114,21 @@ impl Questions {
     /// Leaves no timeout in the past, even if no leader can be asked now.
     fn advance(&mut self, now: Instant) {
         let Some(&(_, asked)) = self.open.back() else { return };
-        self.is_spaced |= now >= asked + self.distance();
+        self.has_interval_passed |= now >= asked + self.interval();
         if now >= asked + REPEAT_AFTER {
             self.reset();
         }
     }
 
     fn wants_another(&self) -> bool {
-        self.open.len() < OPEN_MAX && self.waiting.back().is_some_and(|waiting| waiting.asked_as.is_none())
+        self.open.len() < OPEN_MAX && self.waiting.back().is_some_and(|waiting| waiting.first_question.is_none())
     }
 
-    fn distance(&self) -> Duration {
-        (self.round / QUESTIONS_PER_ROUND).clamp(DISTANCE_MIN, REPEAT_AFTER)
+    fn interval(&self) -> Duration {
+        (self.round_trip / QUESTIONS_PER_ROUND).clamp(INTERVAL_MIN, REPEAT_AFTER)
     }
 
-    fn take_while(&mut self, is_done: impl Fn(&Waiting) -> bool) -> impl Iterator<Item = Reader> {
+    fn take_while(&mut self, is_done: impl Fn(&WaitingRead) -> bool) -> impl Iterator<Item = Reader> {
         let count = self.waiting.partition_point(is_done);
         self.waiting.drain(..count).map(|waiting| waiting.reader)
     }

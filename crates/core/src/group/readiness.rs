@@ -1,11 +1,15 @@
 //! Whether this node can work for its application, and the reason if it cannot.
+//!
+//! This file decides whether the node is ready, and whether it refuses requests at once. It also writes the texts that
+//! tell an operator why there is no leader. A *namesake* is another node with the same name, usually the same host
+//! after it has lost its data.
 
 use super::state::State;
 use crate::context::{Activity, Context};
 use crate::io::{MemberState, Refused, Role, Stage};
 use crate::machine::Waiting;
 use crate::options::ConsensusOptions;
-use crate::peers::releases::REMEDY;
+use crate::peers::releases::UPGRADE_REMEDY;
 use crate::raft::{self, ConfiguredNode, Raft, Standing};
 use crate::{Instant, NodeId};
 
@@ -16,7 +20,7 @@ const MEMBERS_KNOWN: Instant = Instant::from_micros(10_000_000);
 pub(super) fn refusal(cx: &Context, state: &State) -> Option<Refused> {
     if state.failure.is_some() || cx.options().consensus.is_none() || state.cannot_apply(cx.now()) {
         Some(Refused::Failed)
-    } else if cx.activity() == Activity::Stops {
+    } else if cx.activity() == Activity::Stopping {
         Some(Refused::ShuttingDown)
     } else if state.is_full() {
         Some(Refused::Overloaded)
@@ -27,7 +31,7 @@ pub(super) fn refusal(cx: &Context, state: &State) -> Option<Refused> {
     }
 }
 
-/// `is_announced`: the log says which commands this build can read.
+/// `is_announced`: this node has announced in the log which commands its build can read.
 pub(super) fn is_ready(cx: &Context, state: &State, is_announced: bool) -> bool {
     state.caught_up.is_some() && state.reachable_leader(cx).is_some() && is_announced && !awaits_its_vote(cx, state)
 }
@@ -91,7 +95,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
         );
     }
     if !configuration.contains(own) && !has_lost_the_majority(cx, state) {
-        return "waiting for the leader, which lets this node join".to_owned();
+        return "waiting for the leader to add this node to the cluster".to_owned();
     }
     let voters: Vec<_> = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id)).collect();
     let missing = voters.iter().filter(|node| node.id != own && !cx.is_in_contact(node.id));
@@ -114,7 +118,10 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     let reached = voters.len() - missing.len();
     let missing = missing.join(", ");
     if voters.iter().any(|node| cx.is_too_old(node.id)) {
-        return format!("{reached} of {} voters in contact; missing: {missing}. To upgrade, {REMEDY}", voters.len());
+        return format!(
+            "{reached} of {} voters in contact; missing: {missing}. To upgrade, {UPGRADE_REMEDY}",
+            voters.len()
+        );
     }
     let remedy = match (has_lost_the_majority(cx, state), cx.is_in_memory()) {
         (true, true) if !cx.is_discovery_complete() => {
@@ -133,9 +140,10 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
 
 /// Whether so few voters are alive that there can be no leader. It would be useless to wait for one.
 pub(super) fn has_lost_the_majority(cx: &Context, state: &State) -> bool {
-    let Some(raft) = state.raft.as_ref().filter(|_| state.leader.is_none() && cx.now() >= MEMBERS_KNOWN) else {
+    if state.leader.is_some() || cx.now() < MEMBERS_KNOWN {
         return false;
-    };
+    }
+    let Some(raft) = &state.raft else { return false };
     let members = cx.members();
     let is_alive = |voter: &NodeId| members.iter().any(|m| m.id == *voter && m.state <= MemberState::Suspect);
     let voters: Vec<NodeId> = raft.configuration().voters().collect();

@@ -34,21 +34,23 @@ pub(crate) struct State {
     pub(super) applied: Index,
     /// The format of the log at `applied`.
     pub(super) format: LogFormat,
+    /// The commands that the build of each node can read, as announced in the log.
     pub(super) builds: Box<Builds>,
-    /// The cluster was recovered, and its ids and tokens have no new base yet (rule 50).
+    /// The cluster was recovered or restored, and has not yet chosen the offset that keeps its new ids and fencing
+    /// tokens above the lost ones (rule 50).
     pub(super) awaits_base: bool,
     /// The last [`Output::Durable`](crate::io::Output::Durable). `None` without a machine on disk.
-    pub(super) told_durable: Option<Index>,
+    pub(super) reported_durable: Option<Index>,
     /// The earliest deadline of the state machines.
     pub(super) deadline: Option<LogTime>,
     /// Why the state machines do not apply the next entry.
     pub(super) waiting: Option<Waiting>,
-    /// A machine on disk lacks room or a usable state.
+    /// An on-disk state machine lacks disk space or a usable state.
     pub(super) has_disk_trouble: bool,
     /// This node was asked to give up the leadership, and leads again only if no other one can.
     pub(super) is_withdrawn: bool,
     /// When this node last began a leadership transfer because it could not lead.
-    pub(super) abdicated: Option<Instant>,
+    pub(super) stepped_down_at: Option<Instant>,
 }
 
 impl State {
@@ -65,12 +67,12 @@ impl State {
             format: LogFormat::default(),
             builds: Box::default(),
             awaits_base: false,
-            told_durable: None,
+            reported_durable: None,
             deadline: None,
             waiting: None,
             has_disk_trouble: false,
             is_withdrawn: false,
-            abdicated: None,
+            stepped_down_at: None,
         }
     }
 
@@ -104,6 +106,7 @@ impl State {
         self.full.is_some()
     }
 
+    /// Whether a state machine has halted, or was not attached in time after the start.
     pub(super) fn cannot_apply(&self, now: Instant) -> bool {
         match &self.waiting {
             Some(Waiting::Halted(_)) => true,
@@ -112,7 +115,7 @@ impl State {
         }
     }
 
-    /// `is_announced`: the log says which commands this build can read.
+    /// The facts that `health` needs. `is_announced`: the log says which commands this build can read.
     pub(super) fn observation(&self, cx: &Context, is_announced: bool) -> Observation<'_> {
         let lacks_state = self.has_disk_trouble && !mutant!(LeaderWithoutStateStays);
         Observation {
@@ -122,7 +125,7 @@ impl State {
             // After a failure, the stage says why the node stops.
             is_stopping: cx.is_stopping() && self.failure.is_none(),
             is_withdrawn: self.is_withdrawn,
-            abdicated: self.abdicated,
+            stepped_down_at: self.stepped_down_at,
             full: self.full.as_deref(),
             has_halted: lacks_state || self.cannot_apply(cx.now()) && !mutant!(HaltedLeaderStays),
             damage: self.damage.as_deref(),
@@ -134,12 +137,12 @@ impl State {
 
     /// Sets `caught_up` once this node has applied everything that the leader had committed when this node began to
     /// follow it. This node's own commit index is not enough, because it never exceeds this node's log.
-    pub(super) fn judge_progress(&mut self, now: Instant) {
+    pub(super) fn update_caught_up(&mut self, now: Instant) {
         if let Some(raft) = &self.raft
             && self.caught_up.is_none()
             && self.leader.is_some()
             && raft.term_at(raft.commit_index()) == Some(raft.term())
-            && self.applied >= raft.commit_index().max(raft.leader_had())
+            && self.applied >= raft.commit_index().max(raft.initial_leader_commit())
         {
             self.caught_up = Some(now);
         }
@@ -148,7 +151,8 @@ impl State {
     /// When this leader must append an empty entry. Replicas learn the time only from entries, and deadlines must pass
     /// although no command comes. The next such entry waits until the last one is applied.
     pub(super) fn next_tick(&self) -> Option<Instant> {
-        let deadline = self.deadline.filter(|_| !mutant!(DeadlineWithoutEntry))?;
+        mutant!(DeadlineWithoutEntry => return None);
+        let deadline = self.deadline?;
         let raft = self.raft.as_ref().filter(|raft| {
             self.applied >= raft.last().index && !raft.leadership().is_some_and(|led| led.is_handing_over)
         })?;
@@ -157,7 +161,9 @@ impl State {
 
     /// Appends an empty entry if this node leads and a deadline needs the time. The next leader continues from it.
     pub(super) fn tick(&mut self, now: Instant) {
-        if let Some(raft) = self.raft.as_mut().filter(|_| self.deadline.is_some()) {
+        if self.deadline.is_some()
+            && let Some(raft) = &mut self.raft
+        {
             raft.tick(now);
         }
     }

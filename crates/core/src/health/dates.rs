@@ -14,18 +14,18 @@ use crate::{Instant, WallTime};
 /// A wall clock, as the date that it showed at [`Instant::ZERO`] of this node, in microseconds. This number stays the
 /// same while the clock runs, so readings from different moments can be compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Epoch(i64);
+pub(crate) struct ClockOffset(i64);
 
-impl Epoch {
+impl ClockOffset {
     pub(crate) fn of(date: WallTime, at: Instant) -> Self {
-        Epoch(i64::try_from(date.0).unwrap_or(i64::MAX).saturating_sub_unsigned(at.as_micros()))
+        ClockOffset(i64::try_from(date.0).unwrap_or(i64::MAX).saturating_sub_unsigned(at.as_micros()))
     }
 
     /// The clock of a peer, which it has read at some moment between `sent` and `now`. Returns `None` if that is too
     /// vague.
     pub(crate) fn of_answer(date: WallTime, sent: Instant, now: Instant) -> Option<Self> {
         let error = now.since(sent) / 2;
-        if error <= JUMP { Some(Epoch::of(date, sent + error)) } else { None }
+        if error <= JUMP { Some(ClockOffset::of(date, sent + error)) } else { None }
     }
 
     pub(crate) fn date_at(self, now: Instant) -> WallTime {
@@ -33,46 +33,46 @@ impl Epoch {
     }
 
     /// Whether the clock was set between these two readings.
-    pub(crate) fn has_jumped_from(self, before: Epoch) -> bool {
+    pub(crate) fn has_jumped_from(self, before: ClockOffset) -> bool {
         self.0.abs_diff(before.0) > JUMP.as_micros() as u64
     }
 
-    pub(super) fn distance(self, other: Epoch) -> Duration {
+    pub(super) fn distance(self, other: ClockOffset) -> Duration {
         Duration::from_micros(self.0.abs_diff(other.0))
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Dates {
+pub(super) enum DateAgreement {
     #[default]
     Agree,
     Outvoted {
-        own: Epoch,
-        majority: Epoch,
+        own: ClockOffset,
+        majority: ClockOffset,
     },
     /// No date has a majority. The field is the distance between the earliest and the latest one.
     Differ(Duration),
 }
 
-impl Dates {
+impl DateAgreement {
     /// The verdict that follows this one. `voters` are the clocks of the voters that state a date, also that of this
     /// node. The others abstain.
-    pub(super) fn judge(self, own: Epoch, voters: &mut [Epoch]) -> Dates {
+    pub(super) fn judge(self, own: ClockOffset, voters: &mut [ClockOffset]) -> DateAgreement {
         voters.sort_unstable();
-        let (Some(earliest), Some(latest)) = (voters.first(), voters.last()) else { return Dates::Agree };
-        let has_majority = |clock: Epoch, tolerance: Duration| {
+        let (Some(earliest), Some(latest)) = (voters.first(), voters.last()) else { return DateAgreement::Agree };
+        let has_majority = |clock: ClockOffset, tolerance: Duration| {
             2 * voters.iter().filter(|voter| voter.distance(clock) <= tolerance).count() > voters.len()
         };
         // A clock near the limit must not change the verdict with the jitter of each echo.
-        if has_majority(own, if self == Dates::Agree { TOLERANCE } else { TOLERANCE - JUMP }) {
-            return Dates::Agree;
+        if has_majority(own, if self == DateAgreement::Agree { TOLERANCE } else { TOLERANCE - JUMP }) {
+            return DateAgreement::Agree;
         }
         // Any majority of neighbours includes the median.
         let median = voters[voters.len() / 2];
         if has_majority(median, TOLERANCE) && median.distance(own) > TOLERANCE - JUMP {
-            Dates::Outvoted { own, majority: median }
+            DateAgreement::Outvoted { own, majority: median }
         } else {
-            Dates::Differ(earliest.distance(*latest))
+            DateAgreement::Differ(earliest.distance(*latest))
         }
     }
 }
@@ -85,29 +85,29 @@ const JUMP: Duration = Duration::from_secs(1);
 mod tests {
     use super::*;
 
-    fn clock(millis: i64) -> Epoch {
-        Epoch(millis * 1_000)
+    fn clock(millis: i64) -> ClockOffset {
+        ClockOffset(millis * 1_000)
     }
 
     #[test]
     fn the_majority_of_the_stated_dates_decides() {
-        let outvoted = |own, majority| Dates::Outvoted { own: clock(own), majority: clock(majority) };
-        let differ = |millis| Dates::Differ(Duration::from_millis(millis));
+        let outvoted = |own, majority| DateAgreement::Outvoted { own: clock(own), majority: clock(majority) };
+        let differ = |millis| DateAgreement::Differ(Duration::from_millis(millis));
         for (case, before, own, voters, expected) in [
-            ("all others abstain", Dates::Agree, 9_000, &[9_000][..], Dates::Agree),
-            ("a learner among older voters", Dates::Agree, 9_000, &[], Dates::Agree),
-            ("another node is wrong", Dates::Agree, 0, &[0, 9_000, 10], Dates::Agree),
-            ("ahead", Dates::Agree, 9_000, &[9_000, 0, 10], outvoted(9_000, 10)),
-            ("behind", Dates::Agree, -9_000, &[-9_000, 0, 10], outvoted(-9_000, 0)),
-            ("a learner has no say", Dates::Agree, 9_000, &[0], outvoted(9_000, 0)),
-            ("one against one", Dates::Agree, 0, &[0, 9_000], differ(9_000)),
-            ("two against two", Dates::Agree, 0, &[0, 0, 9_000, 9_000], differ(9_000)),
-            ("three dates", Dates::Agree, 0, &[0, 9_000, -9_000], differ(18_000)),
-            ("just within the limit", Dates::Agree, 4_900, &[4_900, 0, 0], Dates::Agree),
+            ("all others abstain", DateAgreement::Agree, 9_000, &[9_000][..], DateAgreement::Agree),
+            ("a learner among older voters", DateAgreement::Agree, 9_000, &[], DateAgreement::Agree),
+            ("another node is wrong", DateAgreement::Agree, 0, &[0, 9_000, 10], DateAgreement::Agree),
+            ("ahead", DateAgreement::Agree, 9_000, &[9_000, 0, 10], outvoted(9_000, 10)),
+            ("behind", DateAgreement::Agree, -9_000, &[-9_000, 0, 10], outvoted(-9_000, 0)),
+            ("a learner has no say", DateAgreement::Agree, 9_000, &[0], outvoted(9_000, 0)),
+            ("one against one", DateAgreement::Agree, 0, &[0, 9_000], differ(9_000)),
+            ("two against two", DateAgreement::Agree, 0, &[0, 0, 9_000, 9_000], differ(9_000)),
+            ("three dates", DateAgreement::Agree, 0, &[0, 9_000, -9_000], differ(18_000)),
+            ("just within the limit", DateAgreement::Agree, 4_900, &[4_900, 0, 0], DateAgreement::Agree),
             ("no flapping", outvoted(5_100, 0), 4_900, &[4_900, 0, 0], outvoted(4_900, 0)),
-            ("corrected", outvoted(5_100, 0), 3_900, &[3_900, 0, 0], Dates::Agree),
+            ("corrected", outvoted(5_100, 0), 3_900, &[3_900, 0, 0], DateAgreement::Agree),
         ] {
-            let mut voters: Vec<Epoch> = voters.iter().copied().map(clock).collect();
+            let mut voters: Vec<ClockOffset> = voters.iter().copied().map(clock).collect();
             assert_eq!(before.judge(clock(own), &mut voters), expected, "{case}");
         }
     }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_late_answer_states_no_date() {
         let read = |seconds| {
-            Epoch::of_answer(WallTime(9_000_000), Instant::ZERO, Instant::ZERO + Duration::from_secs(seconds))
+            ClockOffset::of_answer(WallTime(9_000_000), Instant::ZERO, Instant::ZERO + Duration::from_secs(seconds))
         };
         assert_eq!([read(2), read(3)], [Some(clock(8_000)), None]);
     }

@@ -1,4 +1,4 @@
-//! The latest measurements of one duration, such as a round trip. Single outliers have no effect on its figures.
+//! The latest measurements of one duration, such as a round trip. Single outliers have no effect on its median.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Whether one index follows another one in time, such as the applied index the commit index.
+//! Measures replication lag and apply lag as a time: for example, how long the applied index needs to reach the commit
+//! index.
 //!
 //! The distance in entries says nothing: 1,000 entries are a millisecond under load, and one entry is an hour in an
 //! idle cluster. So a lag picks the newest entry, measures the time until it is reached, and then picks the next one.
@@ -38,16 +39,21 @@ impl Lag {
 /// Whether apply stands still on this node alone. A node that only applies more slowly than the others does not stand
 /// still.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Standstill {
+pub(super) struct StallDetector {
     /// The applied entry, and since when another node has been further.
     overtaken: Option<(Index, Instant)>,
     /// How the furthest other node follows the log.
     furthest: Lag,
 }
 
-impl Standstill {
+impl StallDetector {
     /// `due` is the last entry that this node could apply, and `elsewhere` the last one that another node has applied.
-    pub(super) fn lasts(&mut self, now: Instant, [applied, elsewhere, due]: [Index; 3], timeout: Duration) -> bool {
+    pub(super) fn is_stalled(
+        &mut self,
+        now: Instant,
+        [applied, elsewhere, due]: [Index; 3],
+        timeout: Duration,
+    ) -> bool {
         let elsewhere = elsewhere.min(due);
         // Nodes report whole slices, and cut them at different entries. So a node may be a few quick commands further,
         // and yet wait for the same slow command as this one.
@@ -67,10 +73,10 @@ mod tests {
     fn only_a_node_that_stands_still_alone_is_stuck() {
         // The seconds at which the verdict holds, for the indices of this node, of the furthest one, and of the log.
         let stuck = |indices: fn(u64) -> [u64; 3]| {
-            let mut standstill = Standstill::default();
+            let mut apply_stall = StallDetector::default();
             let is_stuck = |second: &u64| {
                 let now = Instant::ZERO + Duration::from_secs(*second);
-                standstill.lasts(now, indices(*second).map(Index), Duration::from_secs(10))
+                apply_stall.is_stalled(now, indices(*second).map(Index), Duration::from_secs(10))
             };
             (0..60).filter(is_stuck).collect::<Vec<_>>()
         };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::condition::{Cause, Condition};
-use super::dates::Dates;
+use super::dates::DateAgreement;
 use crate::Instant;
 use crate::timeouts::Timeouts;
 
@@ -16,9 +16,9 @@ pub(super) struct Measurements {
     pub(super) is_full: bool,
     pub(super) has_halted: bool,
     pub(super) is_damaged: bool,
-    pub(super) dates: Dates,
+    pub(super) dates: DateAgreement,
     /// When this node last began a leadership transfer because it could not lead.
-    pub(super) abdicated: Option<Instant>,
+    pub(super) stepped_down_at: Option<Instant>,
     /// Since when the disk of this leader has lacked one committed entry.
     pub(super) unwritten_since: Option<Instant>,
     /// The time of a write, as far as recent writes prove it.
@@ -31,13 +31,13 @@ pub(super) struct Measurements {
     pub(super) is_left_out: bool,
     pub(super) applies_late: bool,
     /// Apply has stood still for long, while another voter was further.
-    pub(super) is_overtaken: bool,
+    pub(super) is_apply_stalled: bool,
 }
 
 impl Measurements {
     pub(super) fn condition(&self, now: Instant, timeouts: &Timeouts) -> Condition {
         let is_stuck = self.unwritten_since.is_some_and(|since| now.since(since) >= timeouts.stuck_disk());
-        let is_resting = self.abdicated.is_some_and(|at| now.since(at) < RESTS_FOR);
+        let is_resting = self.stepped_down_at.is_some_and(|at| now.since(at) < RESTS_FOR);
         let is_behind = self.is_catching_up || self.is_left_out;
         let has_slow_disk = self.disk >= SLOW_DISK_TIMEOUTS * timeouts.election_max;
 
@@ -46,17 +46,17 @@ impl Measurements {
         condition.add_if(self.is_withdrawn, Cause::Withdrawn);
         condition.add_if(self.is_full, Cause::StorageFull);
         condition.add_if(self.has_halted, Cause::Halted);
-        condition.add_if(self.is_overtaken, Cause::ApplyStuck);
+        condition.add_if(self.is_apply_stalled, Cause::ApplyStuck);
         condition.add_if(is_stuck, Cause::DiskStuck);
         condition.add_if(self.is_damaged, Cause::Damaged);
         condition.add_if(is_resting, Cause::Resting);
-        condition.add_if(matches!(self.dates, Dates::Outvoted { .. }), Cause::WrongDate);
-        condition.add_if(matches!(self.dates, Dates::Differ(_)), Cause::DatesDiffer);
+        condition.add_if(matches!(self.dates, DateAgreement::Outvoted { .. }), Cause::WrongDate);
+        condition.add_if(matches!(self.dates, DateAgreement::Differ(_)), Cause::DatesDiffer);
         condition.add_if(self.is_slow, Cause::Slow);
         condition.add_if(is_behind, Cause::Behind);
         // These two are symptoms of causes above, and the operator should get only one remedy.
         condition.add_if(has_slow_disk && !self.is_slow, Cause::SlowDisk);
-        condition.add_if(self.applies_late && !is_behind && !self.is_overtaken, Cause::SlowApply);
+        condition.add_if(self.applies_late && !is_behind && !self.is_apply_stalled, Cause::SlowApply);
         condition
     }
 }
@@ -81,12 +81,12 @@ mod tests {
             (Measurements { unwritten_since: zero, ..sound() }, 399, 0, "[]"),
             (Measurements { unwritten_since: zero, ..sound() }, 400, 0, "[DiskStuck]"),
             (Measurements { unwritten_since: zero, ..sound() }, 2_399, 2_000, "[]"),
-            (Measurements { abdicated: zero, ..sound() }, 9_999, 0, "[Resting]"),
-            (Measurements { abdicated: zero, ..sound() }, 10_000, 0, "[]"),
+            (Measurements { stepped_down_at: zero, ..sound() }, 9_999, 0, "[Resting]"),
+            (Measurements { stepped_down_at: zero, ..sound() }, 10_000, 0, "[]"),
             (Measurements { disk: ms(1_200), ..sound() }, 0, 1_200, "[SlowDisk]"),
             (Measurements { disk: ms(1_200), is_slow: true, ..sound() }, 0, 0, "[Slow]"),
             (Measurements { applies_late: true, ..sound() }, 0, 0, "[SlowApply]"),
-            (Measurements { applies_late: true, is_overtaken: true, ..sound() }, 0, 0, "[ApplyStuck]"),
+            (Measurements { applies_late: true, is_apply_stalled: true, ..sound() }, 0, 0, "[ApplyStuck]"),
             (Measurements { applies_late: true, is_left_out: true, ..sound() }, 0, 0, "[Behind]"),
         ] {
             let delays = Delays { write: ms(write), ..Delays::default() };

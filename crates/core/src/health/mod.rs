@@ -55,7 +55,7 @@ mod voters;
 
 pub(crate) use condition::Leads;
 pub use condition::{Cause, Condition, SqlWrites};
-pub(crate) use dates::Epoch;
+pub(crate) use dates::ClockOffset;
 pub(crate) use gauge::Gauge;
 pub(crate) use monitor::{Health, Observation};
 pub use problem::{Problem, ProblemKind};

@@ -1,19 +1,20 @@
 //! Takes the measurements, and keeps the condition and the problems up to date.
 //!
-//! The work has three rhythms. Plain facts are copied in each turn, because a leader must hear at once that its
-//! successor is stopping. The lags and the problems follow every 40 ms, and the paces about four times per second. None
-//! of them has a timer: a node with consensus wakes often enough for its heartbeats or its elections.
+//! The work runs at three rates. Plain facts are copied in each turn, because a leader must hear at once that its
+//! successor is stopping. The lags and the problems follow every 40 ms, and the paces (the latencies of disks,
+//! processors and links) about four times per second. No timer is needed: a node with consensus wakes often
+//! enough for its heartbeats or its elections.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::condition::{Cause, Condition};
-use super::dates::{Dates, Epoch};
-use super::lag::{Lag, Standstill};
+use super::dates::{ClockOffset, DateAgreement};
+use super::lag::{Lag, StallDetector};
 use super::measurements::Measurements;
 use super::pace::{DiskTimer, Paces};
 use super::problem::{Problem, RecentProblems};
-use super::slowness::Slowness;
+use super::slowness::SlownessDetector;
 use super::texts;
 use super::voters::Reports;
 use crate::context::Context;
@@ -33,16 +34,16 @@ pub(crate) struct Health {
     reports: Reports,
     disk: DiskTimer,
     paces: Paces,
-    slowness: Slowness,
+    slowness: SlownessDetector,
     apply: Lag,
-    standstill: Standstill,
+    apply_stall: StallDetector,
     /// The entry to which [`Measurements::unwritten_since`] refers.
     unwritten: Index,
     /// Since when the leader has reported that this node does not answer.
-    unheard_since: Option<Instant>,
+    reported_silent_since: Option<Instant>,
     /// The last entry of the log, and when this node first saw it.
     last_entry: (Index, Instant),
-    next_look: Instant,
+    next_poll: Instant,
     next_paces: Instant,
 }
 
@@ -54,7 +55,7 @@ pub(crate) struct Observation<'a> {
     pub(crate) leader: Option<LeaderInfo>,
     pub(crate) is_stopping: bool,
     pub(crate) is_withdrawn: bool,
-    pub(crate) abdicated: Option<Instant>,
+    pub(crate) stepped_down_at: Option<Instant>,
     /// Why the storage is full.
     pub(crate) full: Option<&'a str>,
     pub(crate) has_halted: bool,
@@ -102,12 +103,12 @@ impl Health {
 
     pub(crate) fn on_report(&mut self, now: Instant, from: NodeId, report: Report) {
         self.reports.on_report(now, from, report);
-        self.look_now();
+        self.poll_soon();
     }
 
     pub(crate) fn on_leader_changed(&mut self) {
         self.reports.on_leader_changed();
-        self.look_now();
+        self.poll_soon();
     }
 
     /// The unfinished writes will get no answer, and must not count against the disk if Raft starts again.
@@ -115,19 +116,19 @@ impl Health {
         self.measured = Measurements::default();
         self.disk = DiskTimer::default();
         self.paces = Paces::default();
-        self.slowness = Slowness::default();
-        self.standstill = Standstill::default();
+        self.slowness = SlownessDetector::default();
+        self.apply_stall = StallDetector::default();
         self.next_paces = Instant::ZERO;
     }
 
     /// For a change that should not wait: a new link needs the report, and a lost one changes it.
-    pub(crate) fn look_now(&mut self) {
-        self.next_look = Instant::ZERO;
+    pub(crate) fn poll_soon(&mut self) {
+        self.next_poll = Instant::ZERO;
         self.reports.repeat();
     }
 }
 
-/// The three rhythms.
+/// The work at the three rates.
 impl Health {
     /// Call this at the beginning of each turn, with the wall clock. Returns the date for new entries.
     pub(crate) fn agree_on_date(&mut self, cx: &mut Context, raft: &Raft, wall: WallTime) -> WallTime {
@@ -136,7 +137,7 @@ impl Health {
             self.compare_dates(cx, raft);
         }
         match self.measured.dates {
-            Dates::Outvoted { majority, .. } if !mutant!(WrongDateWritten) => majority.date_at(now),
+            DateAgreement::Outvoted { majority, .. } if !mutant!(WrongDateWritten) => majority.date_at(now),
             _ => wall,
         }
     }
@@ -151,7 +152,7 @@ impl Health {
         measured.is_leader = raft.role() == Role::Leader;
         measured.is_stopping = seen.is_stopping;
         measured.is_withdrawn = seen.is_withdrawn;
-        measured.abdicated = seen.abdicated;
+        measured.stepped_down_at = seen.stepped_down_at;
         measured.is_full = seen.full.is_some() && !mutant!(FullLeaderStays);
         measured.has_halted = seen.has_halted;
         measured.is_damaged = seen.damage.is_some();
@@ -165,10 +166,10 @@ impl Health {
         self.condition = measured.condition(now, raft.timeouts());
     }
 
-    /// Whether it is time for [`Health::measure_paces`] and [`Health::look`].
+    /// Whether it is time for [`Health::measure_paces`] and [`Health::poll`].
     pub(crate) fn is_due(&self, now: Instant, is_ready: impl FnOnce() -> bool) -> bool {
         // A node that has caught up must not show a problem beside `ready`.
-        now >= self.next_look || self.condition.has(Cause::Behind) && is_ready()
+        now >= self.next_poll || self.condition.has(Cause::Behind) && is_ready()
     }
 
     /// Gives Raft the delays, and the echoes the pace of this node.
@@ -195,8 +196,8 @@ impl Health {
     }
 
     /// Exchanges the reports, measures the lags, and lists the problems. `others` are those of other parts.
-    pub(crate) fn look(&mut self, cx: &mut Context, seen: &Observation<'_>, others: &[Problem]) {
-        self.next_look = cx.now() + LOOK_EVERY;
+    pub(crate) fn poll(&mut self, cx: &mut Context, seen: &Observation<'_>, others: &[Problem]) {
+        self.next_poll = cx.now() + POLL_EVERY;
         self.reports.read(seen.leader);
         cx.echoes_mut().own.applied = seen.applied;
         if let Some(raft) = seen.raft {
@@ -249,9 +250,9 @@ impl Health {
         let echoes = cx.echoes_mut();
         let own = echoes.own_clock();
         let clock_of = |id| if id == raft.id() { Some(own) } else { echoes.clock_of(now, id) };
-        let mut voters: Vec<Epoch> = raft.configuration().voters().filter_map(clock_of).collect();
+        let mut voters: Vec<ClockOffset> = raft.configuration().voters().filter_map(clock_of).collect();
         self.measured.dates = self.measured.dates.judge(own, &mut voters);
-        echoes.own.has_wrong_date = matches!(self.measured.dates, Dates::Outvoted { .. });
+        echoes.own.has_wrong_date = matches!(self.measured.dates, DateAgreement::Outvoted { .. });
     }
 
     fn measure_lags(&mut self, cx: &Context, raft: &Raft, seen: &Observation<'_>) {
@@ -263,17 +264,17 @@ impl Health {
         self.measured.applies_late = applies_late && seen.has_caught_up;
         let voters = self.paces.peers.iter().filter(|(id, _)| raft.configuration().is_voter(**id));
         let elsewhere = voters.filter_map(|(_, (_, pace))| pace.applied).max().unwrap_or_default();
-        let patience = raft.timeouts().stuck_apply();
+        let stall_timeout = raft.timeouts().stuck_apply();
         let indices = [seen.applied.unwrap_or(due), elsewhere, due];
-        self.measured.is_overtaken = self.standstill.lasts(now, indices, patience);
+        self.measured.is_apply_stalled = self.apply_stall.is_stalled(now, indices, stall_timeout);
 
         // If the others cannot commit either, no node is better than this one, and all stay ready.
         let hindered = self.reports.hindered.as_ref().filter(|hindered| hindered.can_commit(raft.configuration()));
         let hindrance = hindered.and_then(|hindered| hindered.of(raft.id()));
         // A node whose disk hangs cannot store a new term, and so cannot answer the leader of that term.
         let is_unheard = hindrance == Some(Hindrance::Silent) && !mutant!(UnheardNodeReady);
-        self.unheard_since = if is_unheard { self.unheard_since.or(Some(now)) } else { None };
-        let stays_unheard = self.unheard_since.is_some_and(|since| now.since(since) >= timeout);
+        self.reported_silent_since = if is_unheard { self.reported_silent_since.or(Some(now)) } else { None };
+        let stays_unheard = self.reported_silent_since.is_some_and(|since| now.since(since) >= timeout);
 
         let has_leader = seen.leader.is_some_and(|leader| cx.reaches(leader.id));
         let has_all = seen.has_caught_up && seen.is_announced;
@@ -282,7 +283,7 @@ impl Health {
     }
 }
 
-/// A little less than the default interval of heartbeats, so that an idle node looks at each one.
-const LOOK_EVERY: Duration = Duration::from_millis(40);
+/// A little less than the default interval of heartbeats, so that an idle node polls at each one.
+const POLL_EVERY: Duration = Duration::from_millis(40);
 /// After an entry, echoes go on for this time, which renews most samples of a gauge.
 const BUSY_FOR: Duration = Duration::from_secs(2);

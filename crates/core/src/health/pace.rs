@@ -1,7 +1,7 @@
 //! Measures what a write costs on this node: the time of its disk, of its links and of its waits for a processor.
 //!
-//! Each node states this *pace* in its answers to echoes. So it also knows the paces of its peers, and can work out
-//! how quick a quorum is with it and without it.
+//! Each node states this *pace* in its answers to echoes (pings). So it also knows the paces of its peers, and can work
+//! out how quick a quorum is with it and without it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -113,17 +113,17 @@ impl Paces {
         }
     }
 
-    /// The least figure within which a quorum stays. This node counts only with an `own` figure.
+    /// The lowest value of `metric` within which a quorum stays. This node counts only if it has an `own` value.
     fn of_quorum(
         &self,
         raft: &Raft,
         own: Option<Duration>,
-        figure: impl Fn(Duration, &Pace) -> Duration,
+        metric: impl Fn(Duration, &Pace) -> Duration,
     ) -> Option<Duration> {
-        let of = |id| if id == raft.id() { own } else { self.peers.get(&id).map(|(trip, pace)| figure(*trip, pace)) };
+        let of = |id| if id == raft.id() { own } else { self.peers.get(&id).map(|(trip, pace)| metric(*trip, pace)) };
         let configuration = raft.configuration();
-        let figures = configuration.voters().chain(configuration.outgoing_voters()).filter_map(of);
-        figures.filter(|limit| configuration.is_quorum(|id| of(id).is_some_and(|time| time <= *limit))).min()
+        let metrics = configuration.voters().chain(configuration.outgoing_voters()).filter_map(of);
+        metrics.filter(|limit| configuration.is_quorum(|id| of(id).is_some_and(|time| time <= *limit))).min()
     }
 }
 

@@ -1,22 +1,23 @@
 //! Decides whether this node is much slower than a quorum of the others (rule 58).
 //!
-//! The verdict moves the leadership, SQL writes and jobs. That changes the load, and so the next measurements. Two
-//! things keep it from flapping: it ends at a lower limit than it begins, and each change must first last for seconds.
+//! The verdict moves the leadership, SQL writes and jobs. That changes the load, and so the next measurements.
+//! Hysteresis keeps it from flapping: it ends at a lower limit than it begins, and each change must first last for
+//! seconds.
 
 use std::time::Duration;
 
 use crate::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct Slowness {
+pub(super) struct SlownessDetector {
     is_slow: bool,
     /// Since when the figures have contradicted the verdict.
-    doubted_since: Option<Instant>,
+    contradicted_since: Option<Instant>,
     /// When the figures last exceeded the upper limit.
     seemed_slow: Instant,
 }
 
-impl Slowness {
+impl SlownessDetector {
     /// Returns the verdict. A write costs `own` on this node, and `others` on the quickest quorum without it. `timeout`
     /// is the longest election timeout.
     pub(super) fn judge(&mut self, now: Instant, timeout: Duration, own: Duration, others: Option<Duration>) -> bool {
@@ -35,14 +36,16 @@ impl Slowness {
             // Between the limits, nothing changes. But one bad moment must not mark a node whose usual place is there.
             return self.is_slow;
         }
-        if seems_slow != self.is_slow && now.since(*self.doubted_since.get_or_insert(now)) < timeout * LASTS_TIMEOUTS {
+        if seems_slow != self.is_slow
+            && now.since(*self.contradicted_since.get_or_insert(now)) < timeout * LASTS_TIMEOUTS
+        {
             return self.is_slow;
         }
         self.decide(seems_slow)
     }
 
     fn decide(&mut self, is_slow: bool) -> bool {
-        self.doubted_since = None;
+        self.contradicted_since = None;
         self.is_slow = is_slow;
         is_slow
     }
@@ -52,7 +55,7 @@ impl Slowness {
 /// A verdict changes only after its reason has lasted this long. The figures of the peers are up to 1 s older than our
 /// own, so a load that slows all nodes at once looks like our fault at first.
 const LASTS_TIMEOUTS: u32 = 8;
-/// A doubt ends after this time without a reason.
+/// A node that is not slow yet stops being suspected after this time below the upper limit.
 const DOUBT_FADES_TIMEOUTS: u32 = 3;
 /// A slow moment counts against a node for at most this time.
 pub(super) const EVIDENCE_COUNTS_TIMEOUTS: u32 = 25;

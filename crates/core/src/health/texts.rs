@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::condition::Cause;
-use super::dates::Dates;
+use super::dates::DateAgreement;
 use super::measurements::Measurements;
 use super::monitor::Observation;
 use super::pace::Paces;
 use super::problem::{Problem, ProblemKind};
-use super::voters::Hindered;
+use super::voters::HinderedNodes;
 use crate::context::Context;
 use crate::io::MemberState;
 use crate::mutants::mutant;
@@ -50,15 +50,15 @@ pub(super) fn of_cause(cause: Cause, measured: &Measurements, pace: &Pace, seen:
     Some(Problem::new(kind, text))
 }
 
-fn of_dates(dates: Dates) -> Option<Problem> {
+fn of_dates(dates: DateAgreement) -> Option<Problem> {
     match dates {
-        Dates::Agree => None,
-        Dates::Outvoted { own, majority } => {
+        DateAgreement::Agree => None,
+        DateAgreement::Outvoted { own, majority } => {
             let side = if own > majority { "ahead of" } else { "behind" };
             let text = format!("the clock of this node is {} {side} most voters", roughly(own.distance(majority)));
             Some(Problem::new(ProblemKind::WrongDate, text))
         }
-        Dates::Differ(by) => {
+        DateAgreement::Differ(by) => {
             let text = format!("the clocks of the voters are up to {} apart, and no majority agrees", roughly(by));
             Some(Problem::new(ProblemKind::DatesDiffer, text))
         }
@@ -81,7 +81,7 @@ pub(super) fn of_slow_voters(configuration: &Configuration, paces: &Paces) -> im
     })
 }
 
-pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &Hindered) -> Vec<Problem> {
+pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &HinderedNodes) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !hindered.can_commit(configuration) {
         problems.push(Problem::new(ProblemKind::NoQuorum, "most voters do not store the leader's entries"));
@@ -105,7 +105,7 @@ pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &
     let wanted = configuration.voters_wanted();
     if voters < wanted {
         problems.push(Problem::new(ProblemKind::FewVoters, format!("the cluster has {voters} of {wanted} voters")));
-    } else if let Some(asked) = unmet_wish(cx, configuration) {
+    } else if let Some(asked) = unmet_voter_count(cx, configuration) {
         let text = format!(
             "this node asks for {asked} voters, but the cluster was founded with {wanted}, and keeps that number until \
              you run `slimcluster voters {asked}`"
@@ -117,9 +117,9 @@ pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &
     problems
 }
 
-/// The cluster size in this node's settings, if the cluster has grown but its voters have not. A number other than that
-/// of the founders is the choice of an operator.
-fn unmet_wish(cx: &Context, configuration: &Configuration) -> Option<usize> {
+/// The number of voters in this node's settings, if the cluster has grown but its voters have not. A number other than
+/// that of the first voters is the choice of an operator.
+fn unmet_voter_count(cx: &Context, configuration: &Configuration) -> Option<usize> {
     let Phase::Formed { founders, .. } = &cx.identity().phase else { return None };
     let options = &cx.options().consensus.as_ref()?.bootstrap;
     let wanted = configuration.voters_wanted();

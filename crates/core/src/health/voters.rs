@@ -19,7 +19,7 @@ use crate::{GroupId, Instant, NodeId};
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// The judgement of the present leader.
-    pub(super) hindered: Option<Hindered>,
+    pub(super) hindered: Option<HinderedNodes>,
     /// The zones whose loss would stop the cluster, by that judgement.
     pub(super) critical_zones: Option<Arc<[String]>>,
     /// At this time, the leader had led for this long.
@@ -49,7 +49,7 @@ impl Reports {
         let leader = leader.map(|leader| (leader.id, leader.term));
         if let Some((_, at, report)) = self.unread.take_if(|(from, _, report)| leader == Some((*from, report.term))) {
             self.leader_age.get_or_insert((at, report.leads_for));
-            self.hindered = Some(Hindered(report.hindered));
+            self.hindered = Some(HinderedNodes(report.hindered));
             self.critical_zones = report.critical_zones.map(Into::into);
         }
     }
@@ -70,7 +70,7 @@ impl Reports {
         let leads_for = now.since(leadership.elected);
         // The nodes need a moment to answer a new leader. Otherwise each election would raise an alarm.
         let is_early = self.hindered.is_none() && !hindered.is_empty() && leads_for < raft.timeouts().catch_up();
-        let hindered = Hindered(hindered);
+        let hindered = HinderedNodes(hindered);
         let critical_zones = hindered.critical_zones(cx, raft.configuration());
         let is_known = self.hindered.as_ref() == Some(&hindered)
             && self.critical_zones.as_deref() == critical_zones.as_deref()
@@ -111,9 +111,9 @@ impl Reports {
 
 /// The nodes on which the cluster cannot rely now.
 #[derive(Debug, PartialEq)]
-pub(super) struct Hindered(Vec<(NodeId, Hindrance)>);
+pub(super) struct HinderedNodes(Vec<(NodeId, Hindrance)>);
 
-impl Hindered {
+impl HinderedNodes {
     pub(super) fn of(&self, node: NodeId) -> Option<Hindrance> {
         self.0.iter().find(|(id, _)| *id == node).map(|(_, hindrance)| *hindrance)
     }

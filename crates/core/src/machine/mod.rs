@@ -33,7 +33,7 @@
 //! query type (readers borrow the state).
 //!
 //! Reading order: `state_machine`, `typed`, `host`, `session`, `to_apply`, `fenced` (commands submitted through a
-//! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/odd_nodes.rs`),
+//! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/incompatible_nodes.rs`),
 //! `sample` and `comparison`. The bytes are in `encoding`, `codec` and `reply`, which `watched` and `scan` check.
 
 mod admission;

@@ -1,4 +1,4 @@
-//! Decides to which peers a node needs links, and which peers it saves for its next start.
+//! Decides to which peers a node needs links (stream connections), and which peers it saves for its next start.
 
 use std::net::SocketAddr;
 
@@ -22,7 +22,10 @@ pub(super) fn update_targets(cx: &mut Context, group: &Group, topics: &Topics, r
     let configuration = group.raft().into_iter().flat_map(|raft| raft.configuration().nodes());
     let configured: VecSet<NodeId> = configuration.map(|node| node.id).collect();
     let mut targets: VecSet<NodeId> = cx.links().heard_from().take(PEERS_MAX).collect();
-    targets.extend(configured.iter().copied().chain(recovered.filter(|_| group.raft().is_some())));
+    targets.extend(configured.iter().copied());
+    if group.raft().is_some() {
+        targets.extend(recovered);
+    }
     // One link stays free for a node that wants to join.
     targets.extend(topics.targets(cx.options().strangers_max.saturating_sub(1)));
     if let (Some(swim), None, Some(_)) = (cx.membership().swim(), group.leader(), &cx.options().consensus) {
@@ -36,10 +39,10 @@ pub(super) fn update_targets(cx: &mut Context, group: &Group, topics: &Topics, r
     cx.links_mut().set_targets(targets, configured);
 }
 
-/// The peers that the storage has.
-pub(super) struct Remembered(pub(super) Vec<KnownPeer>);
+/// The peer addresses on disk, with which a restarted node finds its cluster without seeds.
+pub(super) struct SavedPeers(pub(super) Vec<KnownPeer>);
 
-impl Remembered {
+impl SavedPeers {
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
         self.0.iter().map(|peer| peer.address).collect()
     }
@@ -50,7 +53,7 @@ impl Remembered {
             return;
         }
         // Once a cluster exists, save only its configured nodes. Before that, save the peers that this node reached.
-        // Strangers must not take their place, cause writes, or add unproven addresses.
+        // Nodes outside the configuration must not take their place, cause writes, or add unproven addresses.
         let is_needed = |id: NodeId| match group.raft() {
             Some(raft) => raft.configuration().contains(id),
             None => cx.links().is_up(id),

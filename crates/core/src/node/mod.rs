@@ -2,8 +2,8 @@
 //! has the Raft log.
 //!
 //! A [`Node`] is a value: the driver or the simulator feeds it [`io::Input`] and drains [`io::Output`]. The fields of
-//! `Node` and `Group` are private. Their parts are values, too, and get what they need as arguments. The node passes
-//! the results of one part to the others:
+//! `Node` and `Group` are private to their modules. Their parts are values, too, and get what they need as arguments.
+//! The node passes the results of one part to the others:
 //!
 //! ```text
 //!                addresses, who is gone                    greetings, messages
@@ -17,8 +17,9 @@
 //! The node collects the outputs of all parts when the host polls, not after each input. So messages that arrive
 //! together are answered together.
 //!
-//! Reading order: `node` (turns and dispatch), `contacts` (which links are needed), `stopping`. The last section below
-//! introduces `repair`, `belonging`, `inquiry` and `loss`.
+//! Reading order: `node` (the interface), `turn`, `peer_events`, `contacts` (which links are needed), `consensus` (its
+//! start and end), `shutdown` and `stopping`. The last section below introduces `repair`, `other_clusters`,
+//! `restore_check` and `majority_loss`.
 //!
 //! Deliberately absent: sockets, retries of lost datagrams, host names (the driver resolves them) and the state
 //! machines themselves (their host applies commands on its own thread).
@@ -51,19 +52,24 @@
 //!   process takes a new node id.
 //! * **A lost majority.** `wal/src/force_new_cluster.rs` makes one store the only voter, for `slimcluster recover` and
 //!   `restore`. `core/src/recovery.rs` keeps ids and fencing tokens from repeating afterwards.
-//! * **Two clusters with one cluster id.** `node/belonging.rs` decides what a node does when it meets the other
+//! * **Two clusters with one cluster id.** `node/other_clusters.rs` decides what a node does when it meets the other
 //!   cluster. `swim/foreigners.rs` keeps the two member lists apart.
-//! * **A restore beside the original cluster.** `node/inquiry.rs` stops the restored node instead of that cluster.
-//! * **A cluster without disks.** `node/loss.rs` decides when such a cluster has lost its state.
+//! * **A restore beside the original cluster.** `node/restore_check.rs` stops the restored node instead of that
+//!   cluster.
+//! * **A cluster without disks.** `node/majority_loss.rs` decides when such a cluster has lost its state.
 
-mod belonging;
+mod consensus;
 mod contacts;
-mod inquiry;
-mod loss;
+mod majority_loss;
 #[expect(clippy::module_inception, reason = "the node itself, named as the chapter is")]
 mod node;
+mod other_clusters;
+mod peer_events;
 mod repair;
+mod restore_check;
+mod shutdown;
 mod stopping;
+mod turn;
 
 pub use node::Node;
 

@@ -1,5 +1,8 @@
-//! A node whose store is damaged runs on a new one, as a new member that can only join (rule 20). The leader lets it
-//! take the place of its old self. Only then does the storage give the old store up.
+//! Replaces a node's damaged *store*, which is its identity, vote, log and snapshots on disk (rule 20).
+//!
+//! The node may have forgotten a vote or an acknowledged entry, so it must not continue under its old id. It starts
+//! with an empty store and a new id, and may only join an existing cluster. The leader then replaces the old voter by
+//! it. Only after that is the damaged store *given up*: it is set aside, and the operator may delete it.
 
 use std::sync::Arc;
 
@@ -13,14 +16,14 @@ use crate::situations::{Situation, sometimes};
 use crate::storage::Damaged;
 
 #[derive(Debug, Default)]
-pub(super) struct Repair {
+pub(super) struct StoreRepair {
     /// The latest report about damage in this process, for people.
     report: Option<Arc<str>>,
-    under_way: Option<UnderWay>,
+    under_way: Option<DamagedStore>,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct DamagedStore {
     reason: String,
     kept_in: String,
     /// The ids of the damaged stores, as far as they can be read.
@@ -29,7 +32,7 @@ struct UnderWay {
     is_ending: bool,
 }
 
-impl Repair {
+impl StoreRepair {
     /// If all nodes saw damage and founded a new cluster, all data would be gone.
     pub(super) fn forbids_founding(&self) -> bool {
         self.under_way.is_some() && !mutant!(DamagedNodeFounds)
@@ -37,7 +40,7 @@ impl Repair {
 
     /// Why this node is not part of a cluster, if damage is the reason.
     pub(super) fn waiting(&self) -> Option<String> {
-        let UnderWay { reason, .. } = self.under_way.as_ref()?;
+        let DamagedStore { reason, .. } = self.under_way.as_ref()?;
         Some(format!(
             "{reason}. This node waits for a leader, which gives it the data again. If most voters are lost, use \
              `slimcluster recover` on another node, or `slimcluster restore`"
@@ -52,9 +55,11 @@ impl Repair {
         let report = match damaged {
             Damaged::File { reason } => format!("{reason}. This node does not need the file"),
             Damaged::Store { reason, node, kept_in } => {
-                let report = format!("{reason}. This node has begun a new store, and joins as a new member");
+                let report = format!(
+                    "{reason}. This node keeps the damaged files, starts with empty data, and joins as a new member"
+                );
                 let former = self.under_way.take().into_iter().flat_map(|older| older.former).chain(node);
-                self.under_way = Some(UnderWay { reason, kept_in, former: former.collect(), is_ending: false });
+                self.under_way = Some(DamagedStore { reason, kept_in, former: former.collect(), is_ending: false });
                 report
             }
         };
@@ -64,7 +69,10 @@ impl Repair {
     /// Gives the old store up once a committed configuration has this node, and no vote of its old self.
     pub(super) fn maybe_give_up(&mut self, cx: &mut Context, raft: Option<&Raft>) {
         let (Some(repair), Some(raft)) = (&mut self.under_way, raft) else { return };
-        let Some(configuration) = raft.committed_configuration().filter(|_| !repair.is_ending) else { return };
+        if repair.is_ending {
+            return;
+        }
+        let Some(configuration) = raft.committed_configuration() else { return };
         let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options().name);
         let is_old_self = |id: NodeId| id != raft.id() && (repair.former.contains(&id) || is_namesake(id));
         let is_needed = configuration.voters().any(is_old_self) && !mutant!(StoreGivenUpEarly);
@@ -75,7 +83,7 @@ impl Repair {
     }
 
     pub(super) fn on_given_up(&mut self, outbox: &mut Outbox) {
-        if let Some(UnderWay { reason, kept_in, .. }) = self.under_way.take() {
+        if let Some(DamagedStore { reason, kept_in, .. }) = self.under_way.take() {
             sometimes(Situation::StoreRepaired);
             let report =
                 format!("this node is repaired, and you may delete the old store, {kept_in}. The reason was: {reason}");

@@ -1,8 +1,13 @@
-//! The steps of an orderly stop.
+//! Decides which step of a graceful shutdown is due. `shutdown.rs` carries the steps out.
 //!
-//! A node first waits until its leader tasks and the holders of its locks have ended. Then it waits until the
-//! configuration does not need its vote, and then for the outcomes of its requests. It gives up the leadership. At last
-//! it waits until its writes and its goodbye are confirmed, and the application's messages are sent.
+//! 1. Wait until the leader tasks and the holders of locks have ended.
+//! 2. If the majority depends on this voter, wait until the leader has promoted a learner.
+//! 3. Wait for the outcomes of the open requests.
+//! 4. Transfer the leadership, or at least resign.
+//! 5. Wait until the writes are durable, the members have acknowledged the goodbye, and the application's messages are
+//!    sent.
+//!
+//! Each wait has a time limit, so that a hanging disk or peer cannot keep the process from ending.
 
 use std::time::Duration;
 
@@ -18,20 +23,20 @@ const DRAIN_FOR: Duration = Duration::from_millis(1_000);
 const STOP_WITHIN: Duration = Duration::from_millis(3_000);
 /// The steps add up, and the host cuts the core off after 5.5 s. So all other waits end this long after the beginning.
 const WAITS_END_BY: Duration = Duration::from_millis(5_000);
-/// The rest is for the resignation and the last writes.
+/// The stop ends at this time in any case. The last 300 ms are for the resignation and the last writes.
 const ENDS_BY: Duration = Duration::from_millis(5_300);
 
 #[derive(Debug)]
 pub(super) struct Stopping {
     began: Instant,
-    /// Both waits count from this time. It moves while work ends, and while the node gives its vote away.
-    since: Instant,
+    /// [`DRAIN_FOR`] and [`STOP_WITHIN`] count from this time: the end of steps 1 and 2.
+    waits_from: Instant,
     has_tried_transfer: bool,
     has_asked_again: bool,
     has_resigned: bool,
 }
 
-pub(super) enum Step {
+pub(super) enum StopStep {
     GiveVoteAway(Change),
     TransferLeadership,
     Resign,
@@ -42,7 +47,7 @@ impl Stopping {
     pub(super) fn new(now: Instant, group: &Group) -> Self {
         Stopping {
             began: now,
-            since: now,
+            waits_from: now,
             has_tried_transfer: false,
             has_asked_again: false,
             has_resigned: group.raft().is_none(),
@@ -50,15 +55,15 @@ impl Stopping {
     }
 
     pub(super) fn deadline(&self, now: Instant) -> Instant {
-        if self.drained() > now { self.drained() } else { self.end() }
+        if self.drain_deadline() > now { self.drain_deadline() } else { self.end() }
     }
 
-    fn drained(&self) -> Instant {
-        (self.since + DRAIN_FOR).min(self.began + WAITS_END_BY)
+    fn drain_deadline(&self) -> Instant {
+        (self.waits_from + DRAIN_FOR).min(self.began + WAITS_END_BY)
     }
 
     fn end(&self) -> Instant {
-        (self.since + STOP_WITHIN).min(self.began + ENDS_BY)
+        (self.waits_from + STOP_WITHIN).min(self.began + ENDS_BY)
     }
 
     /// The step that the node must take before it asks again. `None`: it must wait.
@@ -68,21 +73,21 @@ impl Stopping {
         group: &Group,
         topics: &Topics,
         has_ended_work: bool,
-    ) -> Option<Step> {
-        if has_ended_work && cx.activity() == Activity::EndsWork {
-            cx.set_activity(Activity::Stops);
+    ) -> Option<StopStep> {
+        if has_ended_work && cx.activity() == Activity::FinishingWork {
+            cx.set_activity(Activity::Stopping);
             if let Some(change) = group.change_before_stop(cx) {
-                return Some(Step::GiveVoteAway(change));
+                return Some(StopStep::GiveVoteAway(change));
             }
         }
         if !has_ended_work || group.is_giving_vote() && cx.now() < self.began + WAITS_END_BY {
-            self.since = cx.now();
+            self.waits_from = cx.now();
             return None;
         }
-        let has_waited = cx.now() >= self.drained();
+        let has_waited = cx.now() >= self.drain_deadline();
         if !self.has_tried_transfer && (group.is_idle() || has_waited) {
             self.has_tried_transfer = true;
-            return Some(Step::TransferLeadership);
+            return Some(StopStep::TransferLeadership);
         }
         if self.has_tried_transfer && !self.has_resigned && !group.is_transferring_leadership() {
             // The other voters may have begun to stop, too. Then only this leader can move their votes without a pause.
@@ -93,14 +98,14 @@ impl Stopping {
             {
                 self.has_asked_again = true;
                 self.has_tried_transfer = false;
-                return Some(Step::GiveVoteAway(change));
+                return Some(StopStep::GiveVoteAway(change));
             }
             self.has_resigned = true;
-            return Some(Step::Resign);
+            return Some(StopStep::Resign);
         }
         let has_sent_all = topics.is_idle() || has_waited;
         let is_done =
             self.has_resigned && !cx.membership().awaits_goodbye() && has_sent_all && !cx.outbox().is_writing();
-        (is_done || cx.now() >= self.end()).then_some(Step::End)
+        (is_done || cx.now() >= self.end()).then_some(StopStep::End)
     }
 }

@@ -1,10 +1,11 @@
-//! Echoes measure the round trip of each outbound link, and find the links that have fallen silent.
+//! Keepalive pings, called *echoes*. They measure the round trip of each outbound link, and detect dead connections.
+//! Each response also has the peer's *pace*: the latency of its disk, processor and links, and its wall clock.
 //!
-//! Silence alone does not end a link. The peer may only stand still, and a new link would lose the messages on their
+//! Silence alone does not end a link. The peer may only be paused, and a new link would lose the messages on their
 //! way. So the node first dials a *trial* connection. If the peer answers there but not on the link, the link is dead:
 //! for example, a firewall has forgotten it.
 //!
-//! A link gets echoes as often as its use is worth: about three per second if commits need it, and one in 2.4 s if
+//! The rate of echoes depends on the use of a link: about three per second if commits need it, and one in 2.4 s if
 //! they may need it soon, or if it carries messages of the application. All other links together get about one per
 //! second, so the cost of an idle node does not grow with its cluster.
 
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::message::Pace;
-use crate::health::{Epoch, Gauge};
+use crate::health::{ClockOffset, Gauge};
 use crate::io::LinkHealth;
 use crate::mutants::mutant;
 use crate::random::Random;
@@ -21,15 +22,16 @@ use crate::{Instant, NodeId, WallTime, timeouts};
 
 /// Links that no commit needs get an echo only in one of this many rounds.
 const ROUNDS_PER_RARE_ECHO: u64 = 8;
-/// Unused links wait this many rounds for each link of the node.
+/// The interval of an unused link is this many rounds times the number of links. So their total rate is constant.
 const ROUNDS_PER_LINK: u64 = 4;
 /// That is 48 s. After a minute, TCP would send its own probes, and some firewalls forget a connection.
 const ROUNDS_MAX: u64 = 160;
 /// A new link that falls silent within this time counts as a relapse, which lengthens its timeout.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 3;
-/// The date of a peer counts for this time after its last answer. Otherwise a wrong node would no longer be outvoted
-/// just when it matters: after the leader has died. Clocks drift by less than a second meanwhile.
+/// The date of a peer counts for this time after its last answer. Otherwise a node with a wrong clock would lose the
+/// majority that contradicts it just when that matters: after the leader has died. Clocks drift by less than a second
+/// meanwhile.
 const DATE_COUNTS_FOR: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug)]
@@ -37,7 +39,7 @@ pub(crate) struct Echoes {
     /// The longest election timeout.
     timeout: Duration,
     rng: Random,
-    watches: VecMap<NodeId, Watch>,
+    monitors: VecMap<NodeId, LinkMonitor>,
     /// These peers get an echo in each round.
     pub(crate) needed: VecSet<NodeId>,
     /// No commit needs the links to these peers, now or after the next command.
@@ -46,7 +48,7 @@ pub(crate) struct Echoes {
     pub(crate) own: Pace,
     /// How late this node begins its rounds.
     pub(crate) lateness: Gauge,
-    own_clock: Epoch,
+    own_clock: ClockOffset,
     /// A clock has jumped, or a peer has stated its first date.
     has_date_changed: bool,
     rounds: u64,
@@ -57,34 +59,35 @@ pub(crate) struct Echoes {
 
 /// The knowledge about one peer. It outlasts a link.
 #[derive(Debug, Default)]
-struct Watch {
-    stage: Stage,
+struct LinkMonitor {
+    stage: EchoStage,
     health: LinkHealth,
     heard: Instant,
     round_trips: Gauge,
     pace: Option<Pace>,
     /// The wall clock of the peer, and when it was read.
-    clock: Option<(Epoch, Instant)>,
+    clock: Option<(ClockOffset, Instant)>,
     replaced: Instant,
+    /// How often a replaced link has fallen silent again soon. Each time doubles the wait for an answer.
     relapses: u32,
     /// The link has carried a message of the application since its last echo.
     is_used: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum EchoStage {
     #[default]
     Unlinked,
     Answered,
     /// A trial begins at this time, unless the peer answers.
     Awaited(Instant),
     /// A trial has succeeded. The link ends at this time, unless the peer answers.
-    Doomed(Instant),
+    Closing(Instant),
 }
 
 /// Work for the link to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum EchoAction {
     Echo,
     Trial { is_first: bool },
     Replace,
@@ -95,12 +98,12 @@ impl Echoes {
         Echoes {
             timeout,
             rng,
-            watches: VecMap::new(),
+            monitors: VecMap::new(),
             needed: VecSet::new(),
             spare: VecSet::new(),
             own: Pace::default(),
             lateness: Gauge::default(),
-            own_clock: Epoch::default(),
+            own_clock: ClockOffset::default(),
             has_date_changed: false,
             rounds: 0,
             next_round: Instant::ZERO,
@@ -111,22 +114,22 @@ impl Echoes {
 
     /// The round trip to a peer, and its pace. `None` unless it answers echoes now.
     pub(crate) fn measured(&self, peer: NodeId) -> Option<(Duration, Pace)> {
-        let watch = self.watches.get(&peer).filter(|watch| !watch.health.is_silent)?;
-        Some((watch.round_trips.median(), watch.pace?))
+        let monitor = self.monitors.get(&peer).filter(|monitor| !monitor.health.is_silent)?;
+        Some((monitor.round_trips.median(), monitor.pace?))
     }
 
     pub(crate) fn set_date(&mut self, now: Instant, date: WallTime) {
-        let clock = Epoch::of(date, now);
+        let clock = ClockOffset::of(date, now);
         self.has_date_changed |= clock.has_jumped_from(self.own_clock);
         self.own_clock = clock;
     }
 
-    pub(crate) fn own_clock(&self) -> Epoch {
+    pub(crate) fn own_clock(&self) -> ClockOffset {
         self.own_clock
     }
 
-    pub(crate) fn clock_of(&self, now: Instant, peer: NodeId) -> Option<Epoch> {
-        let (clock, read) = self.watches.get(&peer)?.clock?;
+    pub(crate) fn clock_of(&self, now: Instant, peer: NodeId) -> Option<ClockOffset> {
+        let (clock, read) = self.monitors.get(&peer)?.clock?;
         if now.since(read) < DATE_COUNTS_FOR { Some(clock) } else { None }
     }
 
@@ -143,8 +146,8 @@ impl Echoes {
         Arc::clone(&self.health)
     }
 
-    /// An echo may wait behind much data. So a receiver of data gives a sign of life after this time.
-    pub(super) fn sign_interval(&self) -> Duration {
+    /// An echo may wait behind much data. So a receiver of data sends a keepalive after this time.
+    pub(super) fn keepalive_interval(&self) -> Duration {
         self.timeout
     }
 
@@ -156,59 +159,60 @@ impl Echoes {
             self.next_round = now;
             self.deadline = Some(now);
         }
-        self.watches.get_or_default(peer);
+        self.monitors.get_or_default(peer);
         self.on_heard(now, peer);
     }
 
     pub(super) fn on_link_lost(&mut self, peer: NodeId) {
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            watch.stage = Stage::Unlinked;
-            watch.pace = None;
+        if let Some(monitor) = self.monitors.get_mut(&peer) {
+            monitor.stage = EchoStage::Unlinked;
+            monitor.pace = None;
         }
     }
 
     pub(super) fn on_used(&mut self, peer: NodeId) {
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            watch.is_used = true;
+        if let Some(monitor) = self.monitors.get_mut(&peer) {
+            monitor.is_used = true;
         }
     }
 
     /// Anything has come back on the link.
     pub(super) fn on_heard(&mut self, now: Instant, peer: NodeId) {
-        let Some(watch) = self.watches.get_mut(&peer) else { return };
-        watch.stage = Stage::Answered;
-        watch.heard = now;
-        if std::mem::take(&mut watch.health.is_silent) {
+        let Some(monitor) = self.monitors.get_mut(&peer) else { return };
+        monitor.stage = EchoStage::Answered;
+        monitor.heard = now;
+        if std::mem::take(&mut monitor.health.is_silent) {
             self.publish();
         }
     }
 
     pub(super) fn on_response(&mut self, now: Instant, peer: NodeId, sent: Instant, pace: Pace) {
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            watch.round_trips.add(now, now.since(sent));
-            watch.pace = Some(pace);
-            match pace.date.map(|date| Epoch::of_answer(date, sent, now)) {
+        if let Some(monitor) = self.monitors.get_mut(&peer) {
+            monitor.round_trips.add(now, now.since(sent));
+            monitor.pace = Some(pace);
+            match pace.date.map(|date| ClockOffset::of_answer(date, sent, now)) {
                 Some(Some(clock)) => {
-                    let before = watch.clock.replace((clock, now));
+                    let before = monitor.clock.replace((clock, now));
                     self.has_date_changed |= before.is_none_or(|(before, _)| clock.has_jumped_from(before));
                 }
                 // The answer was late, so the last reading is better.
                 Some(None) => {}
                 // The peer may have gone back to an older release.
-                None => watch.clock = None,
+                None => monitor.clock = None,
             }
         }
         self.on_heard(now, peer);
     }
 
-    /// A peer that wakes up reads its connections in any order, so the link gets a last moment.
+    /// A peer that wakes up reads its connections in any order, so the link gets half a timeout more before it is
+    /// closed.
     pub(super) fn on_trial_answered(&mut self, now: Instant, peer: NodeId) {
-        if let Some(watch) = self.watches.get_mut(&peer)
-            && watch.health.is_silent
-            && matches!(watch.stage, Stage::Awaited(_))
+        if let Some(monitor) = self.monitors.get_mut(&peer)
+            && monitor.health.is_silent
+            && matches!(monitor.stage, EchoStage::Awaited(_))
         {
             let end = now + self.timeout / 2;
-            watch.stage = Stage::Doomed(end);
+            monitor.stage = EchoStage::Closing(end);
             self.deadline = self.deadline.min(Some(end));
         }
     }
@@ -218,7 +222,7 @@ impl Echoes {
     }
 
     /// Forgets the peers without a link, unless they are among the `targets`.
-    pub(super) fn handle_timeout(&mut self, now: Instant, targets: &VecSet<NodeId>) -> Vec<(NodeId, Step)> {
+    pub(super) fn handle_timeout(&mut self, now: Instant, targets: &VecSet<NodeId>) -> Vec<(NodeId, EchoAction)> {
         if self.deadline.is_none_or(|at| at > now) {
             return Vec::new();
         }
@@ -229,61 +233,61 @@ impl Echoes {
             // A fixed interval could always miss the pauses of a throttled process.
             self.next_round = now + self.rng.duration(self.timeout / 2, self.timeout);
         }
-        let rounds_if_unused = (ROUNDS_PER_LINK * self.watches.len() as u64).clamp(ROUNDS_PER_RARE_ECHO, ROUNDS_MAX);
+        let rounds_if_unused = (ROUNDS_PER_LINK * self.monitors.len() as u64).clamp(ROUNDS_PER_RARE_ECHO, ROUNDS_MAX);
         let mut steps = Vec::new();
-        for (&peer, watch) in self.watches.iter_mut() {
-            let is_unused = self.spare.contains(&peer) && !watch.is_used;
+        for (&peer, monitor) in self.monitors.iter_mut() {
+            let is_unused = self.spare.contains(&peer) && !monitor.is_used;
             let rounds = if is_unused { rounds_if_unused } else { ROUNDS_PER_RARE_ECHO };
             let is_due = is_round && (self.rounds.is_multiple_of(rounds) || self.needed.contains(&peer));
-            watch.is_used &= !is_due;
-            steps.extend(watch.step(now, self.timeout, is_due).map(|step| (peer, step)));
+            monitor.is_used &= !is_due;
+            steps.extend(monitor.step(now, self.timeout, is_due).map(|step| (peer, step)));
         }
-        self.retain(|peer, watch| watch.stage != Stage::Unlinked || targets.contains(&peer));
-        let deadlines = self.watches.values().filter_map(|watch| match watch.stage {
-            Stage::Unlinked => None,
-            Stage::Answered => Some(self.next_round),
-            Stage::Awaited(at) | Stage::Doomed(at) => Some(at.min(self.next_round)),
+        self.retain(|peer, monitor| monitor.stage != EchoStage::Unlinked || targets.contains(&peer));
+        let deadlines = self.monitors.values().filter_map(|monitor| match monitor.stage {
+            EchoStage::Unlinked => None,
+            EchoStage::Answered => Some(self.next_round),
+            EchoStage::Awaited(at) | EchoStage::Closing(at) => Some(at.min(self.next_round)),
         });
         self.deadline = deadlines.min();
         steps
     }
 
-    fn retain(&mut self, keep: impl Fn(NodeId, &Watch) -> bool) {
-        self.watches.retain(|peer, watch| keep(*peer, watch));
+    fn retain(&mut self, keep: impl Fn(NodeId, &LinkMonitor) -> bool) {
+        self.monitors.retain(|peer, monitor| keep(*peer, monitor));
         self.publish();
     }
 
     fn publish(&mut self) {
-        let all = self.watches.iter().map(|(peer, watch)| (*peer, watch.health));
+        let all = self.monitors.iter().map(|(peer, monitor)| (*peer, monitor.health));
         self.health = all.filter(|(_, health)| *health != LinkHealth::default()).collect();
     }
 }
 
-impl Watch {
-    fn step(&mut self, now: Instant, timeout: Duration, is_echo_due: bool) -> Option<Step> {
+impl LinkMonitor {
+    fn step(&mut self, now: Instant, timeout: Duration, is_echo_due: bool) -> Option<EchoAction> {
         match self.stage {
-            Stage::Doomed(at) if at <= now && !mutant!(SilentLinkKept) => {
+            EchoStage::Closing(at) if at <= now && !mutant!(SilentLinkKept) => {
                 self.health.replacements += 1;
                 self.replaced = now;
                 self.relapses = (self.relapses + 1).min(DOUBLINGS_MAX);
-                Some(Step::Replace)
+                Some(EchoAction::Replace)
             }
-            Stage::Awaited(at) | Stage::Doomed(at) if at <= now => {
+            EchoStage::Awaited(at) | EchoStage::Closing(at) if at <= now => {
                 let is_first = !std::mem::replace(&mut self.health.is_silent, true);
-                self.stage = Stage::Awaited(now + timeout);
-                Some(Step::Trial { is_first })
+                self.stage = EchoStage::Awaited(now + timeout);
+                Some(EchoAction::Trial { is_first })
             }
-            Stage::Answered if is_echo_due => {
+            EchoStage::Answered if is_echo_due => {
                 if now.since(self.replaced) >= RELAPSE_WITHIN {
                     self.relapses = 0;
                 }
-                let patience = timeouts::echo(timeout, self.relapses, self.round_trips.median());
-                // The next sign of life is due only an interval after the last one.
-                self.stage = Stage::Awaited(now.max(self.heard + timeout / 2) + patience);
-                Some(Step::Echo)
+                let answer_within = timeouts::echo(timeout, self.relapses, self.round_trips.median());
+                // The next keepalive is due only an interval after the last one.
+                self.stage = EchoStage::Awaited(now.max(self.heard + timeout / 2) + answer_within);
+                Some(EchoAction::Echo)
             }
-            // Further echoes to a peer that stands still would all measure the same pause.
-            Stage::Awaited(_) if is_echo_due && !self.health.is_silent => Some(Step::Echo),
+            // Further echoes to a paused peer would all measure the same pause.
+            EchoStage::Awaited(_) if is_echo_due && !self.health.is_silent => Some(EchoAction::Echo),
             _ => None,
         }
     }

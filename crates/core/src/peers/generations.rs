@@ -1,5 +1,8 @@
 //! Notices processes that run on an old copy of a data directory (rule 21).
 //!
+//! A node counts its starts on disk. This count is its *generation*, and a random *nonce* identifies each process. A
+//! greeting with a lower generation, or a known one with another nonce, reveals a copy.
+//!
 //! Such a process has forgotten votes or acknowledgements of its id, so its peers refuse its links and say why. It then
 //! takes a new id, and joins as a new member. It keeps its log, which is only old.
 
@@ -34,8 +37,17 @@ impl Generations {
     }
 
     /// The proof that the sender of `hello` runs on an old copy, if this node of the cluster `uuid` has one.
-    pub(crate) fn clash(&self, hello: &Hello, uuid: Option<ClusterUuid>, raft: Option<&Raft>) -> Option<String> {
-        let (generation, nonce) = self.latest(hello.from).filter(|_| hello.uuid.is_none() || hello.uuid == uuid)?;
+    pub(crate) fn outdated_proof(
+        &self,
+        hello: &Hello,
+        uuid: Option<ClusterUuid>,
+        raft: Option<&Raft>,
+    ) -> Option<String> {
+        let is_of_other_cluster = hello.uuid.is_some() && hello.uuid != uuid;
+        if is_of_other_cluster {
+            return None;
+        }
+        let (generation, nonce) = self.latest(hello.from)?;
         let stated = hello.generation;
         if stated < generation && !mutant!(GenerationNotCompared) {
             return Some(format!("it counts {stated} starts, but the node has had {generation}"));
@@ -46,7 +58,10 @@ impl Generations {
         // Only the first greeting of a process is certainly older than its acknowledgements. And a later leader may
         // have removed entries that are not committed.
         let is_first = stated > generation && hello.meta.consensus && !mutant!(LostEntriesIgnored);
-        let raft = raft.filter(|_| is_first)?;
+        if !is_first {
+            return None;
+        }
+        let raft = raft?;
         let held = raft.peer(hello.from)?.match_index.min(raft.commit_index());
         let lacks = hello.last.index < held || Some(hello.last.term) < raft.term_at(held);
         lacks.then(|| format!("it has acknowledged entry {held}, but its log ends at entry {}", hello.last.index))

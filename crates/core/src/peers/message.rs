@@ -1,4 +1,4 @@
-//! Messages between nodes on links: plain data, which `wire` encodes.
+//! Messages between nodes on links (stream connections): plain data, which `wire` encodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -89,7 +89,9 @@ pub enum PeerMessage {
     /// Pieces of this [cost](Piece::cost) have arrived. A receipt travels back on the link that carried them.
     Receipt(u32),
     Report(Report),
-    /// Asks for a sign of life, at this time of the sender. A link may also begin with it, and then ends.
+    /// A ping, with the time of the sender. As the first message of a link, it only tests the path, and the link then
+    /// ends.
+    #[doc(alias = "ping")]
     Echo(Instant),
     /// Travels back on the link that carried the echo, and repeats its time.
     EchoResponse(Instant, Pace),
@@ -107,8 +109,9 @@ impl PeerMessage {
     }
 }
 
-/// Stands for the reads that wait at one node.
+/// A ReadIndex request for all reads that wait at one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "ReadIndex")]
 pub struct Question {
     /// The asking node has never used this id, not even in an earlier process.
     pub id: u64,
@@ -120,6 +123,7 @@ pub struct Question {
 
 /// How quick a node is, by its own measurements, and its date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "latency")]
 pub struct Pace {
     /// The usual time until a write is durable, or the age of an unfinished write if that is more.
     pub disk: Duration,
@@ -149,7 +153,7 @@ pub struct Report {
     pub term: Term,
     /// The time since the election.
     pub leads_for: Duration,
-    /// The nodes of the configuration that are not in good order.
+    /// The nodes of the configuration on which the cluster cannot rely now.
     pub hindered: Vec<(NodeId, Hindrance)>,
     /// The zones whose loss would stop the cluster, sorted. `None` if no voter has a zone.
     pub critical_zones: Option<Vec<String>>,
@@ -157,6 +161,7 @@ pub struct Report {
 
 /// Why the cluster cannot rely on a node now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "impairment")]
 pub enum Hindrance {
     /// The node does not answer the leader.
     Silent,
@@ -168,6 +173,7 @@ pub enum Hindrance {
 
 /// A part of a message between applications. The pieces of one message follow each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "chunk")]
 pub struct Piece {
     pub kind: Kind,
     pub topic: String,
@@ -192,7 +198,7 @@ pub enum Kind {
     Answer(u64, Option<Unanswered>),
 }
 
-/// A wish for another configuration or leader. A node repeats it until it sees the result.
+/// A request for another configuration or leader. A node repeats it until it sees the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Sets how many voters the leader should keep. 0: it leaves them alone.

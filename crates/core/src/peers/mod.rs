@@ -1,7 +1,8 @@
 //! The connections to other nodes, and what travels on them.
 //!
-//! A node sends on the links that it dialled, and receives on the links that it accepted. Each link begins with a
-//! greeting, in which the peer proves its cluster. Before that proof, only bootstrap and topics may use the link.
+//! A *link* is one stream connection, such as TCP. A node sends on the links that it dialled, and receives on the links
+//! that it accepted. Each link begins with a greeting, in which the peer proves its cluster. Before that proof, only
+//! bootstrap and topics may use the link.
 //!
 //! Reading order: [`message`] (what nodes say), `links` (dials, greetings, frames), `echoes` (round trips and silent
 //! links), `generations` (processes on old copies of a data directory), `releases` (peers of older releases),

@@ -26,7 +26,7 @@ const CLOSED_IN_A_ROW: u32 = 5;
 /// At this number of peers, all are forgotten. That only delays a warning.
 const PEERS_MAX: usize = 1_024;
 
-pub(crate) const REMEDY: &str = "stop all nodes, then start all of them with the new build";
+pub(crate) const UPGRADE_REMEDY: &str = "stop all nodes, then start all of them with the new build";
 
 /// The peers whose greetings name no format.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl OlderPeers {
         if probe.closed_in_a_row >= CLOSED_IN_A_ROW {
             let text = format!(
                 "{} closes every connection after the greeting, as release 0.1.0 does. That release cannot share a \
-                 cluster with later ones: {REMEDY}",
+                 cluster with later ones: {UPGRADE_REMEDY}",
                 probe.name
             );
             outbox.warn_of(now, Subject::Release, text);
@@ -96,7 +96,7 @@ pub(crate) fn too_old(hello: &Hello, own: &Hello, needed: u32) -> Option<String>
     (known < needed && hello.uuid == own.uuid).then(|| {
         format!(
             "{} runs an older release, which reads format version {known}. Release 0.1.0 began this cluster, and \
-             the new build continues it in version {needed}, so they cannot share it: {REMEDY}",
+             the new build continues it in version {needed}, so they cannot share it: {UPGRADE_REMEDY}",
             hello.name
         )
     })

@@ -1,7 +1,7 @@
 //! Messages between the applications of members: best effort, at most once, and in order per sender.
 //!
-//! This part owns the queues, and knows when a message may be lost. It knows nothing of Raft, and of the membership
-//! only who is there.
+//! This part owns the queues, and knows when a message may be lost. It does not depend on Raft, and needs only the list
+//! of live members.
 //!
 //! A message travels in pieces of one frame, so that all other traffic can overtake it. A link is reliable while it
 //! lasts, so pieces need no numbers, and no message is repeated. A loss is reported in three ways:
@@ -102,18 +102,18 @@ impl Message {
 
 /// The messages that wait for one peer.
 #[derive(Debug, Default)]
-struct Queue {
+struct SendQueue {
     messages: VecDeque<Arc<Message>>,
     /// Invariant: the bytes of `messages` with their overhead, at most [`QUEUE_BYTES_MAX`].
     bytes: usize,
-    /// The rest of a message whose first pieces are on the link. It never makes room, or under overload no large
-    /// message would arrive.
+    /// The rest of a message whose first pieces are on the link. It is never dropped from a full queue. Otherwise no
+    /// large message would arrive under overload.
     rest: Option<Message>,
     /// Messages before the first one in `messages` may be lost, and the peer was not told yet.
     has_gap: bool,
 }
 
-impl Queue {
+impl SendQueue {
     fn push(&mut self, message: Arc<Message>) {
         self.bytes += message.bytes.len() + OVERHEAD_BYTES;
         self.messages.push_back(message);
@@ -139,14 +139,14 @@ impl Queue {
 
 /// The message that a peer is sending.
 #[derive(Debug, Default)]
-struct Unfinished {
+struct PartialMessage {
     bytes: Vec<u8>,
     /// There was no room for it, so its other pieces are ignored.
     is_dropped: bool,
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingRequest {
     request: RequestId,
     deadline: Instant,
 }
@@ -156,11 +156,11 @@ pub(crate) struct Topics {
     /// The other members that are alive or suspect.
     members: VecMap<NodeId, Generation>,
     /// The peers whose present link has carried a piece. They may need answers before they are known as members.
-    senders: VecMap<NodeId, Unfinished>,
+    senders: VecMap<NodeId, PartialMessage>,
     /// Invariant: the bytes in `senders`.
     unfinished_bytes: usize,
     /// Invariant: one queue for each node in `members` or `senders`.
-    queues: VecMap<NodeId, Queue>,
+    queues: VecMap<NodeId, SendQueue>,
     /// Until the application sends something, no peer can miss anything.
     has_sent: bool,
     /// Any member may have missed a plain message, and needs a link to learn that.
@@ -168,7 +168,7 @@ pub(crate) struct Topics {
     /// The peers in `queues` that this node has sent something to.
     receivers: VecSet<NodeId>,
     /// The requests that wait for an answer, by peer and number.
-    pending: VecMap<NodeId, BTreeMap<u64, Pending>>,
+    pending: VecMap<NodeId, BTreeMap<u64, PendingRequest>>,
     /// Invariant: one entry for each request in `pending`.
     deadlines: BTreeSet<(Instant, NodeId, u64)>,
     next_number: u64,
@@ -197,7 +197,7 @@ impl Topics {
                 let number = self.next_number;
                 self.next_number += 1;
                 let pending = self.pending.get_or_default(to);
-                pending.insert(number, Pending { request, deadline: now + timeout });
+                pending.insert(number, PendingRequest { request, deadline: now + timeout });
                 self.deadlines.insert((now + timeout, to, number));
                 if pending.len() > REQUESTS_MAX {
                     return self.finish(to, number, Err(Unanswered::Overloaded));
@@ -289,14 +289,14 @@ impl Topics {
 
     pub(crate) fn on_piece(&mut self, from: NodeId, piece: Piece, links: &mut Links) {
         let Piece { kind, topic, bytes, is_last } = piece;
-        let mut unfinished = self.senders.insert(from, Unfinished::default()).unwrap_or_default();
+        let mut unfinished = self.senders.insert(from, PartialMessage::default()).unwrap_or_default();
         self.unfinished_bytes -= unfinished.bytes.len();
         self.review_queue(from, links);
         // The copy also frees the buffer of the link, which is much larger than most messages.
         unfinished.bytes.extend_from_slice(&bytes);
         let room = if is_last { BYTES_MAX } else { BYTES_MAX.min(UNFINISHED_BYTES_MAX - self.unfinished_bytes) };
         if unfinished.is_dropped || unfinished.bytes.len() > room {
-            unfinished = Unfinished { bytes: Vec::new(), is_dropped: true };
+            unfinished = PartialMessage { bytes: Vec::new(), is_dropped: true };
         }
         if !is_last {
             self.unfinished_bytes += unfinished.bytes.len();
@@ -344,7 +344,7 @@ impl Topics {
     fn review_queue(&mut self, peer: NodeId, links: &mut Links) {
         if self.members.contains_key(&peer) || self.senders.contains_key(&peer) {
             // The peer may have listened while this node did not know it.
-            self.queues.get_or_insert_with(peer, || Queue { has_gap: self.has_sent, ..Queue::default() });
+            self.queues.get_or_insert_with(peer, || SendQueue { has_gap: self.has_sent, ..SendQueue::default() });
             self.flush(peer, links);
         } else if self.queues.remove(&peer).is_some() {
             self.receivers.remove(&peer);
@@ -353,14 +353,16 @@ impl Topics {
     }
 
     fn give_up_requests(&mut self, peer: NodeId) {
-        for (number, Pending { request, deadline }) in self.pending.remove(&peer).unwrap_or_default() {
+        for (number, PendingRequest { request, deadline }) in self.pending.remove(&peer).unwrap_or_default() {
             self.deadlines.remove(&(deadline, peer, number));
             self.outputs.push_back(Output::Answered { request, answer: Err(Unanswered::Gone) });
         }
     }
 
     fn finish(&mut self, peer: NodeId, number: u64, answer: Result<Bytes, Unanswered>) {
-        if let Some(Pending { request, deadline }) = self.pending.get_mut(&peer).and_then(|all| all.remove(&number)) {
+        if let Some(PendingRequest { request, deadline }) =
+            self.pending.get_mut(&peer).and_then(|all| all.remove(&number))
+        {
             self.deadlines.remove(&(deadline, peer, number));
             self.outputs.push_back(Output::Answered { request, answer });
         } else if answer.is_ok() {

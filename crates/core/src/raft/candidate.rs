@@ -37,7 +37,9 @@ impl Candidate {
         state.set_leader(None);
         state.restart_election_timer();
         let pre_votes = VecSet::from_iter([state.id]);
-        let votes = before.and_then(|before| before.votes.take()).filter(|_| !mutant!(ElectionOutrunsDisk));
+        // Keep the votes of the current term. With slow disks, no election would otherwise end before its timeout.
+        let mut votes = before.and_then(|before| before.votes.take());
+        mutant!(ElectionOutrunsDisk => votes = None);
         let candidate = Candidate { phase: Phase::PreVote, released: false, pre_votes, votes };
         candidate.ask_all(state);
         let transition = candidate.tally(state);
@@ -63,7 +65,9 @@ impl Candidate {
     }
 
     pub(super) fn on_written(&mut self, state: &State) -> Transition {
-        if let Some(votes) = self.votes.as_mut().filter(|_| state.is_hard_state_durable() || mutant!(OwnVoteAtOnce)) {
+        // After a crash, a node without a durable vote could vote for another candidate of the same term.
+        let is_own_vote_durable = state.is_hard_state_durable() || mutant!(OwnVoteAtOnce);
+        if is_own_vote_durable && let Some(votes) = &mut self.votes {
             votes.insert(state.id);
         }
         self.tally(state)
@@ -78,7 +82,7 @@ impl Candidate {
     ) -> Transition {
         let is_answer = self.phase == Phase::PreVote && response.asked == state.term();
         if !is_answer && !mutant!(PromiseCountsAsVote) {
-            state.drop_part(DropReason::Stale);
+            state.count_drop(DropReason::Stale);
             return Transition::Stay;
         }
         self.count(state, self.phase, from, response.granted)
@@ -92,7 +96,7 @@ impl Candidate {
         response: &RequestVoteResponse,
     ) -> Transition {
         if self.votes.is_none() {
-            state.drop_part(DropReason::Stale);
+            state.count_drop(DropReason::Stale);
             return Transition::Stay;
         }
         self.count(state, Phase::Vote, from, response.granted)
@@ -107,7 +111,9 @@ impl Candidate {
 
     fn count(&mut self, state: &State, phase: Phase, from: NodeId, granted: bool) -> Transition {
         let voters = if phase == Phase::Vote { self.votes.as_mut() } else { Some(&mut self.pre_votes) };
-        if let Some(voters) = voters.filter(|_| granted || mutant!(RefusalCountsAsVote)) {
+        if (granted || mutant!(RefusalCountsAsVote))
+            && let Some(voters) = voters
+        {
             voters.insert(from);
         }
         self.tally(state)

@@ -19,7 +19,7 @@ impl Leader {
         let configuration = state.log.configuration();
         // Voters that do not have the latest configuration yet would count another quorum.
         let is_settled = !configuration.is_joint() && state.log.configured_at().index <= state.commit();
-        if self.transfer.is_some() || !self.has_opened(state) || !is_settled && !mutant!(ChangeNotAwaited) {
+        if self.transfer.is_some() || !self.has_committed_noop(state) || !is_settled && !mutant!(ChangeNotAwaited) {
             return Ok(Err(ChangeError::Busy));
         }
         let first = configuration.settled().towards(next);
@@ -27,18 +27,19 @@ impl Leader {
         self.configure(state, &first).map(Ok)
     }
 
-    /// Begins a round of heartbeats that also wakes the resting learners, and returns its number.
+    /// Begins a heartbeat round for all peers, also for idle learners, and returns its number. The responses show which
+    /// nodes are reachable now.
     pub(super) fn call_roll(&mut self, state: &State) -> u64 {
         self.peers.values_mut().for_each(|progress| progress.rest.end());
-        self.begin_round_for_all(state.now);
+        self.begin_broadcast_round(state.now);
         self.round
     }
 
     /// Ends a change whose joint configuration is committed, even if another leader began it.
-    pub(super) fn end_change(&mut self, state: &mut State) -> Result<(), Fatal> {
+    pub(super) fn leave_joint_configuration(&mut self, state: &mut State) -> Result<(), Fatal> {
         let configuration = state.log.configuration();
         let is_committed = state.log.configured_at().index <= state.commit() || mutant!(JointConfigurationLeftEarly);
-        if !configuration.is_joint() || !is_committed || !self.has_opened(state) {
+        if !configuration.is_joint() || !is_committed || !self.has_committed_noop(state) {
             return Ok(());
         }
         sometimes_if(state.log.configured_at().term < state.term(), Situation::ChangeOfAnotherEnded);
@@ -47,14 +48,17 @@ impl Leader {
     }
 
     /// Whether this leader must step down, because a committed configuration takes its vote away.
-    pub(super) fn is_deposed(&self, state: &State) -> bool {
+    pub(super) fn has_lost_vote(&self, state: &State) -> bool {
         !state.log.configuration().is_voter(state.id) && state.log.configured_at().index <= state.commit()
     }
 
     pub(super) fn peer(&self, state: &State, id: NodeId) -> Option<PeerState> {
-        let progress = self.peers.get(&id).filter(|_| state.log.configuration().contains(id))?;
+        if !state.log.configuration().contains(id) {
+            return None;
+        }
+        let progress = self.peers.get(&id)?;
         let is_in_contact = state.timeouts.answers(state.now, progress.contact());
-        let has_all = progress.is_replicating() && progress.match_index() >= self.settled_before;
+        let has_all = progress.is_replicating() && progress.match_index() >= self.catch_up_index;
         Some(PeerState {
             contact: progress.contact(),
             round: progress.round(),
@@ -73,21 +77,23 @@ impl Leader {
         });
     }
 
+    /// Appends `configuration`, and begins the replication to its new nodes.
     fn configure(&mut self, state: &mut State, configuration: &Configuration) -> Result<(), Fatal> {
         let header = RunHeader::unplaced(state.group, RunKind::Configuration, state.term());
         self.stage(state, Run::single(header, configuration.encode()))?;
         // The configuration takes effect before this leader counts or sends anything else.
         self.append_staged(state)?;
         let next = state.log.last().index.next();
-        let floor = state.log.base().index.next();
+        let first_index = state.log.base().index.next();
         let now = state.now;
         for node in configuration.nodes().iter().filter(|node| node.id != state.id) {
-            self.peers.get_or_insert_with(node.id, || Progress::new(next, floor, now));
+            self.peers.get_or_insert_with(node.id, || Progress::new(next, first_index, now));
         }
         Ok(())
     }
 
-    fn has_opened(&self, state: &State) -> bool {
-        state.commit() >= self.opening
+    /// Until then, an uncommitted change of an earlier leader could still take effect beside a new one.
+    fn has_committed_noop(&self, state: &State) -> bool {
+        state.commit() >= self.noop_index
     }
 }

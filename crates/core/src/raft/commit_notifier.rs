@@ -1,7 +1,8 @@
-//! When a leader tells its peers of a new commit index.
+//! Decides when a leader tells its followers of a new commit index: at once, or piggybacked on the next entries.
 //!
-//! Every message to a peer carries the commit index. So while the leader's own application sends commands without
-//! pauses, the index waits for the next one. That saves a third of all messages. Otherwise the peers get it at once.
+//! Every AppendEntries carries the commit index. While the leader's own application sends commands back to back, the
+//! index waits up to 1 ms for the next command. That saves a third of all messages. Otherwise it is sent at once,
+//! because the followers cannot apply an entry before they know that it is committed.
 
 use std::time::Duration;
 
@@ -10,16 +11,18 @@ use crate::{Index, Instant};
 
 /// A command that comes this soon after a commit is probably followed by another one.
 const PAUSE_MAX: Duration = Duration::from_micros(500);
+/// The commit index waits at most this long for a command.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(super) struct CommitNotifier {
     /// The highest commit index that is worth a message of its own.
     urgent: Index,
-    /// The last entry of the log at the last look.
+    /// The last entry of the log at the last poll.
     last: Index,
     committed_at: Option<Instant>,
     expects_command: bool,
+    /// When the waiting commit index must be sent alone.
     due: Option<Instant>,
 }
 
@@ -45,7 +48,7 @@ impl CommitNotifier {
 
     /// Returns the commit index that the peers must get now. `configured` is the entry of the latest configuration,
     /// whose commit never waits.
-    pub(super) fn look(&mut self, now: Instant, commit: Index, last: Index, configured: Index) -> Index {
+    pub(super) fn poll(&mut self, now: Instant, commit: Index, last: Index, configured: Index) -> Index {
         if self.due.is_some_and(|due| due <= now) {
             sometimes(Situation::CommitNewsWaitedInVain);
             self.expects_command = false;
@@ -78,23 +81,23 @@ mod tests {
         let mut commit_notifier = CommitNotifier::default();
         commit_notifier.on_commit(at(0));
         commit_notifier.on_own_command(at(pause));
-        assert_eq!(commit_notifier.look(at(pause), Index(1), Index(2), Index(1)), Index(1));
+        assert_eq!(commit_notifier.poll(at(pause), Index(1), Index(2), Index(1)), Index(1));
         commit_notifier.on_commit(at(5_000));
         commit_notifier
     }
 
     #[test]
     fn the_commit_index_of_a_lone_command_or_a_configuration_goes_at_once() {
-        assert_eq!(after_pause(500).look(at(5_000), Index(2), Index(2), Index(1)), Index(2));
-        assert_eq!(after_pause(100).look(at(5_000), Index(2), Index(2), Index(2)), Index(2));
+        assert_eq!(after_pause(500).poll(at(5_000), Index(2), Index(2), Index(1)), Index(2));
+        assert_eq!(after_pause(100).poll(at(5_000), Index(2), Index(2), Index(2)), Index(2));
     }
 
     #[test]
     fn the_commit_index_goes_with_the_next_command() {
         let mut commit_notifier = after_pause(100);
-        assert_eq!(commit_notifier.look(at(5_000), Index(2), Index(2), Index(1)), Index(1));
+        assert_eq!(commit_notifier.poll(at(5_000), Index(2), Index(2), Index(1)), Index(1));
         assert_eq!(
-            (commit_notifier.look(at(5_100), Index(2), Index(3), Index(1)), commit_notifier.deadline()),
+            (commit_notifier.poll(at(5_100), Index(2), Index(3), Index(1)), commit_notifier.deadline()),
             (Index(2), None)
         );
     }
@@ -102,11 +105,11 @@ mod tests {
     #[test]
     fn the_commit_index_waits_in_vain_only_once() {
         let mut commit_notifier = after_pause(100);
-        commit_notifier.look(at(5_000), Index(2), Index(2), Index(1));
+        commit_notifier.poll(at(5_000), Index(2), Index(2), Index(1));
         assert_eq!(commit_notifier.deadline(), Some(at(6_000)));
-        assert_eq!(commit_notifier.look(at(6_000), Index(2), Index(2), Index(1)), Index(2));
+        assert_eq!(commit_notifier.poll(at(6_000), Index(2), Index(2), Index(1)), Index(2));
         // A peer has forwarded entry 3.
-        commit_notifier.look(at(7_000), Index(2), Index(3), Index(1));
-        assert_eq!(commit_notifier.look(at(8_000), Index(3), Index(3), Index(1)), Index(3));
+        commit_notifier.poll(at(7_000), Index(2), Index(3), Index(1));
+        assert_eq!(commit_notifier.poll(at(8_000), Index(3), Index(3), Index(1)), Index(3));
     }
 }

@@ -8,6 +8,7 @@ use crate::{Durability, NodeId};
 /// The role of a node in a configuration. During a change, the configuration is *joint*: it has an old and a new half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
+#[doc(alias = "suffrage")]
 pub enum Standing {
     /// The node votes. In a joint configuration, it votes in both halves.
     Voter = 1,
@@ -39,7 +40,7 @@ pub struct ConfiguredNode {
 pub struct Configuration {
     nodes: Vec<ConfiguredNode>,
     voters_wanted: Option<u32>,
-    /// Sorted.
+    /// The names of the nodes that an operator has chosen as voters, sorted.
     chosen: Box<[String]>,
 }
 
@@ -48,9 +49,9 @@ pub const NODES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigurationError {
-    #[error("not a configuration")]
+    #[error("the list of voters and learners cannot be decoded")]
     Malformed,
-    #[error("node {0} stands in the configuration twice")]
+    #[error("node {0} appears twice in the list of voters and learners")]
     DuplicateId(NodeId),
     #[error("two voters of the configuration are named {0:?}")]
     DuplicateName(String),
@@ -58,7 +59,7 @@ pub enum ConfigurationError {
     NoVoter,
     #[error("the configuration has more than {NODES_MAX} nodes")]
     TooManyNodes,
-    #[error("the voters differ in durability")]
+    #[error("some voters store their data on disk and others in memory; give all the same storage (SLIMCLUSTER_DATA)")]
     MixedDurability,
 }
 
@@ -100,7 +101,8 @@ impl Configuration {
         Configuration { voters_wanted: Some(voters_wanted), ..self }
     }
 
-    /// How many voters the leader should keep. The founders' configuration does not say this, and means all of them.
+    /// How many voters the leader should keep. The first configuration of a cluster does not say this, and means all
+    /// its voters.
     pub fn voters_wanted(&self) -> usize {
         self.voters_wanted.map_or_else(|| self.voters().count(), |wanted| wanted as usize)
     }
@@ -253,7 +255,7 @@ impl Configuration {
 struct ConfigurationRecord {
     #[prost(message, repeated, tag = "1")]
     nodes: Vec<NodeRecord>,
-    /// Absent in the founders' configuration, whose encoded form is hashed.
+    /// Absent in the first configuration of a cluster, because the cluster's uuid is a hash of its encoded form.
     #[prost(uint32, optional, tag = "2")]
     voters_wanted: Option<u32>,
     /// Releases up to 0.1.5 skip this field, so it raises no format version. No quorum depends on it.

@@ -16,31 +16,31 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
     if let Some(leader) = state.leader()
         && leader != from
     {
-        return Err(Fatal::new(format!("{leader} and {from} both lead in term {}", state.term())));
+        return Err(Fatal::bug(format!("the nodes {leader} and {from} both lead in term {}", state.term())));
     }
     state.follow(from, message.leader_commit);
     state.note_contact();
-    state.hear_round(message.round);
+    state.note_round(message.round);
 
-    if !holds(state, &message)? {
+    if !has_prev_entry(state, &message)? {
         let is_gap = message.prev.index > state.log.last().index;
         sometimes(if is_gap { Situation::GapRefused } else { Situation::ConflictRefused });
         state.refuse(message.prev);
         return Ok(Transition::Follow);
     }
     let mut end = message.prev.index;
-    state.prove(end.min(state.log.last().index));
+    state.note_matching(end.min(state.log.last().index));
     // Entries before the start of this log are committed. The leader has the same ones up to its commit index.
-    state.prove(state.log.base().index.min(message.leader_commit));
+    state.note_matching(state.log.base().index.min(message.leader_commit));
     for run in message.runs {
         end = run.last();
-        accept(state, run)?;
-        state.prove(end);
-        state.owe(end);
+        append_new_entries(state, run)?;
+        state.note_matching(end);
+        state.require_ack(end);
     }
-    // After `proved`, this log may differ from the leader's, even below the leader's commit index.
-    let proved = if mutant!(LeaderCommitBelieved) { message.leader_commit } else { state.proved() };
-    let committed = message.leader_commit.min(proved);
+    // After `matching`, this log may differ from the leader's, even below the leader's commit index.
+    let matching = if mutant!(LeaderCommitBelieved) { message.leader_commit } else { state.matching() };
+    let committed = message.leader_commit.min(matching);
     sometimes_if(committed < message.leader_commit, Situation::CommitNotProved);
     if committed > state.commit() {
         state.commit_to(committed)?;
@@ -49,7 +49,8 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
     Ok(Transition::Follow)
 }
 
-fn holds(state: &State, message: &AppendEntries) -> Result<bool, Fatal> {
+/// The consistency check of AppendEntries (paper 5.3): whether this log has the entry before the new ones.
+fn has_prev_entry(state: &State, message: &AppendEntries) -> Result<bool, Fatal> {
     let LogId { term, index } = message.prev;
     if index < state.log.base().index {
         // Everything before the start of this log is committed, so the leader has it too.
@@ -59,30 +60,31 @@ fn holds(state: &State, message: &AppendEntries) -> Result<bool, Fatal> {
         Some(own) if own == term || mutant!(PrevTermNotChecked) => {
             let chain = if message.prev_chain == 0 { None } else { state.log.chain_at(index) };
             if chain.is_some_and(|chain| chain != message.prev_chain) {
-                return Err(fork(message.prev));
+                return Err(logs_diverge(message.prev));
             }
             Ok(true)
         }
-        Some(own) if index <= state.commit() => {
-            Err(Fatal::new(format!("the leader holds {} where {own} was committed", message.prev)))
-        }
+        Some(own) if index <= state.commit() => Err(Fatal::bug(format!(
+            "the leader has log entry {} in the place of a committed entry of term {own}",
+            message.prev
+        ))),
         _ => Ok(false),
     }
 }
 
 /// Appends the new part of `run`. Keeps the entries that this log already has, so that a late copy of a message removes
 /// nothing. Only an entry of another term is replaced, together with everything after it.
-fn accept(state: &mut State, run: Run) -> Result<(), Fatal> {
-    let floor = state.log.base().index.next();
-    let Some(run) = (if run.first() >= floor { Some(run) } else { run.slice(floor, run.last()) }) else {
+fn append_new_entries(state: &mut State, run: Run) -> Result<(), Fatal> {
+    let first_index = state.log.base().index.next();
+    let Some(run) = (if run.first() >= first_index { Some(run) } else { run.slice(first_index, run.last()) }) else {
         return Ok(());
     };
-    let same = state.log.last_matching(&run).filter(|_| !mutant!(MatchingEntriesTruncate));
+    let same = if mutant!(MatchingEntriesTruncate) { None } else { state.log.last_matching(&run) };
     let Some(same) = same else { return state.splice(run.detached()) };
     if let (Some(own), Some(theirs)) = (state.log.chain_at(same), run.chain_at(same))
         && own != theirs
     {
-        return Err(fork(LogId::new(run.term(), same)));
+        return Err(logs_diverge(LogId::new(run.term(), same)));
     }
     match run.slice(same.next(), run.last()) {
         Some(rest) => state.splice(rest.detached()),
@@ -93,8 +95,12 @@ fn accept(state: &mut State, run: Run) -> Result<(), Fatal> {
     }
 }
 
-fn fork(at: LogId) -> Fatal {
-    Fatal::new(format!("the leader holds another entry {at} than this node: two leaders in one term, or corruption"))
+/// Two logs have different hashes at the same index and term, which Raft's Log Matching property rules out.
+fn logs_diverge(at: LogId) -> Fatal {
+    Fatal::new(format!(
+        "log entry {at} differs between the leader and this node: there were two leaders in one term, or data is \
+         corrupt. Keep the data directories of both nodes, and report this"
+    ))
 }
 
 /// Refuses the pre-vote if `is_sticky`, for example because this node is in contact with a leader.
@@ -137,7 +143,7 @@ pub(super) fn refuse_vote(state: &mut State, candidate: NodeId) -> Transition {
 /// The leader steps down. Its successor starts an election immediately, without pre-votes. The other nodes wait.
 pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Transition {
     if state.leader().is_some_and(|leader| leader != from) {
-        state.drop_part(DropReason::Unexpected);
+        state.count_drop(DropReason::Unexpected);
         return Transition::Stay;
     }
     if message.ends_tenure {
@@ -158,7 +164,7 @@ pub(super) fn on_timeout(state: &mut State) -> Transition {
         return Transition::AskPreVotes;
     }
     // This node must not campaign. It still forgets the leader, so that it does not report a leader that is gone.
-    state.release();
+    state.forget_leader();
     mutant!(TimerNotRestarted skips state.restart_election_timer());
     Transition::Stay
 }

@@ -56,5 +56,5 @@ pub fn check_step(before: &Observed, after: &Raft) -> Result<(), Fatal> {
     } else {
         return Ok(());
     };
-    Err(Fatal::new(format!("{broken}: {before:?}, then {is:?}")))
+    Err(Fatal::bug(format!("{broken}: {before:?}, then {is:?}")))
 }

@@ -37,9 +37,9 @@ pub enum Input {
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),
     PeerDisconnected(NodeId),
-    /// The peer on the present connection accepts rare heartbeats while it is a learner.
+    /// The release of the connected peer accepts one heartbeat per second while the peer is an idle learner.
     PeerMayRest(NodeId),
-    /// This process continues an earlier one, whose promises to a leader it does not know.
+    /// This node has restarted. Before that, it may have promised a leader not to vote for others for a while.
     Restarted,
     /// A new process of the peer has greeted, and its log ends with `last`.
     PeerRestarted {
@@ -57,6 +57,7 @@ pub enum Input {
     },
     /// A leader brings this voter, or any, to its last entry and resigns to it. Meanwhile it refuses proposals. If that
     /// takes longer than an election timeout, it continues to lead.
+    #[doc(alias = "TransferLeadership")]
     HandOver(Option<NodeId>),
     /// A leader becomes its own successor, in the next term.
     Reelect,
@@ -122,12 +123,13 @@ pub struct LeaderInfo {
 /// A leadership, as its leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The first entry of this leader.
+    /// The first entry of this leader, a no-op.
     pub opening: Index,
     pub elected: Instant,
     /// When the last round of messages began that a quorum has answered. At that time, no other leader was elected yet.
     pub heard: Option<Instant>,
-    /// A tenure of this leader ends this long after `heard`. The log tells that to its successors.
+    /// The leader may run the application's leader tasks until this long after `heard`. Its successors read this time
+    /// from the log.
     pub tenure: Duration,
     pub is_handing_over: bool,
 }
@@ -153,7 +155,7 @@ pub enum ProposeError {
         bytes_max: usize,
     },
     /// Only Raft itself creates entries of this kind.
-    #[error("entries of the kind {0:?} are not proposed")]
+    #[error("log entries of the kind {0:?} cannot be proposed, because only Raft itself creates them")]
     Kind(RunKind),
     /// The group has stopped, or this node is stopping.
     #[error("this group has stopped")]
@@ -173,7 +175,7 @@ pub enum ChangeError {
 /// What the leader knows about another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerState {
-    /// When the node last answered this leader, or was last spared a heartbeat.
+    /// When the node last answered this leader, or last had a heartbeat skipped as an idle learner.
     pub contact: Instant,
     /// The latest round of heartbeats that the node has answered.
     pub round: u64,
@@ -216,6 +218,11 @@ pub struct Fatal {
 impl Fatal {
     pub(super) fn new(reason: impl Into<String>) -> Self {
         Fatal { reason: reason.into() }
+    }
+
+    /// A state that correct code cannot reach. The operator needs the remedy more than the details.
+    pub(super) fn bug(details: impl std::fmt::Display) -> Self {
+        Fatal::new(format!("internal error in Raft: {details}. Restart this node, and report this as a bug"))
     }
 
     pub fn reason(&self) -> &str {

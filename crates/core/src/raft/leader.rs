@@ -1,7 +1,38 @@
 //! The leader, as in Figure 2 of the Raft paper: "Volatile state on leaders" and "Rules for Leaders".
 //!
-//! A leader sends entries and writes them to its own disk at the same time. Its own copy of an entry counts toward a
-//! commit only after the copy is durable, like the copy of a peer.
+//! The leader never waits. Inputs only change its state, and [`Leader::flush`] then does the work for all of them:
+//!
+//! ```text
+//! propose ─► staged ─► log ─┬─► own disk ──────────────────────────┬─► durable on a quorum ─► commit
+//!                           └─► AppendEntries ─► disks of the peers┘
+//! ```
+//!
+//! * **Batching.** The commands that arrive between two flushes become one *run*: consecutive entries of one term,
+//!   which are written and sent together.
+//! * **Parallel writes** (thesis 10.2.1). The leader sends entries while its own disk still writes them.
+//! * **Pipelining** (thesis 10.2.2). It sends more entries before earlier ones are acknowledged (`progress.rs`).
+//! * **Heartbeat rounds.** Each AppendEntries has a round number, which the response repeats. Once a quorum has
+//!   acknowledged a round, no newer leader had been elected when that round *began*. Linearizable reads (`read.rs`),
+//!   leases (`lease.rs`) and the *tenure*, the time in which the application may run leader tasks, all rely on this.
+//!
+//! # Invariants
+//!
+//! | Rule | The failure that it prevents |
+//! |---|---|
+//! | The leader's own copy counts toward a commit only once it is durable | A power loss erases a committed entry |
+//! | Only entries of its own term commit by counting replicas | A later leader overwrites them (paper, Figure 8) |
+//! | Reads wait until its first entry, a no-op, is committed | A read misses commits of earlier terms (paper 8) |
+//! | A round counts from its sending, not from its response | A late response extends a lease into the next term |
+//! | Without contact to a quorum, it steps down (check-quorum) | Callers wait for a leader that cannot commit |
+//! | Bytes count toward the limit until committed and durable here | A slow disk on the leader fills its memory |
+//!
+//! # States
+//!
+//! 1. **New.** The no-op is not committed. The leader accepts commands, but no reads complete and no voters change.
+//! 2. **Established.** The no-op is committed.
+//! 3. **Transferring** (`leadership_transfer.rs`). The leader refuses commands, so that its successor can catch up.
+//!
+//! `change.rs` adds the changes of the configuration. `raft.rs` ends the leadership when it sees a higher term.
 
 use std::collections::VecDeque;
 
@@ -10,12 +41,12 @@ use bytes::Bytes;
 use super::commit_notifier::CommitNotifier;
 use super::io::{DropReason, Fatal, Leadership, ProposeError, ReadError, ReadId};
 use super::leadership_transfer::LeadershipTransfer;
-use super::log::{Lookup, within};
+use super::log::{Lookup, take_within_bytes};
 use super::message::{AppendEntries, AppendEntriesResponse, Message};
 use super::progress::{Allowance, Progress};
 use super::raft::Transition;
 use super::read::{ReadMark, Reads};
-use super::staged::Staged;
+use super::staged::StagedRun;
 use super::state::State;
 use super::tenure_length::TenureLength;
 use super::{lease, quorum};
@@ -25,37 +56,56 @@ use crate::sorted::VecMap;
 use crate::{Index, Instant, LogId, LogTime, NodeId, Opening, Run, RunHeader, RunKind, Term};
 
 pub(super) struct Leader {
-    /// A leader that succeeds itself retires after the node has begun the next term.
+    /// The term of this leadership. When a leader succeeds itself, [`State`] has the next term before this value ends.
     term: Term,
     /// All other nodes of the configuration, voters and learners, and removed nodes that still answer.
     pub(super) peers: VecMap<NodeId, Progress>,
     /// The latest round of messages. Each heartbeat and each batch of reads begins a new round.
     pub(super) round: u64,
-    /// The latest round that all peers must get. Later ones are only for the quick peers.
-    round_for_all: u64,
-    /// The rounds that no quorum has answered yet, and when they began.
-    unheard: VecDeque<(u64, Instant)>,
+    /// The latest round that all peers must get. Later ones are for reads, and go only to the fastest quorum.
+    broadcast_round: u64,
+    /// The rounds that no quorum has acknowledged yet, oldest first.
+    unacknowledged_rounds: VecDeque<Round>,
     /// When the last round began that a quorum has answered.
-    heard: Option<Instant>,
+    quorum_contact: Option<Instant>,
+    /// How long the leader tasks may run after `quorum_contact`.
     tenure: TenureLength,
+    /// The leader tasks have ended, so a successor need not wait before it starts its own.
     pub(super) has_ended_tenure: bool,
     pub(super) transfer: Option<LeadershipTransfer>,
     heartbeat_due: Instant,
     /// The index of the no-op with which this leader began its term. Until this no-op is committed, the leader may not
     /// know about all committed entries (paper 5.4.2, 8).
-    pub(super) opening: Index,
-    /// The commit index at the last heartbeat, with its time, and at the one before. In a slow cluster, only heartbeats
-    /// count that are far enough apart for a peer to store an entry.
-    committed: (Index, Instant),
-    pub(super) settled_before: Index,
-    /// When this leadership began, and the log's own time at that moment.
-    began: (Instant, LogTime),
+    pub(super) noop_index: Index,
+    /// Becomes `catch_up_index` once a peer has had enough time to store its entries.
+    commit_sample: CommitSample,
+    /// A peer counts as caught up if it has the entries up to this index.
+    pub(super) catch_up_index: Index,
+    /// When this leadership began.
+    elected_at: Instant,
+    /// The log time at `elected_at`. It continues from the last entry, so it does not depend on any wall clock.
+    log_time_at_election: LogTime,
     pub(super) commit_notifier: CommitNotifier,
-    staged: Option<Staged>,
+    /// The proposals since the last flush, which are not in the log yet.
+    staged: Option<StagedRun>,
     /// (last index, bytes) of each run that this leader has appended, until the run is both committed and durable here.
-    unsettled: VecDeque<(Index, usize)>,
-    unsettled_bytes: usize,
+    pending_runs: VecDeque<(Index, usize)>,
+    pending_bytes: usize,
     reads: Reads,
+}
+
+/// A heartbeat round that the leader has sent.
+#[derive(Clone, Copy)]
+struct Round {
+    number: u64,
+    began: Instant,
+}
+
+/// The commit index at an earlier heartbeat.
+#[derive(Clone, Copy)]
+struct CommitSample {
+    index: Index,
+    taken_at: Instant,
 }
 
 impl Leader {
@@ -63,37 +113,41 @@ impl Leader {
     pub(super) fn new(state: &mut State) -> Result<Self, Fatal> {
         state.set_leader(Some(state.id));
         let last = state.log.last();
-        let floor = state.log.base().index.next();
+        let first_index = state.log.base().index.next();
         let peers = state.log.configuration().nodes().iter().filter(|node| node.id != state.id);
+        // No peer can answer within less than a round trip, so check-quorum counts its silence only from then on.
         let first_answer = state.now + state.timeouts.first_answer();
         let mut leader = Leader {
             term: state.term(),
             tenure: TenureLength::new(state.timeouts.tenure()),
-            peers: peers.map(|node| (node.id, Progress::new(last.index.next(), floor, first_answer))).collect(),
+            peers: peers.map(|node| (node.id, Progress::new(last.index.next(), first_index, first_answer))).collect(),
             round: 1,
-            round_for_all: 1,
-            unheard: VecDeque::from([(1, state.now)]),
-            heard: None,
+            broadcast_round: 1,
+            unacknowledged_rounds: VecDeque::from([Round { number: 1, began: state.now }]),
+            quorum_contact: None,
             has_ended_tenure: false,
             transfer: None,
             heartbeat_due: state.now + state.options.heartbeat_interval,
-            opening: last.index.next(),
+            noop_index: last.index.next(),
             // A new leader does not know yet what is committed, so no peer counts as caught up.
-            committed: (last.index.next(), state.now),
-            settled_before: last.index.next(),
-            began: (
-                state.now,
-                if mutant!(LogTimeFromClock) { LogTime(state.now.as_micros()) } else { state.log.log_time() },
-            ),
+            commit_sample: CommitSample { index: last.index.next(), taken_at: state.now },
+            catch_up_index: last.index.next(),
+            elected_at: state.now,
+            log_time_at_election: if mutant!(LogTimeFromClock) {
+                LogTime(state.now.as_micros())
+            } else {
+                state.log.log_time()
+            },
             commit_notifier: CommitNotifier::default(),
             staged: None,
-            unsettled: VecDeque::new(),
-            unsettled_bytes: 0,
+            pending_runs: VecDeque::new(),
+            pending_bytes: 0,
             reads: Reads::default(),
         };
         // With this deliberate bug, a leader commits entries of earlier terms without a no-op.
         if !mutant!(OwnTermCommit) || last.index == state.commit() {
-            // Any tenure in between would have left an entry of a later term.
+            // The new leader need not wait for the tenure of the last one if that has ended in order. Another tenure in
+            // between would have left an entry of a later term.
             let is_handed_over =
                 state.tenure_ended == Some(last.term) || mutant!(TenureHandedOverAgain) && state.tenure_ended.is_some();
             let opening = Opening { tenure: leader.tenure.in_force(), is_handed_over };
@@ -108,19 +162,21 @@ impl Leader {
 
     pub(super) fn leadership(&self) -> Leadership {
         Leadership {
-            opening: self.opening,
-            elected: self.began.0,
-            heard: self.heard,
+            opening: self.noop_index,
+            elected: self.elected_at,
+            heard: self.quorum_contact,
             tenure: self.tenure.in_force(),
             is_handing_over: self.transfer.is_some(),
         }
     }
 
     pub(super) fn read_mark(&self, state: &State) -> ReadMark {
+        // During a transfer, the leader may resign before a later round could confirm the read.
+        let may_read_early = state.commit() >= self.noop_index && self.transfer.is_none();
         ReadMark {
-            index: Some(state.commit()).filter(|commit| *commit >= self.opening && self.transfer.is_none()),
+            index: if may_read_early { Some(state.commit()) } else { None },
             term: self.term,
-            heard: self.heard.unwrap_or_default(),
+            heard: self.quorum_contact.unwrap_or_default(),
             leased_until: self.leased_until(state),
             appended: state.log.last().index,
             committed: state.commit(),
@@ -131,48 +187,51 @@ impl Leader {
 
     /// The last round that a quorum has answered.
     fn round_answered(&self) -> u64 {
-        self.unheard.front().map_or(self.round, |(round, _)| round - 1)
+        self.unacknowledged_rounds.front().map_or(self.round, |round| round.number - 1)
     }
 
-    pub(super) fn begin_round_for_all(&mut self, now: Instant) {
+    pub(super) fn begin_broadcast_round(&mut self, now: Instant) {
         self.begin_round(now);
-        self.round_for_all = self.round;
+        self.broadcast_round = self.round;
     }
 
     fn begin_round(&mut self, now: Instant) {
         self.round += 1;
-        self.unheard.push_back((self.round, now));
+        self.unacknowledged_rounds.push_back(Round { number: self.round, began: now });
     }
 
     /// When new entries will have this log time.
     pub(super) fn reaches(&self, time: LogTime) -> Instant {
-        let (began, log_time) = self.began;
-        began + time.since(log_time)
+        self.elected_at + time.since(self.log_time_at_election)
     }
 
+    /// Moves the log time forward to `time`, so that a test need not wait for it.
     pub(super) fn skip_to(&mut self, now: Instant, time: LogTime) {
-        self.began.1 = self.began.1 + self.reaches(time).since(now);
+        self.log_time_at_election = self.log_time_at_election + self.reaches(time).since(now);
     }
 
-    pub(super) fn propose(&mut self, state: &mut State, run: Run) -> Result<LogId, Refusal> {
+    /// Stages the entries of `run`, and returns the id of the first one. The next flush appends and sends them.
+    pub(super) fn propose(&mut self, state: &mut State, run: Run) -> Result<LogId, ProposeFailure> {
         if matches!(run.kind(), RunKind::Noop | RunKind::Configuration) {
-            return Err(Refusal::Proposal(ProposeError::Kind(run.kind())));
+            return Err(ProposeFailure::Proposal(ProposeError::Kind(run.kind())));
         }
         if self.transfer.is_some() && !mutant!(CommandsDuringHandover) {
-            return Err(Refusal::Proposal(ProposeError::NotLeader { leader: None }));
+            return Err(ProposeFailure::Proposal(ProposeError::NotLeader { leader: None }));
         }
         let bytes = run.payload_bytes();
         let bytes_max = state.options.entry_bytes_max;
-        let mut lengths = run.entries().map(|entry| entry.payload.len()).take_while(|_| bytes > bytes_max);
-        if let Some(bytes) = lengths.find(|bytes| *bytes > bytes_max) {
-            return Err(Refusal::Proposal(ProposeError::TooLarge { bytes, bytes_max }));
+        // The limit is for single entries. The first test saves the search in the usual, small run.
+        if bytes > bytes_max
+            && let Some(bytes) = run.entries().map(|entry| entry.payload.len()).find(|bytes| *bytes > bytes_max)
+        {
+            return Err(ProposeFailure::Proposal(ProposeError::TooLarge { bytes, bytes_max }));
         }
         if self.uncommitted_bytes() + bytes > state.options.uncommitted_bytes_max {
             sometimes(Situation::LeaderHasNoRoom);
-            return Err(Refusal::Proposal(ProposeError::Overloaded));
+            return Err(ProposeFailure::Proposal(ProposeError::Overloaded));
         }
         let first = LogId::new(state.term(), self.last(state).index.next());
-        self.stage(state, run).map_err(Refusal::Fatal)?;
+        self.stage(state, run).map_err(ProposeFailure::Fatal)?;
         Ok(first)
     }
 
@@ -184,6 +243,7 @@ impl Leader {
         Ok(())
     }
 
+    /// Records how far the peer's log matches, or where it conflicts. The next flush commits and sends.
     pub(super) fn on_append_entries_response(
         &mut self,
         state: &mut State,
@@ -192,19 +252,22 @@ impl Leader {
     ) {
         let Some(progress) = self.peers.get_mut(&from) else {
             // A peer may answer after its removal from the configuration.
-            return state.drop_part(DropReason::NotInConfiguration);
+            return state.count_drop(DropReason::NotInConfiguration);
         };
+        // A response must not acknowledge a round or an entry that this leader has never sent.
         let is_of_this_leadership = response.round <= self.round || mutant!(StaleAcknowledgementCounted);
         if response.received > state.log.last().index || !is_of_this_leadership {
-            return state.drop_part(DropReason::Unexpected);
+            return state.count_drop(DropReason::Unexpected);
         }
         progress.on_answer(state.now, response.round, response.received);
         progress.fitness = response.fitness;
         if let Some(drift) = state.options.lease_drift
-            && let Some(&(_, sent)) = self.unheard.iter().find(|(round, _)| *round == response.round)
+            && let Some(round) = self.unacknowledged_rounds.iter().find(|round| round.number == response.round)
         {
-            let began = if mutant!(LeaseFromAnswer) { state.now } else { sent };
-            progress.bound_until = progress.bound_until.max(began + lease::lasts(response.promise, drift));
+            // The voter's promise began at some time after the round was sent, so only that moment is safe.
+            let began = if mutant!(LeaseFromAnswer) { state.now } else { round.began };
+            progress.promised_until =
+                progress.promised_until.max(began + lease::safe_duration(response.promise, drift));
         }
         // A refusal that does not raise `match_index` must not complete a probe. After one lost message, the follower
         // refuses all later ones. If each refusal completed a probe, all these messages would be sent again each time.
@@ -221,11 +284,12 @@ impl Leader {
             sometimes(Situation::SnapshotOffered);
             mutant!(SnapshotNotOffered skips state.offer_snapshot(from));
         } else if let Some(conflict) = &response.conflict {
+            // Skip all entries that the peer cannot have, instead of going back by one for each round trip.
             let shared = state.log.last_not_above(conflict.hint.term, conflict.hint.index);
-            let patience = state.options.heartbeat_interval;
-            if !progress.back_off(conflict.rejected, shared.index.next(), state.now, patience) {
+            let timeout = state.options.heartbeat_interval;
+            if !progress.back_off(conflict.rejected, shared.index.next(), state.now, timeout) {
                 sometimes(Situation::LateRefusalIgnored);
-                state.drop_part(DropReason::Stale);
+                state.count_drop(DropReason::Stale);
             }
         }
     }
@@ -241,16 +305,18 @@ impl Leader {
         };
         if !quorum::reached(state.log.configuration(), is_in_contact) && !mutant!(CheckQuorumSkipped) {
             sometimes(Situation::QuorumLost);
-            state.release();
+            state.forget_leader();
             state.restart_election_timer();
             return Ok(Transition::Follow);
         }
         self.heartbeat_due = state.now + state.options.heartbeat_interval;
-        self.begin_round_for_all(state.now);
-        let (committed, since) = self.committed;
-        if state.now - since >= state.timeouts.replication() {
-            self.settled_before = committed;
-            self.committed = (committed.max(state.commit()), state.now);
+        self.begin_broadcast_round(state.now);
+        // A peer is judged by the previous sample, because it needs time to store an entry. Against the present commit
+        // index, a healthy peer would always seem behind under load.
+        let CommitSample { index, taken_at } = self.commit_sample;
+        if state.now - taken_at >= state.timeouts.replication() {
+            self.catch_up_index = index;
+            self.commit_sample = CommitSample { index: index.max(state.commit()), taken_at: state.now };
         }
         self.forget_removed_peers(state);
         let commit = state.commit();
@@ -258,6 +324,7 @@ impl Leader {
         for (&id, progress) in self.peers.iter_mut() {
             progress.on_heartbeat(state.now, state.timeouts.resend());
             let has_all = progress.is_replicating() && progress.match_index() == commit;
+            // An idle learner gets fewer heartbeats. A voter needs them all, or it would start an election.
             if is_idle && has_all && state.may_rest.contains(&id) && !state.log.configuration().is_voter(id) {
                 progress.rest.on_heartbeat(state.now, self.round, progress.round(), commit, &state.timeouts);
             } else {
@@ -268,6 +335,7 @@ impl Leader {
         Ok(Transition::Stay)
     }
 
+    /// Writes a longer tenure into the log if the round trips have grown. It applies once that entry is committed.
     fn lengthen_tenure(&mut self, state: &mut State) -> Result<(), Fatal> {
         self.tenure.on_commit(state.commit());
         let next = self.last(state).index.next();
@@ -295,19 +363,20 @@ impl Leader {
         }
     }
 
+    /// Sends entries that were read back from storage to the peers that wait for exactly these.
     pub(super) fn on_fetched(&mut self, state: &mut State, first: Index, runs: &[Run]) {
         for (&to, progress) in self.peers.iter_mut() {
             if progress.next_index() == first && progress.allowance(&state.options) == Allowance::Entries {
-                let fitting = within(runs.iter().cloned(), state.options.append_bytes_max);
+                let fitting = take_within_bytes(runs.iter().cloned(), state.options.append_bytes_max);
                 send(state, to, progress, self.round, first.prev(), fitting);
             }
         }
     }
 
     /// Ends the leadership. Accepted entries stay in the log. The next leader commits or replaces them.
-    pub(super) fn retire(&mut self, state: &mut State) -> Result<(), Fatal> {
+    pub(super) fn on_step_down(&mut self, state: &mut State) -> Result<(), Fatal> {
         self.append_staged(state)?;
-        sometimes_if(state.log.last().index == self.opening, Situation::TermOfItsNoop);
+        sometimes_if(state.log.last().index == self.noop_index, Situation::TermOfItsNoop);
         sometimes_if(self.reads.len() > 0, Situation::ReadGivenUp);
         for id in self.reads.drain() {
             state.read_failed(id);
@@ -319,42 +388,54 @@ impl Leader {
     pub(super) fn flush(&mut self, state: &mut State) -> Result<(), Fatal> {
         self.append_staged(state)?;
         self.advance_commit(state)?;
-        self.end_change(state)?;
-        // Reads wait until `opening` is committed (paper 8).
-        let has_opened = state.commit() >= self.opening || mutant!(ReadBeforeOwnCommit);
-        sometimes_if(self.reads.wants_round() && !has_opened, Situation::ReadWaitedForNoop);
-        let begins_reads = self.reads.wants_round() && has_opened;
+        self.leave_joint_configuration(state)?;
+        // Reads wait until the no-op is committed (paper 8).
+        let has_committed_noop = state.commit() >= self.noop_index || mutant!(ReadBeforeOwnCommit);
+        sometimes_if(self.reads.wants_round() && !has_committed_noop, Situation::ReadWaitedForNoop);
+        let begins_reads = self.reads.wants_round() && has_committed_noop;
         if begins_reads {
             mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
             self.reads.begin(state.now + state.timeouts.first_answer(), self.round, state.commit());
         }
-        if self.reads.widen(state.now) {
-            self.round_for_all = self.round;
+        // A voter of the fastest quorum may have failed, so a round that takes too long goes to all peers.
+        if self.reads.take_broadcast_due(state.now) {
+            self.broadcast_round = self.round;
         }
-        let urgent = self.commit_notifier.look(
+        let commit_to_announce = self.commit_notifier.poll(
             state.now,
             state.commit(),
             state.log.last().index,
             state.log.configured_at().index,
         );
         // A successor must know all commits, and so must a peer whose read waits for them.
-        let urgent = if self.transfer.is_some() || begins_reads { state.commit() } else { urgent };
+        let commit_to_announce =
+            if self.transfer.is_some() || begins_reads { state.commit() } else { commit_to_announce };
         for (&to, progress) in self.peers.iter_mut() {
             replicate(state, to, progress, self.round);
-            if progress.lacks_news(if progress.is_quick { self.round } else { self.round_for_all }, urgent) {
+            let round_due = if progress.is_in_fastest_quorum { self.round } else { self.broadcast_round };
+            if progress.needs_heartbeat(round_due, commit_to_announce) {
                 send(state, to, progress, self.round, progress.match_index(), Vec::new());
             }
         }
-        let heard = |round: u64| {
-            let has_heard =
+        self.acknowledge_rounds(state);
+        // Reads that have waited for room need their round now. No further answer may come.
+        if self.reads.wants_round() && has_committed_noop { self.flush(state) } else { Ok(()) }
+    }
+
+    /// Ends the rounds that a quorum has acknowledged, and completes the reads that waited for them.
+    fn acknowledge_rounds(&mut self, state: &mut State) {
+        let is_acknowledged = |round: u64| {
+            let has_answered =
                 |id: NodeId| id == state.id || self.peers.get(&id).is_some_and(|peer| peer.round() >= round);
-            quorum::reached(state.log.configuration(), has_heard) || mutant!(ReadWithoutRound)
+            quorum::reached(state.log.configuration(), has_answered) || mutant!(ReadWithoutRound)
         };
-        let mut last_heard = None;
-        while let Some((round, began)) = self.unheard.front().filter(|(round, _)| heard(*round)) {
-            last_heard = Some(*round);
-            self.heard = Some(if mutant!(TenureFromAnswer) { state.now } else { *began });
-            self.unheard.pop_front();
+        let mut last_acknowledged = None;
+        while let Some(&Round { number, began }) = self.unacknowledged_rounds.front()
+            && is_acknowledged(number)
+        {
+            last_acknowledged = Some(number);
+            self.quorum_contact = Some(if mutant!(TenureFromAnswer) { state.now } else { began });
+            self.unacknowledged_rounds.pop_front();
         }
         while let Some((reads, index)) = self.reads.confirmed(self.round_answered()) {
             sometimes(if reads.len() > 1 { Situation::ReadsShared } else { Situation::ReadConfirmed });
@@ -362,13 +443,12 @@ impl Leader {
                 state.read_ready(id, index);
             }
         }
-        if let Some(round) = last_heard {
+        // The next round for reads goes only to the voters that have answered this one first.
+        if let Some(round) = last_acknowledged {
             for (&id, progress) in self.peers.iter_mut() {
-                progress.is_quick = progress.round() >= round && state.log.configuration().is_voter(id);
+                progress.is_in_fastest_quorum = progress.round() >= round && state.log.configuration().is_voter(id);
             }
         }
-        // Reads that have waited for room need their round now. No further answer may come.
-        if self.reads.wants_round() && has_opened { self.flush(state) } else { Ok(()) }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -377,23 +457,28 @@ impl Leader {
 
     pub(super) fn last(&self, state: &State) -> LogId {
         let last = state.log.last();
-        let staged = self.staged.as_ref().map_or(0, Staged::count);
+        let staged = self.staged.as_ref().map_or(0, StagedRun::count);
         if staged == 0 { last } else { LogId::new(state.term(), Index(last.index.0 + staged)) }
     }
 
     pub(super) fn uncommitted_bytes(&self) -> usize {
-        self.unsettled_bytes + self.staged.as_ref().map_or(0, Staged::bytes)
+        self.pending_bytes + self.staged.as_ref().map_or(0, StagedRun::bytes)
     }
 
     pub(super) fn check(&self, state: &State) -> Result<(), Fatal> {
         let last = state.log.last().index;
         match self.peers.iter().find(|(_, progress)| !progress.is_consistent(last)) {
-            Some((id, progress)) => Err(Fatal::new(format!("the progress of {id} contradicts itself: {progress:?}"))),
-            None if state.leader() != Some(state.id) => Err(Fatal::new("a leader follows another")),
+            Some((id, progress)) => {
+                Err(Fatal::bug(format!("the replication state of node {id} is inconsistent: {progress:?}")))
+            }
+            None if state.leader() != Some(state.id) => {
+                Err(Fatal::bug("this node leads, but records another node as the leader"))
+            }
             None => Ok(()),
         }
     }
 
+    /// Adds `run` to the staged run. If it does not fit there, appends that one, and begins a new one.
     pub(super) fn stage(&mut self, state: &mut State, run: Run) -> Result<(), Fatal> {
         if let Some(staged) = &mut self.staged {
             if staged.takes(&run, state.options.append_bytes_max) {
@@ -402,24 +487,23 @@ impl Leader {
             }
             self.append_staged(state)?;
         }
-        let (began, log_time) = self.began;
         let header = RunHeader {
             group: state.group,
             term: state.term(),
             first: state.log.last().index.next(),
-            log_time: log_time + (state.now - began),
+            log_time: self.log_time_at_election + (state.now - self.elected_at),
             wall_time: state.wall_time,
             ..*run.header()
         };
-        self.staged = Some(Staged::new(header, run));
+        self.staged = Some(StagedRun::new(header, run));
         Ok(())
     }
 
     pub(super) fn append_staged(&mut self, state: &mut State) -> Result<(), Fatal> {
         let Some(staged) = self.staged.take() else { return Ok(()) };
         let run = staged.into_run(state.log.chain());
-        self.unsettled_bytes += run.encoded_len();
-        self.unsettled.push_back((run.last(), run.encoded_len()));
+        self.pending_bytes += run.encoded_len();
+        self.pending_runs.push_back((run.last(), run.encoded_len()));
         state.splice(run)
     }
 
@@ -437,18 +521,21 @@ impl Leader {
             state.commit_to(index)?;
             self.commit_notifier.on_commit(state.now);
         }
+        // The followers may commit without this node's disk. Its unwritten entries still take memory, so they still
+        // count.
         let settled = state.commit().min(state.durable());
-        while let Some(&(last, bytes)) = self.unsettled.front()
+        while let Some(&(last, bytes)) = self.pending_runs.front()
             && last <= settled
         {
-            self.unsettled_bytes -= if mutant!(RoomNotReturned) { 0 } else { bytes };
-            self.unsettled.pop_front();
+            self.pending_bytes -= if mutant!(RoomNotReturned) { 0 } else { bytes };
+            self.pending_runs.pop_front();
         }
         Ok(())
     }
 }
 
-pub(super) enum Refusal {
+/// Why [`Leader::propose`] has failed: the proposal is refused, or the whole group must stop.
+pub(super) enum ProposeFailure {
     Proposal(ProposeError),
     Fatal(Fatal),
 }
@@ -456,7 +543,7 @@ pub(super) enum Refusal {
 /// Sends the entries or the probe that the peer may get now.
 fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64) {
     let last = state.log.last().index;
-    progress.raise_floor(state.log.base().index.next());
+    progress.on_log_compacted(state.log.base().index.next());
     loop {
         let allowance = progress.allowance(&state.options);
         let next = progress.next_index();
@@ -466,8 +553,10 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
         }
         let bytes_max = state.options.append_bytes_max;
         let runs = match state.log.read(next, last, bytes_max) {
-            _ if progress.has_carried() => Vec::new(),
+            // An earlier probe may still deliver these entries. Copies would only fill a slow link.
+            _ if progress.has_probed_with_entries() => Vec::new(),
             Lookup::Cached(runs) => runs,
+            // The peer may refuse the probe, so its entries are not worth a read from disk.
             Lookup::Stored(_) if allowance == Allowance::Probe => Vec::new(),
             Lookup::Stored(until) => {
                 sometimes(Situation::FetchedToReplicate);
@@ -480,6 +569,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
     }
 }
 
+/// Sends one AppendEntries with the `runs` after `prev`. Without runs, it is a heartbeat or a probe.
 fn send(state: &mut State, to: NodeId, progress: &mut Progress, round: u64, prev: Index, runs: Vec<Run>) {
     let prev = state.log.id_at(prev);
     let chain = match runs.first() {
@@ -489,7 +579,8 @@ fn send(state: &mut State, to: NodeId, progress: &mut Progress, round: u64, prev
     let end = runs.last().map(Run::last);
     let bytes = runs.iter().map(Run::encoded_len).sum();
     let leader_commit = state.commit();
-    let useful = leader_commit.min(progress.covered().max(end.unwrap_or(prev.index)));
+    // The peer can commit only entries that it has. It needs the commit index again with the later ones.
+    let useful = leader_commit.min(progress.sent_through().max(end.unwrap_or(prev.index)));
     progress.sent(end, bytes, round, useful, state.now);
     let message =
         AppendEntries { term: state.term(), prev, prev_chain: chain.unwrap_or(0), leader_commit, round, runs };

@@ -36,14 +36,16 @@ impl Log {
         for run in &tail {
             let known = run.first() > summary.base().index && summary.term_at(run.first()) == Some(run.term());
             if !known || run.first() != end.next() || run.header().chain != chain {
-                return Err(Fatal::new(format!("storage recovered {run:?}, which does not fit its log")));
+                return Err(Fatal::new(format!(
+                    "the storage returned the entries {run:?} at the start, but they do not match its own log summary"
+                )));
             }
             end = run.last();
             chain = run.chain_end();
         }
         if end != summary.last().index || chain != summary.chain() {
             return Err(Fatal::new(format!(
-                "storage recovered a tail up to {end}, its log ends at {}",
+                "the storage returned entries up to {end} at the start, but its own log summary ends at {}",
                 summary.last()
             )));
         }
@@ -154,7 +156,7 @@ impl Log {
             return Lookup::Stored(last.min(cached_from.prev()));
         }
         let wanted = self.cache.range(self.position(first)..).map_while(|run| run.slice(first, last));
-        Lookup::Cached(within(wanted, bytes_max))
+        Lookup::Cached(take_within_bytes(wanted, bytes_max))
     }
 
     /// Whether a run that was read from storage is still in this log.
@@ -166,10 +168,12 @@ impl Log {
     pub(super) fn splice(&mut self, run: Run) -> Result<(), Fatal> {
         let first = run.first();
         if self.chain_at(first.prev()).is_some_and(|chain| chain != run.header().chain) {
-            return Err(Fatal::new(format!("{run:?} does not continue the chain of the log before it")));
+            return Err(Fatal::bug(format!("the hash in the entries {run:?} does not match the log before them")));
         }
         let is_truncation = first <= self.last().index;
-        self.summary.splice(&run).map_err(|error| Fatal::new(format!("cannot splice {run:?}: {error}")))?;
+        self.summary
+            .splice(&run)
+            .map_err(|error| Fatal::bug(format!("the entries {run:?} cannot be appended to the log: {error}")))?;
         if is_truncation {
             self.truncations += 1;
             while let Some(cached) = self.cache.back().filter(|cached| cached.last() >= first).cloned() {
@@ -186,7 +190,7 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets all entries up to `baseline`.
+    /// Log compaction: removes all entries up to `baseline`, which a snapshot covers.
     pub(super) fn forget(&mut self, baseline: Baseline) {
         let forgotten = self.cache.partition_point(|run| run.last() <= baseline.last.index);
         self.cache_bytes -= self.cache.drain(..forgotten).map(|run| memory_of(&run)).sum::<usize>();
@@ -222,7 +226,10 @@ impl Log {
         if ends_well && is_contiguous {
             return Ok(());
         }
-        Err(Fatal::new(format!("the cached runs {before:?}, {newest:?} do not end with the log, at {}", self.last())))
+        Err(Fatal::bug(format!(
+            "the cached entries {before:?}, {newest:?} do not end with the last log entry, {}",
+            self.last()
+        )))
     }
 }
 
@@ -235,7 +242,7 @@ fn memory_of(run: &Run) -> usize {
 }
 
 /// The first entries that fit into `bytes_max`; at least one.
-pub(super) fn within(wanted: impl IntoIterator<Item = Run>, bytes_max: usize) -> Vec<Run> {
+pub(super) fn take_within_bytes(wanted: impl IntoIterator<Item = Run>, bytes_max: usize) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::with_capacity(1);
     let mut room = bytes_max;
     for run in wanted {

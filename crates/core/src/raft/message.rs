@@ -1,4 +1,7 @@
 //! The messages of Raft, named as in the paper. The module `wire` encodes them.
+//!
+//! [`Resign`] corresponds to the TimeoutNow of the thesis (3.10). A *run* is consecutive entries of one term, and a
+//! *round* is one numbered heartbeat to the peers.
 
 use std::time::Duration;
 
@@ -167,11 +170,12 @@ pub struct Conflict {
 
 /// The leader of `term` steps down. Its followers may vote for a new leader immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "TimeoutNow")]
 pub struct Resign {
     pub term: Term,
     /// If true, the receiver is the successor and starts an election immediately. Others start one after a timeout.
     pub successor: bool,
-    /// The leader had a tenure, and has ended it.
+    /// The leader has ended the application's leader tasks, so its successor may start them without a wait.
     pub ends_tenure: bool,
 }
 

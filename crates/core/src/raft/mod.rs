@@ -39,6 +39,13 @@
 //!                              └─► Write ─► Written ────────────────────────────────────┴─► quorum ─► commit ─► Apply
 //! ```
 //!
+//! # Terms of this project
+//!
+//! * The *base* is the last entry that log compaction has removed. The log starts after it.
+//! * A *tenure* is the time in which a leader may run the application's leader tasks (`tenure_length`).
+//! * A voter's [`Fitness`] says how well it could lead. Less fit voters start their elections later.
+//! * An idle learner *rests*: it gets fewer heartbeats (`learner_rest`).
+//!
 //! # Deliberately absent
 //!
 //! * The transfer of snapshots. Raft only says which peer needs one ([`Output::OfferSnapshot`]).
@@ -90,7 +97,7 @@ mod log;
 mod tenure_length;
 mod watermark;
 
-mod rest;
+mod learner_rest;
 mod staged;
 
 mod quorum;

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::learner_rest::LearnerRest;
 use super::message::Fitness;
 use super::options::Options;
-use super::rest::Rest;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant};
@@ -21,14 +21,14 @@ pub(super) struct Progress {
     match_index: Index,
     next_index: Index,
     /// The first index in the leader's log.
-    floor: Index,
+    first_index: Index,
     mode: Mode,
     /// When the peer last answered in this term.
     contact: Instant,
     /// Up to this index, entries have arrived at the peer, durable or not.
     received: Index,
     /// When `received` last rose.
-    advanced: Instant,
+    received_at: Instant,
     /// The latest round of messages that the peer has answered.
     round: u64,
     /// The highest round that was sent to the peer.
@@ -39,10 +39,10 @@ pub(super) struct Progress {
     windows_lost: u32,
     pub(super) fitness: Fitness,
     /// The peer belongs to the first quorum that has answered the last round.
-    pub(super) is_quick: bool,
+    pub(super) is_in_fastest_quorum: bool,
     /// Until this time, the peer certainly refuses other candidates.
-    pub(super) bound_until: Instant,
-    pub(super) rest: Rest,
+    pub(super) promised_until: Instant,
+    pub(super) rest: LearnerRest,
 }
 
 #[derive(Debug)]
@@ -70,6 +70,7 @@ struct Inflight {
     sent: Instant,
 }
 
+/// Which messages the leader may send to a peer now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Allowance {
     Nothing,
@@ -80,23 +81,23 @@ pub(super) enum Allowance {
 
 impl Progress {
     /// Begins with a probe at the end of the leader's log.
-    pub(super) fn new(next_index: Index, floor: Index, now: Instant) -> Self {
+    pub(super) fn new(next_index: Index, first_index: Index, now: Instant) -> Self {
         Progress {
             match_index: Index(0),
             next_index,
-            floor,
+            first_index,
             mode: Mode::PROBE,
             contact: now,
             received: Index(0),
-            advanced: now,
+            received_at: now,
             round: 0,
             round_sent: 0,
             commit_sent: Index(0),
             windows_lost: 0,
             fitness: Fitness::Fit,
-            is_quick: true,
-            bound_until: Instant::ZERO,
-            rest: Rest::default(),
+            is_in_fastest_quorum: true,
+            promised_until: Instant::ZERO,
+            rest: LearnerRest::default(),
         }
     }
 
@@ -130,16 +131,17 @@ impl Progress {
     }
 
     /// Whether the leader still has to send this round, or a commit index that the peer can use.
-    pub(super) fn lacks_news(&self, round: u64, commit: Index) -> bool {
+    pub(super) fn needs_heartbeat(&self, round: u64, commit: Index) -> bool {
         (self.round_sent < round && !self.rest.is_skipped)
-            || (self.is_replicating() && self.commit_sent < commit.min(self.covered()))
+            || (self.is_replicating() && self.commit_sent < commit.min(self.sent_through()))
     }
 
     /// Up to here, the leader's entries are in the peer's log or were sent. The peer cannot use a higher commit index.
-    pub(super) fn covered(&self) -> Index {
+    pub(super) fn sent_through(&self) -> Index {
         if self.is_replicating() { self.next_index.prev() } else { self.match_index }
     }
 
+    /// Records a sent message. `last` is its last entry, if it has any.
     pub(super) fn sent(&mut self, last: Option<Index>, bytes: usize, round: u64, commit: Index, now: Instant) {
         self.round_sent = self.round_sent.max(round);
         self.commit_sent = self.commit_sent.max(commit);
@@ -154,6 +156,7 @@ impl Progress {
         }
     }
 
+    /// No further probe is sent until a response or the next heartbeat.
     pub(super) fn pause(&mut self) {
         if let Mode::Probe { is_paused, .. } = &mut self.mode {
             *is_paused = true;
@@ -161,25 +164,25 @@ impl Progress {
     }
 
     /// Whether a probe has carried entries. They may still be on their way, so further probes carry none.
-    pub(super) fn has_carried(&self) -> bool {
+    pub(super) fn has_probed_with_entries(&self) -> bool {
         matches!(self.mode, Mode::Probe { carried: Some(_), .. })
     }
 
-    /// Allows the next probe. Entries that have not arrived within `patience` count as lost. Entries that have arrived
+    /// Allows the next probe. Entries that have not arrived within `timeout` count as lost. Entries that have arrived
     /// are not sent again, because they only wait for the peer's disk.
     ///
-    /// The patience doubles after each loss, because entries may be late instead of lost: 1 MiB takes 840 ms at 10
+    /// The timeout doubles after each loss, because entries may be late instead of lost: 1 MiB takes 840 ms at 10
     /// Mbit/s. Otherwise copies would fill the link's queue until the link is closed.
-    pub(super) fn on_heartbeat(&mut self, now: Instant, patience: Duration) {
+    pub(super) fn on_heartbeat(&mut self, now: Instant, timeout: Duration) {
         match &mut self.mode {
             Mode::Probe { is_paused, .. } => *is_paused = false,
             Mode::Replicate(window) => {
                 let missing = window.messages.iter().find(|message| message.last > self.received);
-                let Some(oldest) = missing.map(|message| message.sent.max(self.advanced)) else {
+                let Some(oldest) = missing.map(|message| message.sent.max(self.received_at)) else {
                     self.windows_lost = 0;
                     return;
                 };
-                if now - oldest >= patience * (1 << self.windows_lost.min(5)) {
+                if now - oldest >= timeout * (1 << self.windows_lost.min(5)) {
                     self.windows_lost += 1;
                     sometimes(Situation::WindowTakenForLost);
                     self.probe();
@@ -188,11 +191,11 @@ impl Progress {
         }
     }
 
-    /// The leader's log now starts at `floor`. If the peer needs earlier entries, the next probe finds out.
-    pub(super) fn raise_floor(&mut self, floor: Index) {
-        self.floor = floor;
-        if self.next_index < floor {
-            self.next_index = floor;
+    /// The leader's log now starts at `first_index`. If the peer needs earlier entries, the next probe finds out.
+    pub(super) fn on_log_compacted(&mut self, first_index: Index) {
+        self.first_index = first_index;
+        if self.next_index < first_index {
+            self.next_index = first_index;
             self.mode = Mode::PROBE;
             self.commit_sent = Index(0);
         }
@@ -201,7 +204,7 @@ impl Progress {
     /// Returns to probes, because messages may be lost. All entries that are not acknowledged are sent again.
     pub(super) fn probe(&mut self) {
         if self.is_replicating() {
-            self.next_index = self.match_index.next().max(self.floor);
+            self.next_index = self.match_index.next().max(self.first_index);
         }
         self.mode = Mode::PROBE;
         self.commit_sent = Index(0);
@@ -212,12 +215,13 @@ impl Progress {
     pub(super) fn on_answer(&mut self, now: Instant, round: u64, received: Index) {
         self.contact = now;
         if round >= self.round {
-            self.advanced = if received > self.received { now } else { self.advanced };
+            self.received_at = if received > self.received { now } else { self.received_at };
             self.round = round;
             self.received = received;
         }
     }
 
+    /// The peer has acknowledged the entries up to `index`.
     pub(super) fn advance(&mut self, index: Index) {
         self.match_index = self.match_index.max(index);
         match &mut self.mode {
@@ -237,22 +241,23 @@ impl Progress {
     }
 
     /// The peer refused a message, because its log has no matching entry at `rejected`. Tries `candidate` next. Returns
-    /// false if the refusal is late, or if the missing entry was sent less than `patience` ago and may still arrive.
-    pub(super) fn back_off(&mut self, rejected: Index, candidate: Index, now: Instant, patience: Duration) -> bool {
+    /// false if the refusal is late, or if the missing entry was sent less than `timeout` ago and may still arrive.
+    pub(super) fn back_off(&mut self, rejected: Index, candidate: Index, now: Instant, timeout: Duration) -> bool {
         // Never search before the start of the log. A peer that lacks earlier entries needs a snapshot.
-        let lowest = if mutant!(LateRefusalBelieved) { self.floor } else { self.match_index.next().max(self.floor) };
+        let lowest =
+            if mutant!(LateRefusalBelieved) { self.first_index } else { self.match_index.next().max(self.first_index) };
         if rejected < lowest {
             return false;
         }
         let next_index = candidate.clamp(lowest, rejected);
-        let is_void = match &self.mode {
+        let is_premature_or_late = match &self.mode {
             Mode::Probe { .. } => rejected != self.next_index.prev(),
             Mode::Replicate(window) => {
                 let missing = window.messages.iter().find(|message| message.last >= next_index);
-                rejected >= self.next_index || missing.is_some_and(|message| now - message.sent < patience)
+                rejected >= self.next_index || missing.is_some_and(|message| now - message.sent < timeout)
             }
         };
-        if is_void {
+        if is_premature_or_late {
             return false;
         }
         self.next_index = next_index;
@@ -405,15 +410,15 @@ mod tests {
 
     #[test]
     fn entries_that_do_not_arrive_are_sent_again() {
-        let patience = Duration::from_millis(200);
+        let timeout = Duration::from_millis(200);
         let mut progress = replicating();
-        progress.on_heartbeat(at(150), patience);
+        progress.on_heartbeat(at(150), timeout);
         assert!(progress.is_replicating());
         progress.on_answer(at(160), 2, Index(13));
         progress.advance(Index(13));
-        progress.on_heartbeat(at(350), patience);
+        progress.on_heartbeat(at(350), timeout);
         assert!(progress.is_replicating());
-        progress.on_heartbeat(at(360), patience);
+        progress.on_heartbeat(at(360), timeout);
         assert_eq!((progress.is_replicating(), progress.next_index()), (false, Index(14)));
         assert!(progress.is_consistent(Index(16)));
     }
@@ -421,20 +426,20 @@ mod tests {
     #[test]
     fn a_slow_link_gets_more_time_after_each_window_that_was_taken_for_lost() {
         let mut progress = replicating();
-        let patience = Duration::from_millis(200);
+        let timeout = Duration::from_millis(200);
         let waited = |progress: &mut Progress| {
             progress.advance(Index(10));
             progress.sent(Some(Index(13)), 100, 1, Index(10), at(0));
             let mut is_lost = |millis: &u64| {
-                progress.on_heartbeat(at(*millis), patience);
+                progress.on_heartbeat(at(*millis), timeout);
                 !progress.is_replicating()
             };
             (50..).step_by(50).find(|millis| is_lost(millis)).unwrap()
         };
         assert_eq!([0; 7].map(|_| waited(&mut progress)), [250, 400, 800, 1_600, 3_200, 6_400, 6_400]);
-        // Once the peer has all entries, the patience is as short as before.
+        // Once the peer has all entries, the timeout is as short as before.
         progress.advance(Index(10));
-        progress.on_heartbeat(at(7_000), patience);
+        progress.on_heartbeat(at(7_000), timeout);
         assert_eq!(waited(&mut progress), 200);
     }
 
@@ -467,11 +472,11 @@ mod tests {
     #[test]
     fn a_probe_with_entries_is_sent_once() {
         let mut progress = Progress::new(Index(11), Index(1), at(0));
-        assert!(!progress.has_carried());
+        assert!(!progress.has_probed_with_entries());
         progress.sent(Some(Index(13)), 100, 1, Index(10), at(1));
         progress.on_heartbeat(at(50), Duration::from_millis(200));
         progress.on_answer(at(51), 1, Index(0));
-        assert!(progress.has_carried());
+        assert!(progress.has_probed_with_entries());
         progress.advance(Index(10));
         assert_eq!(progress.next_index(), Index(14));
     }

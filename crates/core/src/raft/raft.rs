@@ -1,4 +1,7 @@
 //! The interface of a Raft group on one node. Only this file adopts higher terms and changes the role.
+//!
+//! [`Raft`] dispatches each input to the current role (`follower.rs`, `candidate.rs`, `leader.rs`). The role returns a
+//! `Transition`, which this file applies. After a broken invariant, the group stops instead of risking the log.
 
 use bytes::Bytes;
 
@@ -10,7 +13,7 @@ use super::io::{
     ChangeError, DropReason, Fatal, Input, Leadership, Output, PeerState, ProposeError, ReadError, ReadId,
     RecoveredLog, Role,
 };
-use super::leader::{Leader, Refusal};
+use super::leader::{Leader, ProposeFailure};
 use super::message::{AppendEntriesResponse, Fitness, Message};
 use super::options::Options;
 use super::read::ReadMark;
@@ -27,27 +30,29 @@ use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Ter
 /// Call [`Raft::handle`] for everything that has happened, then [`Raft::poll_output`] until it returns `None`.
 pub struct Raft {
     state: State,
-    part: Part,
-    /// The mark at the end of the last leadership.
-    retired: ReadMark,
+    role: RoleState,
+    /// The read mark at the end of the last leadership. It can still confirm the reads that ran before that end.
+    final_read_mark: ReadMark,
     fatal: Option<Fatal>,
     /// An input has arrived since the outputs were last computed.
     is_dirty: bool,
 }
 
-enum Part {
+/// The current role, with the state that only this role has.
+enum RoleState {
     Follower,
     Candidate(Candidate),
     Leader(Box<Leader>),
 }
 
-impl Part {
+impl RoleState {
     /// Whether this node is a candidate that has begun a new term.
-    fn campaigns(&self) -> bool {
-        matches!(self, Part::Candidate(candidate) if candidate.has_opened_term())
+    fn is_campaigning(&self) -> bool {
+        matches!(self, RoleState::Candidate(candidate) if candidate.has_opened_term())
     }
 }
 
+/// The change of role that a handler asks for.
 pub(super) enum Transition {
     Stay,
     Follow,
@@ -73,14 +78,14 @@ impl Raft {
     ) -> Result<Raft, Fatal> {
         let options = options.validated().map_err(|error| Fatal::new(error.to_string()))?;
         let state = State::new(options, id, group, recovered, rng_seed, now)?;
-        Ok(Raft { state, part: Part::Follower, retired: ReadMark::default(), fatal: None, is_dirty: true })
+        Ok(Raft { state, role: RoleState::Follower, final_read_mark: ReadMark::default(), fatal: None, is_dirty: true })
     }
 
     /// Several inputs may be handled before outputs are polled.
     pub fn handle(&mut self, now: Instant, input: Input) {
-        self.guarded(now, |raft| {
+        self.run_checked(now, |raft| {
             let transition = raft.on_input(input)?;
-            raft.transit(transition)
+            raft.apply_transition(transition)
         });
     }
 
@@ -91,15 +96,15 @@ impl Raft {
             return Err(ProposeError::Stopped);
         }
         let mut answer = Err(ProposeError::Stopped);
-        self.guarded(now, |raft| {
-            let Part::Leader(leader) = &mut raft.part else {
+        self.run_checked(now, |raft| {
+            let RoleState::Leader(leader) = &mut raft.role else {
                 answer = Err(ProposeError::NotLeader { leader: raft.state.leader() });
                 return Ok(());
             };
             answer = match leader.propose(&mut raft.state, run) {
                 Ok(first) => Ok(first),
-                Err(Refusal::Proposal(error)) => Err(error),
-                Err(Refusal::Fatal(fatal)) => return Err(fatal),
+                Err(ProposeFailure::Proposal(error)) => Err(error),
+                Err(ProposeFailure::Fatal(fatal)) => return Err(fatal),
             };
             Ok(())
         });
@@ -108,7 +113,7 @@ impl Raft {
 
     /// Notes that this node's own application has sent a command, so that another one may follow.
     pub(crate) fn on_own_command(&mut self, now: Instant) {
-        if let Part::Leader(leader) = &mut self.part {
+        if let RoleState::Leader(leader) = &mut self.role {
             leader.commit_notifier.on_own_command(now);
         }
     }
@@ -133,53 +138,53 @@ impl Raft {
 
     /// Appends an empty entry if this node leads, so that the replicas learn how much time has passed.
     pub fn tick(&mut self, now: Instant) {
-        self.guarded(now, |raft| match &mut raft.part {
-            Part::Leader(leader) => leader.append_noop(&mut raft.state, Bytes::new()),
+        self.run_checked(now, |raft| match &mut raft.role {
+            RoleState::Leader(leader) => leader.append_noop(&mut raft.state, Bytes::new()),
             _ => Ok(()),
         });
     }
 
     /// `None` if this node does not lead.
     pub fn leadership(&self) -> Option<Leadership> {
-        match &self.part {
-            Part::Leader(leader) if self.fatal.is_none() => Some(leader.leadership()),
+        match &self.role {
+            RoleState::Leader(leader) if self.fatal.is_none() => Some(leader.leadership()),
             _ => None,
         }
     }
 
     /// Whether this node leads, and another voter could take over soon.
     pub fn has_successor(&self) -> bool {
-        matches!(&self.part, Part::Leader(leader) if leader.successor(&self.state, None).is_some())
+        matches!(&self.role, RoleState::Leader(leader) if leader.successor(&self.state, None).is_some())
     }
 
     /// Whether this node leads, and the other voters could commit without its disk.
     pub fn is_dispensable(&self) -> bool {
-        let Part::Leader(leader) = &self.part else { return false };
-        self.configuration().is_quorum(|voter| leader.able_voters(&self.state).any(|(id, _)| id == voter))
+        let RoleState::Leader(leader) = &self.role else { return false };
+        self.configuration().is_quorum(|voter| leader.eligible_successors(&self.state).any(|(id, _)| id == voter))
     }
 
     pub fn fitness(&self) -> Fitness {
         self.state.fitness()
     }
 
-    /// This leader had a tenure, and has ended it. When it resigns, its successor need not wait.
+    /// This leader has ended the application's leader tasks. When it resigns, its successor may start them at once.
     pub fn end_tenure(&mut self) {
-        if let Part::Leader(leader) = &mut self.part {
+        if let RoleState::Leader(leader) = &mut self.role {
             leader.has_ended_tenure = true;
         }
     }
 
     /// When new entries will have this log time. `None` if this node does not lead.
     pub fn reaches(&self, time: LogTime) -> Option<Instant> {
-        match &self.part {
-            Part::Leader(leader) if self.fatal.is_none() => Some(leader.reaches(time)),
+        match &self.role {
+            RoleState::Leader(leader) if self.fatal.is_none() => Some(leader.reaches(time)),
             _ => None,
         }
     }
 
     /// Gives new entries at least this log time, if this node leads.
     pub fn skip_to(&mut self, now: Instant, time: LogTime) {
-        if let Part::Leader(leader) = &mut self.part {
+        if let RoleState::Leader(leader) = &mut self.role {
             leader.skip_to(now, time);
         }
     }
@@ -192,8 +197,8 @@ impl Raft {
     /// Begins a change to the configuration `next`, which is not joint. The leader ends the change by itself.
     pub fn change(&mut self, now: Instant, next: &Configuration) -> Result<(), ChangeError> {
         let mut answer = Err(ChangeError::NotLeader);
-        self.guarded(now, |raft| {
-            if let Part::Leader(leader) = &mut raft.part {
+        self.run_checked(now, |raft| {
+            if let RoleState::Leader(leader) = &mut raft.role {
                 answer = leader.change(&mut raft.state, next)?;
             }
             Ok(())
@@ -201,11 +206,11 @@ impl Raft {
         answer
     }
 
-    /// Asks all peers for a sign of life, if this node leads. Returns the [round](PeerState::round) of the question.
+    /// Sends a heartbeat to all peers if this node leads. Returns its [round](PeerState::round).
     pub fn call_roll(&mut self, now: Instant) -> Option<u64> {
         let mut round = None;
-        self.guarded(now, |raft| {
-            if let Part::Leader(leader) = &mut raft.part {
+        self.run_checked(now, |raft| {
+            if let RoleState::Leader(leader) = &mut raft.role {
                 round = Some(leader.call_roll(&raft.state));
             }
             Ok(())
@@ -219,7 +224,7 @@ impl Raft {
             return Err(ReadError::Stopped);
         }
         self.advance_clock(now);
-        let Part::Leader(leader) = &mut self.part else {
+        let RoleState::Leader(leader) = &mut self.role else {
             return Err(ReadError::NotLeader { leader: self.state.leader() });
         };
         self.is_dirty = true;
@@ -228,32 +233,32 @@ impl Raft {
 
     /// The index for a linearizable read that has arrived before `now`, if this node leads and has a lease.
     pub fn leased_index(&self, now: Instant) -> Option<Index> {
-        match &self.part {
-            Part::Leader(leader) => leader.leased_index(&self.state, now),
+        match &self.role {
+            RoleState::Leader(leader) => leader.leased_index(&self.state, now),
             _ => None,
         }
     }
 
     /// The index for the reads that waited at `asker` while it was in `term`, if this node leads and needs no round.
     pub fn index_for(&self, asker: NodeId, term: Term) -> Option<Index> {
-        match &self.part {
-            Part::Leader(leader) => leader.index_for(&self.state, asker, term),
+        match &self.role {
+            RoleState::Leader(leader) => leader.index_for(&self.state, asker, term),
             _ => None,
         }
     }
 
     /// Sends the commit index at once, because the reads of a peer wait for it.
     pub(crate) fn announce_commit(&mut self) {
-        if let Part::Leader(leader) = &mut self.part {
+        if let RoleState::Leader(leader) = &mut self.role {
             leader.commit_notifier.on_read(self.state.commit());
             self.is_dirty = true;
         }
     }
 
     pub fn read_mark(&self) -> ReadMark {
-        match &self.part {
-            Part::Leader(leader) => leader.read_mark(&self.state),
-            _ => self.retired,
+        match &self.role {
+            RoleState::Leader(leader) => leader.read_mark(&self.state),
+            _ => self.final_read_mark,
         }
     }
 
@@ -268,16 +273,16 @@ impl Raft {
 
     /// Computes the outputs of all inputs since the last call.
     fn flush(&mut self) {
-        self.guarded(self.state.now, |raft| {
-            if let Part::Leader(leader) = &mut raft.part {
+        self.run_checked(self.state.now, |raft| {
+            if let RoleState::Leader(leader) = &mut raft.role {
                 leader.flush(&mut raft.state)?;
-                let transition = if leader.is_deposed(&raft.state) {
+                let transition = if leader.has_lost_vote(&raft.state) {
                     sometimes(Situation::LeaderRemoved);
                     leader.resign(&mut raft.state, None)?
                 } else {
-                    leader.go_on_handing_over(&mut raft.state)?
+                    leader.advance_transfer(&mut raft.state)?
                 };
-                raft.transit(transition)?;
+                raft.apply_transition(transition)?;
             }
             raft.state.flush();
             Ok(())
@@ -297,10 +302,10 @@ impl Raft {
 
     /// When to handle [`Input::Timeout`]; `None` once the group has stopped.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        match &self.part {
+        match &self.role {
             _ if self.fatal.is_some() => None,
-            Part::Leader(leader) => Some(leader.deadline()),
-            Part::Follower | Part::Candidate(_) => Some(self.state.election_deadline()),
+            RoleState::Leader(leader) => Some(leader.deadline()),
+            RoleState::Follower | RoleState::Candidate(_) => Some(self.state.election_deadline()),
         }
     }
 
@@ -317,10 +322,10 @@ impl Raft {
     }
 
     pub fn role(&self) -> Role {
-        match self.part {
-            Part::Follower => Role::Follower,
-            Part::Candidate(_) => Role::Candidate,
-            Part::Leader(_) => Role::Leader,
+        match self.role {
+            RoleState::Follower => Role::Follower,
+            RoleState::Candidate(_) => Role::Candidate,
+            RoleState::Leader(_) => Role::Leader,
         }
     }
 
@@ -342,8 +347,8 @@ impl Raft {
     }
 
     /// The commit index that the leader stated when this node began to follow it.
-    pub(crate) fn leader_had(&self) -> Index {
-        self.state.leader_had()
+    pub(crate) fn initial_leader_commit(&self) -> Index {
+        self.state.initial_leader_commit()
     }
 
     pub fn applied_index(&self) -> Index {
@@ -352,8 +357,8 @@ impl Raft {
 
     /// The last entry, durable or not, including entries proposed since the last poll.
     pub fn last(&self) -> LogId {
-        match &self.part {
-            Part::Leader(leader) => leader.last(&self.state),
+        match &self.role {
+            RoleState::Leader(leader) => leader.last(&self.state),
             _ => self.state.log.last(),
         }
     }
@@ -374,8 +379,8 @@ impl Raft {
 
     /// What this node knows about another node of the configuration. `None` if this node does not lead.
     pub fn peer(&self, id: NodeId) -> Option<PeerState> {
-        match &self.part {
-            Part::Leader(leader) => leader.peer(&self.state, id),
+        match &self.role {
+            RoleState::Leader(leader) => leader.peer(&self.state, id),
             _ => None,
         }
     }
@@ -403,16 +408,18 @@ impl Raft {
 
     /// Forgets the entries up to `baseline`, which a snapshot of this node covers. Returns false if they are forgotten
     /// already.
+    #[doc(alias = "compact")]
     pub fn forget(&mut self, baseline: &Baseline) -> bool {
         self.fatal.is_none() && self.state.forget(baseline)
     }
 
     /// Begins the log anew after `baseline`, unless this node leads or its log already has that entry. The storage has
     /// kept a snapshot at `baseline`, and the state machines must continue with it.
+    #[doc(alias = "install_snapshot")]
     pub fn begin_after(&mut self, baseline: &Baseline) -> bool {
         let mut has_begun = false;
-        self.guarded(self.state.now, |raft| {
-            has_begun = !matches!(raft.part, Part::Leader(_)) && raft.state.begin_after(baseline);
+        self.run_checked(self.state.now, |raft| {
+            has_begun = !matches!(raft.role, RoleState::Leader(_)) && raft.state.begin_after(baseline);
             Ok(())
         });
         has_begun && self.fatal.is_none()
@@ -420,8 +427,8 @@ impl Raft {
 
     /// The bytes of proposals that this node still has to commit or write to disk.
     pub fn uncommitted_bytes(&self) -> usize {
-        match &self.part {
-            Part::Leader(leader) => leader.uncommitted_bytes(),
+        match &self.role {
+            RoleState::Leader(leader) => leader.uncommitted_bytes(),
             _ => 0,
         }
     }
@@ -436,17 +443,17 @@ impl Raft {
 
     pub(super) fn check(&self) -> Result<(), Fatal> {
         self.state.check()?;
-        match &self.part {
-            Part::Leader(leader) => leader.check(&self.state),
+        match &self.role {
+            RoleState::Leader(leader) => leader.check(&self.state),
             _ if self.state.leader() == Some(self.state.id) => {
-                Err(Fatal::new("a node that does not lead follows itself"))
+                Err(Fatal::bug("this node does not lead, but records itself as the leader"))
             }
             _ => Ok(()),
         }
     }
 
     /// Runs one step. A broken invariant stops the group.
-    fn guarded(&mut self, now: Instant, step: impl FnOnce(&mut Raft) -> Result<(), Fatal>) {
+    fn run_checked(&mut self, now: Instant, step: impl FnOnce(&mut Raft) -> Result<(), Fatal>) {
         if self.fatal.is_some() {
             return;
         }
@@ -458,7 +465,7 @@ impl Raft {
             None => Ok(()),
         });
         if let Err(fatal) = result {
-            self.part = Part::Follower;
+            self.role = RoleState::Follower;
             self.state.stop(fatal.clone());
             self.fatal = Some(fatal);
         }
@@ -473,32 +480,32 @@ impl Raft {
         if let Input::PeerConnected(peer) | Input::PeerDisconnected(peer) = &input {
             state.may_rest.remove(peer);
         }
-        match (input, &mut self.part) {
+        match (input, &mut self.role) {
             (Input::Message { from, message }, _) => return self.on_message(from, message),
-            (Input::Timeout, Part::Leader(leader)) => return leader.on_timeout(state),
-            (Input::Timeout, part) if state.now >= state.election_deadline() => {
-                sometimes_if(part.campaigns(), Situation::ElectionUndecided);
+            (Input::Timeout, RoleState::Leader(leader)) => return leader.on_timeout(state),
+            (Input::Timeout, role) if state.now >= state.election_deadline() => {
+                sometimes_if(role.is_campaigning(), Situation::ElectionUndecided);
                 return Ok(follower::on_timeout(state));
             }
             (Input::Timeout, _) => {}
-            (Input::Written(seq), part) => {
+            (Input::Written(seq), role) => {
                 state.written(seq)?;
-                if let Part::Candidate(candidate) = part {
+                if let RoleState::Candidate(candidate) = role {
                     return Ok(candidate.on_written(state));
                 }
             }
             (Input::Applied(index), _) => state.note_applied(index)?,
-            (Input::Fetched(fetched), part) => {
+            (Input::Fetched(fetched), role) => {
                 let runs = state.fetched(fetched.first, fetched.runs)?;
-                if let Part::Leader(leader) = part {
+                if let RoleState::Leader(leader) = role {
                     leader.on_fetched(state, fetched.first, &runs);
                 }
             }
-            (Input::PeerConnected(peer) | Input::PeerDisconnected(peer), Part::Leader(leader)) => {
+            (Input::PeerConnected(peer) | Input::PeerDisconnected(peer), RoleState::Leader(leader)) => {
                 leader.on_connection_changed(peer);
             }
-            (Input::PeerConnected(peer), Part::Candidate(candidate)) => candidate.on_connected(state, peer),
-            (Input::PeerDisconnected(peer) | Input::LeaderGone(peer), Part::Follower) => {
+            (Input::PeerConnected(peer), RoleState::Candidate(candidate)) => candidate.on_connected(state, peer),
+            (Input::PeerDisconnected(peer) | Input::LeaderGone(peer), RoleState::Follower) => {
                 // Both inputs are hints. They shorten this node's wait for an election and decide nothing else.
                 if state.leader() == Some(peer) {
                     state.hasten_election();
@@ -506,11 +513,13 @@ impl Raft {
             }
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
             (Input::PeerMayRest(peer), _) => _ = state.may_rest.insert(peer),
-            (Input::Restarted, _) => state.keep_forgotten_promise(),
+            (Input::Restarted, _) => state.refuse_votes_after_restart(),
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
-            (Input::HandOver(to), Part::Leader(leader)) => leader.hand_over(state, to),
-            (Input::PeerRestarted { peer, last }, Part::Leader(leader)) => leader.on_peer_restarted(state, peer, last),
-            (Input::Reelect, Part::Leader(leader)) => {
+            (Input::HandOver(to), RoleState::Leader(leader)) => leader.begin_transfer(state, to),
+            (Input::PeerRestarted { peer, last }, RoleState::Leader(leader)) => {
+                leader.on_peer_restarted(state, peer, last)
+            }
+            (Input::Reelect, RoleState::Leader(leader)) => {
                 state.tenure_ended = leader.has_ended_tenure.then(|| state.term());
                 leader.append_staged(state)?;
                 return Ok(Transition::Campaign { released: true });
@@ -520,10 +529,10 @@ impl Raft {
                 state.rename(id);
                 return Ok(Transition::Follow);
             }
-            (Input::Resign { is_final }, part) => {
+            (Input::Resign { is_final }, role) => {
                 state.has_resigned |= is_final;
-                return match part {
-                    Part::Leader(leader) => leader.resign(state, None),
+                return match role {
+                    RoleState::Leader(leader) => leader.resign(state, None),
                     _ => Ok(Transition::Follow),
                 };
             }
@@ -535,15 +544,15 @@ impl Raft {
     fn on_message(&mut self, from: NodeId, message: Message) -> Result<Transition, Fatal> {
         let state = &mut self.state;
         if from == state.id {
-            state.drop_part(DropReason::FromSelf);
+            state.count_drop(DropReason::FromSelf);
             return Ok(Transition::Stay);
         }
         if !message.is_well_formed(state.group) {
-            state.drop_part(DropReason::Malformed);
+            state.count_drop(DropReason::Malformed);
             return Ok(Transition::Stay);
         }
         // A node refuses to vote while it leads or is in contact with a leader.
-        let is_sticky = (state.is_sticky() || matches!(self.part, Part::Leader(_))) && !mutant!(StickinessIgnored);
+        let is_sticky = (state.is_sticky() || matches!(self.role, RoleState::Leader(_))) && !mutant!(StickinessIgnored);
         if message.term() > state.term() {
             match &message {
                 // A node in contact with a leader ignores the higher term of a candidate (thesis 4.2.3). If the
@@ -567,12 +576,12 @@ impl Raft {
         }
 
         let state = &mut self.state;
-        match (message, &mut self.part) {
-            (Message::AppendEntries(_), Part::Leader(_)) => {
-                return Err(Fatal::new(format!("{from} and this node both lead in term {}", state.term())));
+        match (message, &mut self.role) {
+            (Message::AppendEntries(_), RoleState::Leader(_)) => {
+                return Err(Fatal::bug(format!("node {from} and this node both lead in term {}", state.term())));
             }
-            (Message::AppendEntries(message), part) => {
-                sometimes_if(part.campaigns(), Situation::CandidateFollowed);
+            (Message::AppendEntries(message), role) => {
+                sometimes_if(role.is_campaigning(), Situation::CandidateFollowed);
                 return follower::on_append_entries(state, from, message);
             }
             (Message::PreVote(request), _) => follower::on_pre_vote(state, from, &request, is_sticky),
@@ -581,16 +590,16 @@ impl Raft {
                 return Ok(follower::refuse_vote(state, from));
             }
             (Message::RequestVote(request), _) => return Ok(follower::on_request_vote(state, from, &request)),
-            (Message::Resign(resign), Part::Follower | Part::Candidate(_)) => {
+            (Message::Resign(resign), RoleState::Follower | RoleState::Candidate(_)) => {
                 return Ok(follower::on_resign(state, from, &resign));
             }
-            (Message::PreVoteResponse(response), Part::Candidate(candidate)) => {
+            (Message::PreVoteResponse(response), RoleState::Candidate(candidate)) => {
                 return Ok(candidate.on_pre_vote_response(state, from, &response));
             }
-            (Message::RequestVoteResponse(response), Part::Candidate(candidate)) => {
+            (Message::RequestVoteResponse(response), RoleState::Candidate(candidate)) => {
                 return Ok(candidate.on_request_vote_response(state, from, &response));
             }
-            (Message::AppendEntriesResponse(response), Part::Leader(leader)) => {
+            (Message::AppendEntriesResponse(response), RoleState::Leader(leader)) => {
                 leader.on_append_entries_response(state, from, &response);
             }
             // Votes that arrive after the election was decided, or answers that arrive after this node stopped leading.
@@ -600,7 +609,7 @@ impl Raft {
                 | Message::AppendEntriesResponse(_)
                 | Message::Resign(_),
                 _,
-            ) => state.drop_part(DropReason::Unexpected),
+            ) => state.count_drop(DropReason::Unexpected),
         }
         Ok(Transition::Stay)
     }
@@ -616,50 +625,50 @@ impl Raft {
                 let response = AppendEntriesResponse { term: state.term(), ..AppendEntriesResponse::default() };
                 state.send(from, Message::AppendEntriesResponse(response));
             }
-            _ => state.drop_part(DropReason::Stale),
+            _ => state.count_drop(DropReason::Stale),
         }
         Transition::Stay
     }
 
     fn adopt_term(&mut self, term: Term) -> Result<(), Fatal> {
-        sometimes_if(matches!(self.part, Part::Leader(_)), Situation::LeaderMetHigherTerm);
-        self.become_part(Part::Follower)?;
+        sometimes_if(matches!(self.role, RoleState::Leader(_)), Situation::LeaderMetHigherTerm);
+        self.set_role(RoleState::Follower)?;
         self.state.adopt_term(term);
         Ok(())
     }
 
-    fn transit(&mut self, transition: Transition) -> Result<(), Fatal> {
+    fn apply_transition(&mut self, transition: Transition) -> Result<(), Fatal> {
         let mut next = transition;
         loop {
             next = match next {
                 Transition::Stay => return Ok(()),
-                Transition::Follow => return self.become_part(Part::Follower),
+                Transition::Follow => return self.set_role(RoleState::Follower),
                 Transition::AskPreVotes => {
-                    let before = if let Part::Candidate(before) = &mut self.part { Some(before) } else { None };
+                    let before = if let RoleState::Candidate(before) = &mut self.role { Some(before) } else { None };
                     let (candidate, next) = Candidate::pre_vote(&mut self.state, before);
-                    self.become_part(Part::Candidate(candidate))?;
+                    self.set_role(RoleState::Candidate(candidate))?;
                     next
                 }
                 Transition::Campaign { released } => {
                     let (candidate, next) = Candidate::campaign(&mut self.state, released)?;
-                    self.become_part(Part::Candidate(candidate))?;
+                    self.set_role(RoleState::Candidate(candidate))?;
                     next
                 }
                 Transition::Lead => {
                     let leader = Leader::new(&mut self.state)?;
-                    return self.become_part(Part::Leader(Box::new(leader)));
+                    return self.set_role(RoleState::Leader(Box::new(leader)));
                 }
             };
         }
     }
 
-    fn become_part(&mut self, part: Part) -> Result<(), Fatal> {
-        match std::mem::replace(&mut self.part, part) {
-            Part::Leader(mut leader) => {
-                self.retired = ReadMark { index: None, ..leader.read_mark(&self.state) };
-                leader.retire(&mut self.state)
+    fn set_role(&mut self, role: RoleState) -> Result<(), Fatal> {
+        match std::mem::replace(&mut self.role, role) {
+            RoleState::Leader(mut leader) => {
+                self.final_read_mark = ReadMark { index: None, ..leader.read_mark(&self.state) };
+                leader.on_step_down(&mut self.state)
             }
-            Part::Follower | Part::Candidate(_) => Ok(()),
+            RoleState::Follower | RoleState::Candidate(_) => Ok(()),
         }
     }
 }

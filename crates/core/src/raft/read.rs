@@ -5,10 +5,11 @@
 //! began.
 //!
 //! Such a round goes only to the voters that were the first to answer the last one. That saves half of the messages.
-//! The other peers get it if the quorum is still missing after [`WIDEN_AFTER`].
+//! The other peers get it if the quorum is still missing after [`BROADCAST_AFTER`].
 //!
-//! The question of a peer states its term, and so proves as much as its answer to a round. With three voters, the
-//! leader needs no round for it. A question promises nothing about the future, so it renews no lease.
+//! The ReadIndex request of a follower states its term, and so proves as much as its response to a round. With three
+//! voters, the leader and that follower are a quorum, and need no round. The request promises nothing about the future,
+//! so it renews no lease.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,13 +21,15 @@ use super::state::State;
 use crate::mutants::mutant;
 use crate::{Index, Instant, NodeId, Term};
 
-/// This time counts from the usual end of a round. A read loses both once when a peer fails.
-const WIDEN_AFTER: Duration = Duration::from_millis(1);
-/// The askers space their questions, so only a large cluster or a silent quorum reaches this.
+/// A round goes to all peers this long after its responses were expected. So a failed peer delays reads only once.
+const BROADCAST_AFTER: Duration = Duration::from_millis(1);
+/// The most unconfirmed rounds. Nodes limit the rate of their requests, so only a large cluster or a silent quorum
+/// reaches this.
 const ROUNDS_MAX: usize = 64;
 
-/// The latest leadership of a node at one moment. With it, a read can run *before* its round: it takes a mark, reads at
-/// that index, and counts only once a later mark confirms the first one. A later commit replaces the round.
+/// The progress of a leadership at one moment, for optimistic reads. Such a read runs *before* its round: it takes a
+/// mark, reads at that index, and returns its result only once a later mark confirms the first one. The commit of an
+/// entry that was appended after the mark confirms it, too, because that also needs a quorum.
 ///
 /// The host must publish each new mark before it carries out the next output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +52,7 @@ impl ReadMark {
         if now < self.leased_until { self.index } else { None }
     }
 
+    /// Whether `later` proves that this node still led after this mark was taken.
     pub fn is_confirmed_by(&self, later: &ReadMark) -> bool {
         let round = self.round_begun + u64::from(!mutant!(MarkJoinsEarlierRound));
         later.term == self.term && (later.round_answered >= round || later.committed > self.appended)
@@ -63,31 +67,33 @@ impl Leader {
             || mutant!(AskingLearnerCounted) && !configuration.is_voter(asker)
             || mutant!(AskerSufficesWhileJoint) && configuration.is_joint();
         let is_current = term == state.term() || mutant!(AskerTermIgnored);
-        let has_opened = state.commit() >= self.opening || mutant!(AskerBeforeOwnCommit);
-        (is_quorum && is_current && has_opened).then(|| state.commit())
+        let has_committed_noop = state.commit() >= self.noop_index || mutant!(AskerBeforeOwnCommit);
+        (is_quorum && is_current && has_committed_noop).then(|| state.commit())
     }
 }
 
+/// The reads that wait on the leader.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
+    /// The reads whose round has not begun.
     waiting: Vec<ReadId>,
     /// By rising round.
-    asked: VecDeque<Asked>,
+    batches: VecDeque<ReadBatch>,
 }
 
 /// Reads that wait until a quorum has answered `round` or a later one.
 #[derive(Debug)]
-struct Asked {
+struct ReadBatch {
     round: u64,
     index: Index,
     reads: Vec<ReadId>,
     /// When all peers must get the round, unless they have it.
-    widen_at: Option<Instant>,
+    broadcast_at: Option<Instant>,
 }
 
 impl Reads {
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.asked.iter().map(|asked| asked.reads.len()).sum::<usize>()
+        self.waiting.len() + self.batches.iter().map(|batch| batch.reads.len()).sum::<usize>()
     }
 
     pub(super) fn push(&mut self, id: ReadId) {
@@ -95,36 +101,38 @@ impl Reads {
     }
 
     pub(super) fn wants_round(&self) -> bool {
-        self.asked.len() < ROUNDS_MAX && !self.waiting.is_empty()
+        self.batches.len() < ROUNDS_MAX && !self.waiting.is_empty()
     }
 
     /// Begins a round for all waiting reads. `index` is the commit index, and the answers are `expected` at that time.
     pub(super) fn begin(&mut self, expected: Instant, round: u64, index: Index) {
         let reads = std::mem::take(&mut self.waiting);
-        self.asked.push_back(Asked { round, index, reads, widen_at: Some(expected + WIDEN_AFTER) });
+        self.batches.push_back(ReadBatch { round, index, reads, broadcast_at: Some(expected + BROADCAST_AFTER) });
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.asked.iter().filter_map(|asked| asked.widen_at).min()
+        self.batches.iter().filter_map(|batch| batch.broadcast_at).min()
     }
 
     /// Returns true once, when the latest round must go to all peers.
-    pub(super) fn widen(&mut self, now: Instant) -> bool {
+    pub(super) fn take_broadcast_due(&mut self, now: Instant) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         if is_due {
-            self.asked.iter_mut().for_each(|asked| asked.widen_at = None);
+            self.batches.iter_mut().for_each(|batch| batch.broadcast_at = None);
         }
         is_due
     }
 
     /// The next reads that a round up to `answered` has confirmed, and their index.
     pub(super) fn confirmed(&mut self, answered: u64) -> Option<(Vec<ReadId>, Index)> {
-        self.asked.front().filter(|asked| asked.round <= answered)?;
-        self.asked.pop_front().map(|asked| (asked.reads, asked.index))
+        if self.batches.front()?.round > answered {
+            return None;
+        }
+        self.batches.pop_front().map(|batch| (batch.reads, batch.index))
     }
 
     pub(super) fn drain(&mut self) -> Vec<ReadId> {
-        self.asked.drain(..).flat_map(|asked| asked.reads).chain(self.waiting.drain(..)).collect()
+        self.batches.drain(..).flat_map(|batch| batch.reads).chain(self.waiting.drain(..)).collect()
     }
 }
 

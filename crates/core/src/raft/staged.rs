@@ -6,17 +6,17 @@ use crate::{Run, RunHeader, RunKind};
 
 /// A run under construction. The ids of its entries are fixed, but their bytes are joined only at the append.
 #[derive(Debug)]
-pub(super) struct Staged {
+pub(super) struct StagedRun {
     header: RunHeader,
     parts: Vec<Run>,
     count: u64,
     bytes: usize,
 }
 
-impl Staged {
+impl StagedRun {
     /// All entries of the run get the times in `header`.
     pub(super) fn new(header: RunHeader, first: Run) -> Self {
-        let mut staged = Staged { header, parts: Vec::new(), count: 0, bytes: 0 };
+        let mut staged = StagedRun { header, parts: Vec::new(), count: 0, bytes: 0 };
         staged.push(first);
         staged
     }

@@ -45,7 +45,7 @@ pub(super) struct State {
     /// The storage has failed to read entries for a peer. A snapshot at this index replaces them. The time is that of
     /// the last failure.
     unreadable: Option<(Index, Instant)>,
-    /// The last leader that ended its tenure before it resigned.
+    /// The term of the last leader that ended the application's leader tasks before it resigned.
     pub(super) tenure_ended: Option<Term>,
 
     rng: Random,
@@ -59,7 +59,8 @@ pub(super) struct State {
     sticky_until: Instant,
     leader: Option<NodeId>,
     /// The commit index that the leader stated when this node began to follow it.
-    leader_had: Index,
+    initial_leader_commit: Index,
+    /// The leader in the last [`Output::LeaderChanged`].
     announced: Option<LeaderInfo>,
     /// The entry with the configuration that the caller knows.
     announced_configuration: LogId,
@@ -68,38 +69,40 @@ pub(super) struct State {
     hard_state_queued: bool,
     /// The last write that contained the hard state.
     hard_state_seq: WriteSeq,
+    /// The runs for the next write.
     queued: Vec<Run>,
     /// The next write begins the log anew after this baseline.
     begins_after: Option<Box<Baseline>>,
     watermark: Watermark,
 
+    /// The messages that wait until the hard state is durable.
     gate: Vec<(NodeId, Message)>,
     acknowledgement: Acknowledgement,
     outbox: VecDeque<Output>,
 
     commit: Index,
     /// The last index in an [`Output::Apply`].
-    handed: Index,
+    delivered: Index,
     applied: Index,
     /// (last index, bytes) of each run in an [`Output::Apply`], until the run is both applied and durable here.
-    handed_runs: VecDeque<(Index, usize)>,
-    handed_bytes: usize,
+    delivered_runs: VecDeque<(Index, usize)>,
+    delivered_bytes: usize,
     fetches: Vec<PendingFetch>,
 
     drops: VecMap<DropReason, u64>,
 }
 
 /// The facts for the next answer to the leader of this term. They stay valid if this node changes its role.
-// Invariant: sent <= proved <= the log's end.
+// Invariant: sent <= matching <= the log's end.
 #[derive(Debug, Default)]
 struct Acknowledgement {
     round: u64,
-    /// Up to this index, messages of this term have proved that the log is equal to the leader's.
-    proved: Index,
+    /// Up to this index, messages of this term have shown that the log is equal to the leader's.
+    matching: Index,
     /// The highest match index that was sent to the leader.
     sent: Index,
     /// The highest index that needs an answer. Repeated entries need another answer, because the first may be lost.
-    owed: Index,
+    ack_required: Index,
     /// The leader has begun a new round of messages. Its message is answered even if nothing else has changed.
     is_due: bool,
     /// The refused `prev`, which is not in this log.
@@ -130,7 +133,8 @@ impl State {
         }
         if hard_state.term < log.last().term {
             return Err(Fatal::new(format!(
-                "the log ends at {}, beyond the durable term {}",
+                "the stored log ends at entry {}, but the stored term is only {}: the data is inconsistent. If the \
+                 other voters work, move the data directory aside, so that this node joins as a new member",
                 log.last(),
                 hard_state.term
             )));
@@ -154,7 +158,7 @@ impl State {
             terms_voted: 0,
             sticky_until: Instant::ZERO,
             leader: None,
-            leader_had: Index(0),
+            initial_leader_commit: Index(0),
             announced: None,
             announced_configuration: log.configured_at(),
             hard_state,
@@ -167,10 +171,10 @@ impl State {
             acknowledgement: Acknowledgement::default(),
             outbox: VecDeque::new(),
             commit: applied,
-            handed: applied,
+            delivered: applied,
             applied,
-            handed_runs: VecDeque::new(),
-            handed_bytes: 0,
+            delivered_runs: VecDeque::new(),
+            delivered_bytes: 0,
             fetches: Vec::new(),
             drops: VecMap::new(),
             timeouts: options.timeouts(),
@@ -200,7 +204,7 @@ impl State {
         self.gate.clear();
     }
 
-    /// Drops everything that the old id still wanted to say.
+    /// Continues under a new id. Drops all unsent messages, because they speak for the old one.
     pub(super) fn rename(&mut self, id: NodeId) {
         self.id = id;
         self.leader = None;
@@ -246,12 +250,12 @@ impl State {
     pub(super) fn follow(&mut self, leader: NodeId, commit: Index) {
         if self.leader != Some(leader) {
             self.leader = Some(leader);
-            self.leader_had = commit;
+            self.initial_leader_commit = commit;
         }
     }
 
-    pub(super) fn leader_had(&self) -> Index {
-        self.leader_had
+    pub(super) fn initial_leader_commit(&self) -> Index {
+        self.initial_leader_commit
     }
 
     pub(super) fn note_contact(&mut self) {
@@ -259,7 +263,8 @@ impl State {
         self.restart_election_timer();
     }
 
-    /// Call this after a message of the leader is handled, because its entries may give this node a vote or take it.
+    /// Lengthens the timeout of a learner, which may get only one heartbeat per second. Call this after a message of
+    /// the leader is handled, because its entries may promote or demote this node.
     pub(super) fn allow_for_rest(&mut self) {
         if !self.may_campaign() && !mutant!(RestNotAwaited) {
             self.election_deadline += LEARNER_REST;
@@ -268,7 +273,7 @@ impl State {
 
     /// The previous process may have promised a leader to refuse other candidates. The leader may use leases even if
     /// this node does not.
-    pub(super) fn keep_forgotten_promise(&mut self) {
+    pub(super) fn refuse_votes_after_restart(&mut self) {
         let Options { election_timeout_min: min, election_timeout_max: max, lease_drift, .. } = self.options;
         let wait = if lease_drift.is_some() { max } else { min };
         self.sticky_until = self.now + wait;
@@ -276,7 +281,7 @@ impl State {
     }
 
     /// Forgets the leader, so that this node may vote immediately.
-    pub(super) fn release(&mut self) {
+    pub(super) fn forget_leader(&mut self) {
         self.sticky_until = Instant::ZERO;
         self.leader = None;
     }
@@ -293,12 +298,12 @@ impl State {
     pub(super) fn restart_election_timer(&mut self) {
         let (min, max) = self.timeouts.election();
         self.election_timeout = self.rng.duration(min, max);
-        self.election_deadline = self.now + self.election_timeout + self.reluctance();
+        self.election_deadline = self.now + self.election_timeout + self.election_penalty();
     }
 
     /// The leader has resigned.
     pub(super) fn await_successor(&mut self) {
-        self.release();
+        self.forget_leader();
         self.restart_election_timer();
         mutant!(SuccessorOutrun skips self.election_deadline += self.timeouts.head_start_of_successor());
     }
@@ -306,7 +311,7 @@ impl State {
     /// The vote of this node leaves only now, so the wait for the result begins now. Each failed term doubles it.
     fn await_election(&mut self) {
         let doublings = self.terms_voted.saturating_sub(1).min(DOUBLINGS_MAX);
-        self.election_deadline = self.now + self.election_timeout * (1 << doublings) + self.reluctance();
+        self.election_deadline = self.now + self.election_timeout * (1 << doublings) + self.election_penalty();
     }
 
     pub(super) fn fitness(&self) -> Fitness {
@@ -315,14 +320,14 @@ impl State {
 
     /// The leader learns of the change immediately, because it may be about to choose a successor.
     pub(super) fn set_fitness(&mut self, fitness: Fitness) {
-        let before = self.reluctance();
+        let before = self.election_penalty();
         self.fitness = fitness;
-        self.election_deadline += self.reluctance().saturating_sub(before);
+        self.election_deadline += self.election_penalty().saturating_sub(before);
         self.acknowledgement.is_due = true;
     }
 
-    /// The fit nodes campaign before the others do.
-    fn reluctance(&self) -> Duration {
+    /// The extra wait of a node that is less fit to lead, so that the fit nodes campaign first.
+    fn election_penalty(&self) -> Duration {
         if self.fitness < Fitness::Fit { self.options.election_timeout_max } else { Duration::ZERO }
     }
 
@@ -331,7 +336,7 @@ impl State {
     pub(super) fn hasten_election(&mut self) {
         let earliest = self.sticky_until.max(self.now);
         let spread = self.rng.duration(Duration::ZERO, self.timeouts.election_after_hint());
-        self.election_deadline = self.election_deadline.min(earliest + spread + self.reluctance());
+        self.election_deadline = self.election_deadline.min(earliest + spread + self.election_penalty());
     }
 
     /// Whether this node may ask for votes, as a voter of the latest or of the committed configuration. If only the
@@ -352,7 +357,10 @@ impl State {
         let kept = run.first().prev();
         if kept < self.log.last().index {
             if kept < self.commit {
-                return Err(Fatal::new(format!("{run:?} would replace entries committed up to {}", self.commit)));
+                return Err(Fatal::bug(format!(
+                    "the entries {run:?} would replace entries committed up to {}",
+                    self.commit
+                )));
             }
             let is_durable = self.watermark.durable() >= self.log.last().index;
             sometimes(if is_durable { Situation::TailCutOff } else { Situation::UnwrittenTailCutOff });
@@ -387,19 +395,21 @@ impl State {
 
     // Acknowledgements to the leader.
 
-    pub(super) fn prove(&mut self, index: Index) {
-        self.acknowledgement.proved = self.acknowledgement.proved.max(index);
+    /// This log is known to equal the leader's up to `index`.
+    pub(super) fn note_matching(&mut self, index: Index) {
+        self.acknowledgement.matching = self.acknowledgement.matching.max(index);
     }
 
-    pub(super) fn proved(&self) -> Index {
-        self.acknowledgement.proved
+    pub(super) fn matching(&self) -> Index {
+        self.acknowledgement.matching
     }
 
-    pub(super) fn owe(&mut self, index: Index) {
-        self.acknowledgement.owed = self.acknowledgement.owed.max(index);
+    /// The leader must get a response once the entries up to `index` are durable.
+    pub(super) fn require_ack(&mut self, index: Index) {
+        self.acknowledgement.ack_required = self.acknowledgement.ack_required.max(index);
     }
 
-    pub(super) fn hear_round(&mut self, round: u64) {
+    pub(super) fn note_round(&mut self, round: u64) {
         if round > self.acknowledgement.round {
             self.acknowledgement.round = round;
             self.acknowledgement.is_due = true;
@@ -415,33 +425,34 @@ impl State {
         self.acknowledgement.refused = Some(lowest);
     }
 
+    /// Sends one response for all AppendEntries since the last one, if there is anything new to say.
     fn acknowledge(&mut self) {
         let Some(leader) = self.leader.filter(|leader| *leader != self.id) else { return };
         if !self.is_hard_state_durable() {
             return;
         }
-        let match_index = match self.acknowledgement.proved {
+        let match_index = match self.acknowledgement.matching {
             _ if mutant!(AckBeyondProof) => self.own_match(),
-            proved => self.own_match().min(proved),
+            matching => self.own_match().min(matching),
         };
         let ack = &mut self.acknowledgement;
         // After the refusal, a late message may have brought the missing entry.
         let was_refused = ack.refused.is_some();
-        let refused = ack.refused.take().filter(|prev| prev.index > ack.proved);
+        let refused = ack.refused.take().filter(|prev| prev.index > ack.matching);
         sometimes_if(was_refused && refused.is_none(), Situation::RefusalOvertaken);
-        let owed = ack.owed > Index(0) && match_index >= ack.owed;
-        if !ack.is_due && !owed && refused.is_none() && match_index <= ack.sent {
+        let ack_required = ack.ack_required > Index(0) && match_index >= ack.ack_required;
+        if !ack.is_due && !ack_required && refused.is_none() && match_index <= ack.sent {
             return;
         }
         ack.is_due = false;
         ack.sent = ack.sent.max(match_index);
-        if owed {
-            ack.owed = Index(0);
+        if ack_required {
+            ack.ack_required = Index(0);
         }
         let round = ack.round;
         let conflict =
             refused.map(|prev| Conflict { rejected: prev.index, hint: self.log.last_not_above(prev.term, prev.index) });
-        let received = self.acknowledgement.proved.max(match_index);
+        let received = self.acknowledgement.matching.max(match_index);
         let term = self.term();
         let fitness = self.fitness;
         let promise = self.options.election_timeout_min;
@@ -461,7 +472,7 @@ impl State {
 
     pub(super) fn commit_to(&mut self, index: Index) -> Result<(), Fatal> {
         if index > self.log.last().index {
-            return Err(Fatal::new(format!("index {index} is committed, but the log ends at {}", self.log.last())));
+            return Err(Fatal::bug(format!("index {index} is committed, but the log ends at {}", self.log.last())));
         }
         self.commit = self.commit.max(index);
         self.terms_voted = 0;
@@ -469,8 +480,11 @@ impl State {
     }
 
     pub(super) fn note_applied(&mut self, index: Index) -> Result<(), Fatal> {
-        if index > self.handed {
-            return Err(Fatal::new(format!("index {index} was applied, but only {} handed over", self.handed)));
+        if index > self.delivered {
+            return Err(Fatal::bug(format!(
+                "index {index} was applied, but apply has received entries only up to {}",
+                self.delivered
+            )));
         }
         self.applied = self.applied.max(index);
         Ok(())
@@ -478,41 +492,41 @@ impl State {
 
     fn apply_committed(&mut self) {
         let settled = self.applied.min(self.watermark.durable());
-        while let Some(&(last, bytes)) = self.handed_runs.front()
+        while let Some(&(last, bytes)) = self.delivered_runs.front()
             && last <= settled
         {
-            self.handed_bytes -= bytes;
-            self.handed_runs.pop_front();
+            self.delivered_bytes -= bytes;
+            self.delivered_runs.pop_front();
         }
-        let room = self.options.apply_bytes_max.saturating_sub(self.handed_bytes);
-        if self.handed >= self.commit || room == 0 {
-            sometimes_if(self.handed < self.commit, Situation::ApplyHeldBack);
+        let room = self.options.apply_bytes_max.saturating_sub(self.delivered_bytes);
+        if self.delivered >= self.commit || room == 0 {
+            sometimes_if(self.delivered < self.commit, Situation::ApplyHeldBack);
             return;
         }
-        match self.log.read(self.handed.next(), self.commit, room) {
-            Lookup::Cached(runs) => self.hand_over(runs),
+        match self.log.read(self.delivered.next(), self.commit, room) {
+            Lookup::Cached(runs) => self.deliver_for_apply(runs),
             // Fetch only when there is room for many entries. Otherwise a replay would fetch them one by one.
             Lookup::Stored(last) if room >= self.options.apply_bytes_max / 2 => {
                 sometimes(Situation::FetchedToApply);
-                self.fetch(self.handed.next(), last, room);
+                self.fetch(self.delivered.next(), last, room);
             }
             Lookup::Stored(_) => {}
         }
     }
 
-    fn hand_over(&mut self, runs: Vec<Run>) {
+    fn deliver_for_apply(&mut self, runs: Vec<Run>) {
         for run in &runs {
-            self.handed = run.last();
-            self.handed_bytes += run.encoded_len();
-            self.handed_runs.push_back((run.last(), run.encoded_len()));
+            self.delivered = run.last();
+            self.delivered_bytes += run.encoded_len();
+            self.delivered_runs.push_back((run.last(), run.encoded_len()));
         }
         if !runs.is_empty() {
-            sometimes_if(self.handed > self.watermark.durable(), Situation::AppliedBeforeDurable);
+            sometimes_if(self.delivered > self.watermark.durable(), Situation::AppliedBeforeDurable);
             self.outbox.push_back(Output::Apply(runs));
         }
     }
 
-    // Entries that nobody needs.
+    // Log compaction and snapshots.
 
     /// Forgets the entries up to `baseline`, which a snapshot of this node covers.
     pub(super) fn forget(&mut self, baseline: &Baseline) -> bool {
@@ -538,10 +552,10 @@ impl State {
         self.queued.clear();
         self.begins_after = Some(Box::new(baseline.clone()));
         self.commit = last.index;
-        self.handed = last.index;
+        self.delivered = last.index;
         self.applied = last.index;
-        self.handed_runs.clear();
-        self.handed_bytes = 0;
+        self.delivered_runs.clear();
+        self.delivered_bytes = 0;
         let Acknowledgement { round, is_due, .. } = self.acknowledgement;
         self.acknowledgement = Acknowledgement { round, is_due, ..Acknowledgement::default() };
         true
@@ -553,7 +567,7 @@ impl State {
     pub(super) fn fetch(&mut self, first: Index, last: Index, bytes_max: usize) {
         // The failure may pass, but an immediate retry would keep the disk busy and fill the log with errors.
         let has_just_failed =
-            self.unreadable.is_some_and(|(_, at)| first <= self.handed && self.now - at < FETCH_AGAIN_AFTER);
+            self.unreadable.is_some_and(|(_, at)| first <= self.delivered && self.now - at < FETCH_AGAIN_AFTER);
         if !has_just_failed && self.fetches.len() < FETCHES_MAX && self.fetches.iter().all(|fetch| fetch.first != first)
         {
             self.fetches.push(PendingFetch { first, truncations: self.log.truncations() });
@@ -569,7 +583,7 @@ impl State {
     /// the runs, or an empty list if they are no longer in the log.
     pub(super) fn fetched(&mut self, first: Index, runs: Vec<Run>) -> Result<Vec<Run>, Fatal> {
         let Some(at) = self.fetches.iter().position(|fetch| fetch.first == first) else {
-            self.drop_part(DropReason::Unexpected);
+            self.count_drop(DropReason::Unexpected);
             return Ok(Vec::new());
         };
         let is_current = self.fetches.remove(at).truncations == self.log.truncations();
@@ -582,19 +596,20 @@ impl State {
             });
         if !is_ours {
             // The state machines have these entries already, so a snapshot can take their place (rule 60).
-            if is_current && runs.is_empty() && first <= self.handed && !mutant!(OldDamageFatal) {
+            if is_current && runs.is_empty() && first <= self.delivered && !mutant!(OldDamageFatal) {
                 sometimes(Situation::OldEntriesUnreadable);
-                self.unreadable = Some((self.unreadable().unwrap_or(self.handed), self.now));
+                self.unreadable = Some((self.unreadable().unwrap_or(self.delivered), self.now));
             } else if is_current {
                 return Err(Fatal::new(format!(
-                    "storage could not read back the entries from {first}, it gave {runs:?}"
+                    "the log entries from {first} on cannot be read from storage, which returned {runs:?}. Check the \
+                     disk, and restart this node"
                 )));
             }
             return Ok(Vec::new());
         }
-        if self.handed.next() == first || mutant!(FetchedAppliedAnywhere) {
+        if self.delivered.next() == first || mutant!(FetchedAppliedAnywhere) {
             let committed = runs.iter().filter_map(|run| run.slice(run.first(), self.commit)).collect();
-            self.hand_over(committed);
+            self.deliver_for_apply(committed);
         }
         Ok(runs)
     }
@@ -622,7 +637,7 @@ impl State {
         self.outbox.push_back(Output::ReadFailed { id });
     }
 
-    pub(super) fn drop_part(&mut self, reason: DropReason) {
+    pub(super) fn count_drop(&mut self, reason: DropReason) {
         *self.drops.get_or_default(reason) += 1;
     }
 
@@ -672,6 +687,7 @@ impl State {
         !self.outbox.is_empty()
     }
 
+    /// Takes the next output if it sends the same entries to another peer. The caller then encodes them only once.
     pub(super) fn pop_copy(&mut self, message: &Message) -> Option<NodeId> {
         let (Message::AppendEntries(sent), Output::Send { to, message: Message::AppendEntries(next) }) =
             (message, self.outbox.front()?)
@@ -696,22 +712,24 @@ impl State {
 
     pub(super) fn check(&self) -> Result<(), Fatal> {
         let last = self.log.last();
-        let broken = if self.log.base().index > self.applied || self.applied > self.handed || self.handed > self.commit
-        {
-            "applied, handed over and committed are out of order"
-        } else if self.commit > last.index {
-            "more is committed than the log holds"
-        } else if self.watermark.claimed() > last.index {
-            "a write claims entries that are gone"
-        } else if last.term > self.term() {
-            "the log is ahead of the term"
-        } else if self.acknowledgement.proved > last.index || self.acknowledgement.sent > self.acknowledgement.proved {
-            "an acknowledgement covers what was not proved"
-        } else if self.handed_bytes != self.handed_runs.iter().map(|(_, bytes)| bytes).sum::<usize>() {
-            "the bytes handed over are miscounted"
-        } else {
-            return self.log.check();
-        };
-        Err(Fatal::new(broken))
+        let broken =
+            if self.log.base().index > self.applied || self.applied > self.delivered || self.delivered > self.commit {
+                "the applied index, the last index sent to apply, and the commit index are out of order"
+            } else if self.commit > last.index {
+                "more is committed than the log holds"
+            } else if self.watermark.claimed() > last.index {
+                "a pending write covers entries that were removed from the log"
+            } else if last.term > self.term() {
+                "the last log entry has a higher term than this node"
+            } else if self.acknowledgement.matching > last.index
+                || self.acknowledgement.sent > self.acknowledgement.matching
+            {
+                "an acknowledgement covers entries that are not known to match the leader's log"
+            } else if self.delivered_bytes != self.delivered_runs.iter().map(|(_, bytes)| bytes).sum::<usize>() {
+                "the count of bytes sent to apply is wrong"
+            } else {
+                return self.log.check();
+            };
+        Err(Fatal::bug(broken))
     }
 }

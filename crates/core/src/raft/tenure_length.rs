@@ -1,5 +1,8 @@
-//! How long the tenure of a leader outlasts an answered round (rule 27). The length grows with the round trips.
-//! Successors learn it from the log, so a greater length counts only once its entry is committed.
+//! The length of a leader's *tenure*: how long it may run the application's leader tasks after it has sent a heartbeat
+//! that a quorum acknowledged (rule 27).
+//!
+//! The length grows with the round trips. The next leader must wait until the old tenure is over, and learns its length
+//! from the log. So a greater length applies only once its entry is committed.
 
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ impl TenureLength {
 
     /// Returns a greater length if one is needed. The leader must state it in the entry at `next`.
     pub(super) fn announce(&mut self, needed: Duration, next: Index) -> Option<Duration> {
-        // The eighth keeps jitter from filling the log.
+        // Ignore growth of up to one eighth. Otherwise jitter would fill the log with such entries.
         if self.announced.is_some() || needed <= self.in_force + self.in_force / 8 {
             return None;
         }

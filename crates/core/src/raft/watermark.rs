@@ -1,4 +1,7 @@
 //! Tracks the last durable index of the log. A write may complete after its entries were removed from the log.
+//!
+//! For example, a follower writes entries 3 to 5, and a new leader replaces entry 4 before the fsync ends. The old
+//! write then makes only entry 3 durable. Acknowledging 5 would let the leader commit entries that this disk lacks.
 
 use std::collections::VecDeque;
 
@@ -14,13 +17,13 @@ pub(super) struct Watermark {
     written: WriteSeq,
     issued: WriteSeq,
     /// The write with which the log has begun anew after a snapshot.
-    begun: WriteSeq,
-    pending: VecDeque<Pending>,
+    snapshot_seq: WriteSeq,
+    pending: VecDeque<PendingWrite>,
 }
 
 /// A write that is not durable yet. `end` is its last index, lowered when entries are removed from the log.
 #[derive(Debug)]
-struct Pending {
+struct PendingWrite {
     seq: WriteSeq,
     end: Option<Index>,
 }
@@ -28,17 +31,23 @@ struct Pending {
 impl Watermark {
     /// Recovery ends with a sync, so the whole recovered log is durable.
     pub(super) fn new(durable: Index) -> Self {
-        Watermark { durable, written: WriteSeq(0), issued: WriteSeq(0), begun: WriteSeq(0), pending: VecDeque::new() }
+        Watermark {
+            durable,
+            written: WriteSeq(0),
+            issued: WriteSeq(0),
+            snapshot_seq: WriteSeq(0),
+            pending: VecDeque::new(),
+        }
     }
 
     pub(super) fn durable(&self) -> Index {
         self.durable
     }
 
-    /// A snapshot counts only once the log names it. Before that, a start would skip a damaged one, and go on with the
-    /// shorter log.
+    /// The index that this node may acknowledge. An installed snapshot counts only once the log durably records it.
+    /// Before that, a restart would skip the snapshot if it is damaged, and so lose acknowledged entries.
     pub(super) fn safe_to_acknowledge(&self) -> Index {
-        if self.written >= self.begun { self.durable } else { Index(0) }
+        if self.written >= self.snapshot_seq { self.durable } else { Index(0) }
     }
 
     pub(super) fn written(&self) -> WriteSeq {
@@ -48,7 +57,7 @@ impl Watermark {
     /// Numbers the next write. `end` is the last index of its entries, if it has any.
     pub(super) fn issue(&mut self, end: Option<Index>) -> WriteSeq {
         self.issued = self.issued.next();
-        self.pending.push_back(Pending { seq: self.issued, end });
+        self.pending.push_back(PendingWrite { seq: self.issued, end });
         self.issued
     }
 
@@ -65,12 +74,15 @@ impl Watermark {
     pub(super) fn begin_after(&mut self, index: Index) {
         self.truncate(index);
         self.durable = index;
-        self.begun = self.issued.next();
+        self.snapshot_seq = self.issued.next();
     }
 
     pub(super) fn complete(&mut self, seq: WriteSeq) -> Result<(), Fatal> {
         if seq > self.issued {
-            return Err(Fatal::new(format!("write {seq} was acknowledged, but only {} were asked for", self.issued)));
+            return Err(Fatal::bug(format!(
+                "the storage acknowledged write {seq}, but only {} were requested",
+                self.issued
+            )));
         }
         while let Some(pending) = self.pending.front()
             && pending.seq <= seq

@@ -32,7 +32,8 @@
 //!    latest updates.
 //! 2. If neither the direct ping nor the indirect pings get an ack, `swim/suspicion.rs` marks the member as a suspect.
 //! 3. The suspect refutes the suspicion, or is declared dead. `swim/member.rs` decides between conflicting opinions.
-//! 4. `node/node.rs` passes the result on: addresses to the links, a hint to Raft, and an event to the application.
+//! 4. `node/peer_events.rs` passes the result on: addresses to the links, a hint to Raft, and an event to the
+//!    application.
 //!
 //! # Which opinion wins
 //!

@@ -1,4 +1,7 @@
 //! Holds back the first commands of a state machine while they would stop nodes that lack it (rule 57).
+//!
+//! A node stops applying the log at the first command for a state machine that it has not attached. Nodes attach theirs
+//! at slightly different times. So the first commands wait up to 2 s for the other nodes, and are refused after that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::{Instant, MachineId, NodeId};
 
 /// Nodes that start together attach their state machines at about the same time.
 const OTHERS_ATTACH_WITHIN: Duration = Duration::from_secs(2);
-/// A batch counts with this size beside its commands.
+/// The overhead of a batch, so that empty commands count toward the memory limit, too.
 const BATCH_BYTES: usize = 256;
 
 #[derive(Default)]

@@ -1,6 +1,9 @@
-//! The two ends of a forward: a node sends it to the leader, and the leader appends it or refuses it.
+//! Sends and receives *forwards*: the messages that take log entries from any node to the leader.
+//!
+//! The leader appends a forward or refuses it, and responds at once. A node that leads takes the same path for its own
+//! commands, without the network.
 
-use super::received::{Known, ReceivedForwards};
+use super::received::{ForwardLookup, ReceivedForwards};
 use crate::context::Context;
 use crate::group::state::State;
 use crate::io::Lane;
@@ -43,15 +46,15 @@ pub(crate) fn on_forward(
     let number = forward.number;
     let kind = forward.run.kind();
     let outcome = match received.look_up(sender.id, sender.nonce, &forward) {
-        Known::Expired => return cx.count_drop("an expired forward"),
-        Known::Yes(outcome) => {
+        ForwardLookup::Expired => return cx.count_drop("an expired forward"),
+        ForwardLookup::Answered(outcome) => {
             sometimes(Situation::ForwardTakenOnce);
             outcome
         }
-        Known::No if !is_allowed(state, sender, &forward.run) => {
+        ForwardLookup::New if !is_allowed(state, sender, &forward.run) => {
             return cx.count_drop("a forward that its sender may not make");
         }
-        Known::No => {
+        ForwardLookup::New => {
             let outcome = propose(cx.now(), state, forward.run.detached());
             sometimes_if(outcome != ForwardOutcome::Appended, Situation::ForwardRefused);
             received.note(sender.id, number, outcome);
@@ -62,6 +65,7 @@ pub(crate) fn on_forward(
     cx.send(sender.id, Lane::Control, &PeerMessage::ForwardResponse(response));
 }
 
+/// A peer may forward commands, and entries about its own session and build.
 fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &Run) -> bool {
     match run.kind() {
         RunKind::Command => true,
@@ -90,7 +94,8 @@ fn propose(now: Instant, state: &mut State, mut run: Run) -> ForwardOutcome {
     if header.kind == RunKind::Machine
         && let Some(stand_in) = MachineEntry::decode(&run.payload()).ok().and_then(|it| state.builds.replacement(&it))
     {
-        // An odd node repeats its announcement forever. One stand-in is enough (rule 57).
+        // The leader replaces the announcement of an incompatible build by a stand-in (`incompatible_nodes.rs`). That
+        // node then repeats its announcement forever, and must not fill the log with stand-ins.
         if state.builds.before(&stand_in) == stand_in.readable.as_ref() {
             return ForwardOutcome::Overloaded;
         }

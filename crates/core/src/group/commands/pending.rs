@@ -1,6 +1,7 @@
 //! The commands of this process that have no outcome yet, in batches with consecutive numbers.
 //!
-//! A batch usually stays whole from its submit to its outcomes. It is split only if its commands fare differently.
+//! A batch usually stays whole from its submit to its outcomes. It is split only if its commands get their outcomes at
+//! different times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -171,7 +172,7 @@ impl Pending {
         }
     }
 
-    /// Passes the batch that [`Pending::peek_unsent`] has returned. Its commands end before `end`.
+    /// Moves past the batch that [`Pending::peek_unsent`] has returned. Its commands end before `end`.
     pub(super) fn pass_unsent(&mut self, end: u64) {
         if self.unsent.pop_first().is_none() {
             self.fresh = end;

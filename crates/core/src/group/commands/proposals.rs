@@ -1,13 +1,34 @@
-//! The commands of this node's application, from submit to outcome.
+//! The commands of this node's application, from submit to outcome: retries with deduplication (thesis 6.3).
 //!
-//! Every command keeps its number in the session of this process, so it may be sent several times and is applied at
-//! most once. This node learns the outcome when its own state machine host applies the command.
+//! Each process has a *session* in the log, and each command has a number in that session. The replicas apply a number
+//! at most once, so a retry is safe. A *forward* is the message that takes commands to the leader. Its response only
+//! says whether the leader has appended them. The *outcome* comes from this node's own state machine host, when it
+//! applies the command. So a command gets its outcome even if the leader fails right after the commit.
 //!
-//! This node sends commands to the leader in messages called forwards. A forward without an answer may be lost, so it
-//! is repeated under the same number, and the leader appends it at most once. The next leader gets a copy of a sent
-//! command only after this node has applied an entry of the new term. All committed commands of earlier terms come
-//! before that entry. So if the command still has no outcome, its earlier copies can never be committed. The log
-//! therefore holds each command once, even if a disk or a state machine is slow.
+//! # States of a command
+//!
+//! ```text
+//! submit ─► unnumbered ──► unsent ──► sent ──► applied here: the caller gets the outcome
+//!           (no session)     ▲         │ │
+//!                            └─────────┘ └─► timeout: `Unknown`, and *kept* for a resubmit
+//!                the leader has refused it,
+//!                or its term is over
+//! ```
+//!
+//! An unnumbered or unsent command that times out is `NotCommitted`, because no leader has a copy that can be applied.
+//!
+//! # Invariants
+//!
+//! * **`NotCommitted` is certain.** The caller may then submit the command anew, so a wrong answer would apply it
+//!   twice. In any doubt, the outcome is `Unknown`.
+//! * **At most one forward can bring a command into the log.** A forward without a response is repeated under the same
+//!   number, and the leader appends it once. Otherwise retries would pile up in the log behind a slow disk.
+//! * **The next leader gets a sent command only after this node has applied an entry of the new term.** All committed
+//!   commands of earlier terms come before that entry. So if the command still has no outcome, its earlier copies can
+//!   never be committed.
+//! * **The numbers in flight span at most [`WINDOW`],** because the replicas remember no more than that.
+//! * **Memory is limited** by `pending_bytes_max`. Kept commands give way to new ones, so a long outage does not make
+//!   the node refuse commands afterwards.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -28,7 +49,7 @@ use crate::{Block, CommandId, GroupId, Index, Instant, Run, RunHeader, RunKind, 
 const WINDOW: u64 = 65_536;
 /// After a refusal, this node sends no commands for this time.
 const PAUSE: Duration = Duration::from_millis(30);
-/// The application can ask for an unknown outcome within this time, unless new commands need the room.
+/// The application can resubmit a command with an unknown outcome within this time, unless new commands need the room.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
@@ -39,7 +60,9 @@ pub(crate) struct Proposals {
     /// Batches that wait for a session, and how many commands they have. They have no numbers yet.
     unnumbered: VecDeque<Batch>,
     unnumbered_count: u64,
+    /// The numbered commands that are unsent, sent or kept.
     pending: Pending,
+    /// The bytes in `unnumbered` and `pending`.
     pending_bytes: usize,
     /// The part of `pending_bytes` for commands without a waiting request.
     kept_bytes: usize,
@@ -47,8 +70,10 @@ pub(crate) struct Proposals {
     kept: BTreeSet<(Instant, u64)>,
     forwards: SentForwards,
     /// The term of the last entry that this node has applied.
-    settled: Term,
+    applied_term: Term,
+    /// The outcomes that the group has not taken yet.
     answers: VecDeque<(Origin, Vec<Outcome>)>,
+    /// When the deadlines were last checked.
     checked_at: Instant,
     /// Nothing is sent before this time, because a leader that has just refused would refuse again.
     paused_until: Instant,
@@ -68,7 +93,7 @@ impl Proposals {
             kept_bytes: 0,
             kept: BTreeSet::new(),
             forwards: SentForwards::new(first_forward),
-            settled: Term(0),
+            applied_term: Term(0),
             answers: VecDeque::new(),
             checked_at: Instant::ZERO,
             paused_until: Instant::ZERO,
@@ -84,6 +109,7 @@ impl Proposals {
         self.session.is_none() && !self.unnumbered.is_empty()
     }
 
+    /// Whether no caller waits for an outcome. Kept commands do not count.
     pub(crate) fn is_idle(&self) -> bool {
         self.unnumbered.is_empty() && self.pending.iter().all(|(_, batch)| batch.origin.is_none())
     }
@@ -102,6 +128,7 @@ impl Proposals {
         {
             return self.refuse(origin, &commands, Refused::TooLarge { bytes, bytes_max });
         }
+        // One old kept command would hold the start of the window, and so block all new commands.
         while !self.fits_window(count)
             && self.pending.get(self.pending.lowest()).is_some_and(|old| old.origin.is_none())
         {
@@ -142,6 +169,7 @@ impl Proposals {
         }
     }
 
+    /// Lets a new request wait for a kept command. The command has its old number, so it is still applied at most once.
     pub(crate) fn resubmit(&mut self, now: Instant, origin: Origin, id: CommandId) {
         if self.session != Some(id.session) || self.pending.containing(id.number).is_none() {
             return self.answers.push_back((origin, vec![Outcome::Forgotten { id }]));
@@ -166,6 +194,7 @@ impl Proposals {
 
     /// Starts a new session. The caller has already passed on all earlier outcomes.
     pub(crate) fn opened(&mut self, session: SessionId) {
+        // Later sessions have higher ids, so this one is known already or outdated.
         if self.session.is_some_and(|open| open >= session) {
             return;
         }
@@ -221,7 +250,7 @@ impl Proposals {
         }
         while self.has_room()
             && !self.forwards.is_far_ahead()
-            && let Some(numbers) = self.next_together(Sent { term, forward: self.forwards.upcoming() })
+            && let Some(numbers) = self.take_next_forward(Sent { term, forward: self.forwards.upcoming() })
             && let Some(run) = self.make_run(session, term, self.pending.range(numbers.clone()))
         {
             runs.push((self.forwards.send(now, term, numbers, run.payload_bytes()), run));
@@ -229,13 +258,14 @@ impl Proposals {
         runs
     }
 
+    /// Whether another forward may be sent. The limit keeps the queue of a slow link short.
     fn has_room(&self) -> bool {
         self.forwards.bytes() < self.options.forwarded_bytes_max
     }
 
     /// Marks the next unsent batch as `sent`, and with it the small ones that follow. Returns their numbers. A batch
     /// never goes into two forwards, so its commands keep their order.
-    fn next_together(&mut self, sent: Sent) -> Option<RangeInclusive<u64>> {
+    fn take_next_forward(&mut self, sent: Sent) -> Option<RangeInclusive<u64>> {
         let mut together: Option<(RangeInclusive<u64>, CommandKind, usize)> = None;
         while let Some((first, batch)) = self.pending.peek_unsent() {
             let end = first + batch.commands.count();
@@ -258,7 +288,8 @@ impl Proposals {
         together.map(|(numbers, ..)| numbers)
     }
 
-    /// The batches must be of one kind. One alone becomes the run without a copy.
+    /// Builds the run (consecutive log entries) for a forward. The batches must be of one kind. A single one is not
+    /// copied.
     fn make_run<'a>(
         &self,
         session: SessionId,
@@ -279,6 +310,7 @@ impl Proposals {
         Some(Run::join(header, &[first, second].into_iter().chain(parts).collect::<Vec<_>>()))
     }
 
+    /// The leader may forget its responses to the forwards below this number.
     pub(crate) fn answered_below(&self) -> u64 {
         self.forwards.lowest()
     }
@@ -287,6 +319,8 @@ impl Proposals {
         self.forwards.next_number()
     }
 
+    /// Handles the leader's response to a forward.
+    ///
     /// A refusal proves that the leader has appended no copy of the forward, and never will. But for a repeated
     /// forward, `NotLeading` proves nothing: the node may have appended an earlier copy before it restarted. In that
     /// case, the commands wait for the next term.
@@ -309,18 +343,19 @@ impl Proposals {
         }
     }
 
-    /// A refusal of the previous leader is no reason to let the next one wait.
+    /// Ends the pause after a refusal, because the leader has changed.
     pub(crate) fn resume(&mut self) {
         self.paused_until = Instant::ZERO;
     }
 
+    /// The connection to the leader is lost, so all unanswered forwards must be sent again.
     pub(crate) fn link_lost(&mut self) {
         let lost = self.forwards.lose_all();
-        self.break_up(lost);
+        self.renumber_for_mutants(lost);
     }
 
     /// For mutants only: moves the commands of lost forwards into new forwards.
-    fn break_up(&mut self, lost: Vec<u64>) {
+    fn renumber_for_mutants(&mut self, lost: Vec<u64>) {
         let numbers_anew = mutant!(RetryUnderNewNumber);
         if !(numbers_anew || mutant!(ForwardNumberedAnew)) {
             return;
@@ -335,11 +370,11 @@ impl Proposals {
 
     /// This node has applied an entry of `term`, so it knows all outcomes of earlier terms. The copies at earlier
     /// leaders can no longer be applied, so commands without an outcome go to the current leader.
-    pub(crate) fn settle(&mut self, term: Term) {
-        if term <= self.settled {
+    pub(crate) fn on_term_applied(&mut self, term: Term) {
+        if term <= self.applied_term {
             return;
         }
-        self.settled = term;
+        self.applied_term = term;
         for first in
             self.pending.select(|batch| batch.done.is_none() && batch.sent.is_some_and(|sent| sent.term < term))
         {
@@ -373,6 +408,7 @@ impl Proposals {
                 continue;
             }
             let end = first + batch.commands.count();
+            // Usually the outcomes of a whole batch follow each other. The batch is split only if they do not.
             let in_a_row = (number + 1..end).zip(outcomes.as_slice()).take_while(|(next, (later, _, outcome))| {
                 *later == CommandId { number: *next, ..id } && *outcome != CommandOutcome::UnknownSession
             });
@@ -419,6 +455,7 @@ impl Proposals {
         }
     }
 
+    /// Ends a batch with the outcome `Unknown`.
     fn give_up(&mut self, first: u64) {
         self.resolve(first, |id| Outcome::Unknown { id });
     }
@@ -460,7 +497,7 @@ impl Proposals {
         let pending = &self.pending;
         self.forwards.forget_done(|numbers| pending.range(numbers).all(|(_, batch)| batch.done.is_some()));
         let lost = self.forwards.lose_silent(now);
-        self.break_up(lost);
+        self.renumber_for_mutants(lost);
         while self.kept.first().is_some_and(|(until, _)| *until <= now)
             && let Some((_, number)) = self.kept.pop_first()
         {
@@ -481,6 +518,7 @@ impl Proposals {
         let Some(Batch { commands, sent, .. }) = self.pending.get(first) else { return };
         let commands = commands.clone();
         let sent = *sent;
+        // Only a command that no leader can apply is certainly not committed.
         if sent.is_none() || mutant!(TimeOutIsNotCommitted) {
             sometimes(Situation::NeverSent);
             return self.resolve(first, |_| Outcome::NotCommitted(Refused::NoLeader));
@@ -510,6 +548,7 @@ impl Proposals {
         Some(if is_paused { self.paused_until.min(next) } else { next })
     }
 
+    /// Ends all commands. Unsent ones are certainly not committed, and sent ones are `Unknown`.
     pub(crate) fn shut_down(&mut self, reason: &Refused) {
         while !self.unnumbered.is_empty() {
             self.refuse_unnumbered(reason.clone());
@@ -533,7 +572,7 @@ fn outcome_of(id: CommandId, index: Index, outcome: CommandOutcome) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use super::super::received::{Known, ReceivedForwards, UNANSWERED_MAX};
+    use super::super::received::{ForwardLookup, ReceivedForwards, UNANSWERED_MAX};
     use super::*;
     use crate::io::RequestId;
     use crate::peers::message::Forward;
@@ -610,7 +649,7 @@ mod tests {
         proposals.submit(at(0), app(21), batch(5));
         proposals.runs_for(at(0), LEADER);
         proposals.on_outcomes(applied(&[1, 2]));
-        proposals.settle(SUCCESSOR);
+        proposals.on_term_applied(SUCCESSOR);
         let runs = proposals.runs_for(at(1), SUCCESSOR);
         assert_eq!(numbers(&runs), [vec![3, 4, 5]]);
         assert!(runs[0].1.entries().map(|entry| entry.payload[0]).eq(3..=5));
@@ -766,13 +805,13 @@ mod tests {
         proposals.submit(at(10), app(4), command(4, 1));
         assert_eq!(numbers(&proposals.runs_for(at(10), SUCCESSOR)), [vec![4]], "the leader has changed");
         proposals.applied(id(1), Index(9), CommandOutcome::Applied(Reply::new()));
-        proposals.settle(LEADER);
+        proposals.on_term_applied(LEADER);
         assert!(proposals.runs_for(at(20), SUCCESSOR).is_empty());
-        proposals.settle(SUCCESSOR);
+        proposals.on_term_applied(SUCCESSOR);
         assert_eq!(numbers(&proposals.runs_for(at(20), SUCCESSOR)), [vec![2, 3]]);
         assert_eq!(outcomes(&mut proposals).len(), 1);
         // The term of the second copies is over, and no later leader got a copy. So the commands were not committed.
-        proposals.settle(Term(5));
+        proposals.on_term_applied(Term(5));
         proposals.handle_timeout(at(5_000));
         let not_committed = Outcome::NotCommitted(Refused::NoLeader);
         assert_eq!(outcomes(&mut proposals), [(2, not_committed.clone()), (3, not_committed)]);
@@ -990,11 +1029,11 @@ mod tests {
                 let answered_below = proposals.answered_below().min(number);
                 let forward = Forward { run: run.clone(), number, answered_below };
                 let known = leader.look_up(NodeId(2), Nonce(1), &forward);
-                if known == Known::No {
+                if known == ForwardLookup::New {
                     leader.note(NodeId(2), number, ForwardOutcome::Appended);
                     taken.extend(run.entries().filter_map(|entry| entry.command.map(|command| command.number)));
                 }
-                if known != Known::Expired {
+                if known != ForwardLookup::Expired {
                     proposals.answered(now, number, ForwardOutcome::Appended);
                 }
             }

@@ -32,9 +32,9 @@ struct Answers {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Known {
-    No,
-    Yes(ForwardOutcome),
+pub(super) enum ForwardLookup {
+    New,
+    Answered(ForwardOutcome),
     /// The forward is so old that its sender no longer waits for an answer. It may have been appended.
     Expired,
 }
@@ -42,7 +42,7 @@ pub(super) enum Known {
 impl ReceivedForwards {
     /// `nonce` identifies the process of the peer. Forwards of an earlier process may arrive late, or an attacker may
     /// repeat them. Such forwards do not remove the answers to the current process.
-    pub(super) fn look_up(&mut self, from: NodeId, nonce: Nonce, forward: &Forward) -> Known {
+    pub(super) fn look_up(&mut self, from: NodeId, nonce: Nonce, forward: &Forward) -> ForwardLookup {
         let processes = self.peers.get_or_default(from);
         let answers = match processes.iter().position(|answers| answers.nonce == nonce) {
             Some(at) => processes.remove(at),
@@ -55,13 +55,13 @@ impl ReceivedForwards {
         processes.push(answers);
         let answers = &mut processes[last];
         if forward.number < answers.below {
-            return Known::Expired;
+            return ForwardLookup::Expired;
         }
         if forward.answered_below > answers.below {
             answers.below = forward.answered_below.min(forward.number);
             answers.outcomes = answers.outcomes.split_off(&answers.below);
         }
-        answers.outcomes.get(&forward.number).map_or(Known::No, |outcome| Known::Yes(*outcome))
+        answers.outcomes.get(&forward.number).map_or(ForwardLookup::New, |outcome| ForwardLookup::Answered(*outcome))
     }
 
     /// Notes the answer to a forward that was just looked up.
@@ -93,7 +93,7 @@ mod tests {
 
     const PEER: NodeId = NodeId(2);
 
-    fn look_up(forwards: &mut ReceivedForwards, nonce: u64, number: u64, answered_below: u64) -> Known {
+    fn look_up(forwards: &mut ReceivedForwards, nonce: u64, number: u64, answered_below: u64) -> ForwardLookup {
         let run = Run::single(RunHeader::unplaced(GroupId::DEFAULT, RunKind::Session, Term(1)), Bytes::new());
         forwards.look_up(PEER, Nonce(nonce), &Forward { run, number, answered_below })
     }
@@ -101,37 +101,37 @@ mod tests {
     #[test]
     fn a_forward_that_comes_again_gets_the_answer_that_it_had() {
         let mut forwards = ReceivedForwards::default();
-        assert_eq!(look_up(&mut forwards, 1, 7, 7), Known::No);
+        assert_eq!(look_up(&mut forwards, 1, 7, 7), ForwardLookup::New);
         forwards.note(PEER, 7, ForwardOutcome::Appended);
-        assert_eq!(look_up(&mut forwards, 1, 9, 7), Known::No);
+        assert_eq!(look_up(&mut forwards, 1, 9, 7), ForwardLookup::New);
         forwards.note(PEER, 9, ForwardOutcome::Overloaded);
-        assert_eq!(look_up(&mut forwards, 1, 7, 7), Known::Yes(ForwardOutcome::Appended));
-        assert_eq!(look_up(&mut forwards, 1, 9, 7), Known::Yes(ForwardOutcome::Overloaded));
+        assert_eq!(look_up(&mut forwards, 1, 7, 7), ForwardLookup::Answered(ForwardOutcome::Appended));
+        assert_eq!(look_up(&mut forwards, 1, 9, 7), ForwardLookup::Answered(ForwardOutcome::Overloaded));
         // A forward that was overtaken by a later one is still new.
-        assert_eq!(look_up(&mut forwards, 1, 8, 7), Known::No);
+        assert_eq!(look_up(&mut forwards, 1, 8, 7), ForwardLookup::New);
         // The sender has the answer to 7.
-        assert_eq!(look_up(&mut forwards, 1, 10, 8), Known::No);
-        assert_eq!(look_up(&mut forwards, 1, 7, 7), Known::Expired);
-        assert_eq!(look_up(&mut forwards, 2, 7, 7), Known::No, "another process");
+        assert_eq!(look_up(&mut forwards, 1, 10, 8), ForwardLookup::New);
+        assert_eq!(look_up(&mut forwards, 1, 7, 7), ForwardLookup::Expired);
+        assert_eq!(look_up(&mut forwards, 2, 7, 7), ForwardLookup::New, "another process");
     }
 
     #[test]
     fn a_late_forward_of_an_earlier_process_does_not_erase_the_answers() {
         let mut forwards = ReceivedForwards::default();
-        assert_eq!(look_up(&mut forwards, 2, 7, 7), Known::No);
+        assert_eq!(look_up(&mut forwards, 2, 7, 7), ForwardLookup::New);
         forwards.note(PEER, 7, ForwardOutcome::Appended);
-        assert_eq!(look_up(&mut forwards, 1, 3, 3), Known::No);
-        assert_eq!(look_up(&mut forwards, 2, 7, 7), Known::Yes(ForwardOutcome::Appended));
+        assert_eq!(look_up(&mut forwards, 1, 3, 3), ForwardLookup::New);
+        assert_eq!(look_up(&mut forwards, 2, 7, 7), ForwardLookup::Answered(ForwardOutcome::Appended));
     }
 
     #[test]
     fn a_forgotten_forward_is_never_appended() {
         let mut forwards = ReceivedForwards::default();
         for number in 1..=UNANSWERED_MAX as u64 + 10 {
-            assert_eq!(look_up(&mut forwards, 1, number, 1), Known::No);
+            assert_eq!(look_up(&mut forwards, 1, number, 1), ForwardLookup::New);
             forwards.note(PEER, number, ForwardOutcome::Appended);
         }
-        assert_eq!(look_up(&mut forwards, 1, 10, 1), Known::Expired);
-        assert_eq!(look_up(&mut forwards, 1, 11, 1), Known::Yes(ForwardOutcome::Appended));
+        assert_eq!(look_up(&mut forwards, 1, 10, 1), ForwardLookup::Expired);
+        assert_eq!(look_up(&mut forwards, 1, 11, 1), ForwardLookup::Answered(ForwardOutcome::Appended));
     }
 }

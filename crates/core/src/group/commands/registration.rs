@@ -1,4 +1,8 @@
-//! The entries that a process needs in the log before its commands: which commands its build can read, and its session.
+//! Writes the log entries that a process needs before it can submit commands, and repeats them until they are applied.
+//!
+//! * An *announcement* says, for one state machine, which commands this build can read. The replicas reject a command
+//!   that some node cannot read, which makes rolling upgrades safe.
+//! * A *session* lets the replicas detect retried commands of this process (thesis 6.3).
 
 use std::time::Duration;
 
@@ -17,21 +21,21 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct Registration {
-    session: Option<Asked>,
+    session: Option<SentEntry>,
     /// The entries about this build that the log still lacks.
-    unannounced: Vec<(MachineEntry, Option<Asked>)>,
+    unannounced: Vec<(MachineEntry, Option<SentEntry>)>,
 }
 
 /// An entry that was sent to the present leader.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct SentEntry {
     at: Instant,
     forward: u64,
     /// The entry is in the leader's log.
     is_appended: bool,
 }
 
-impl Asked {
+impl SentEntry {
     /// When to ask again. An appended entry has no effect if this node is not in the configuration at that index.
     fn next(self) -> Instant {
         self.at + if self.is_appended { APPLIED_WITHIN } else { ASK_AGAIN }
@@ -74,7 +78,7 @@ impl Registration {
         state: &State,
         proposals: &mut Proposals,
     ) -> Option<(u64, RunKind, Bytes)> {
-        let is_due = |asked: &Option<Asked>| asked.is_none_or(|asked| asked.next() <= cx.now());
+        let is_due = |asked: &Option<SentEntry>| asked.is_none_or(|asked| asked.next() <= cx.now());
         let (asked, kind, payload) = if self.wants_session(proposals) && is_due(&self.session) {
             let entry = SessionEntry::Open { node: cx.id(), generation: cx.identity().generation };
             (&mut self.session, RunKind::Session, entry.encode())
@@ -86,7 +90,7 @@ impl Registration {
             (asked, RunKind::Machine, MachineEntry { format, ..entry.clone() }.encode())
         };
         let forward = proposals.next_forward();
-        *asked = Some(Asked { at: cx.now(), forward, is_appended: false });
+        *asked = Some(SentEntry { at: cx.now(), forward, is_appended: false });
         Some((forward, kind, payload))
     }
 
@@ -96,9 +100,9 @@ impl Registration {
         if self.session.is_none() && self.unannounced.is_empty() {
             return None;
         }
-        let session = self.session.filter(|_| self.wants_session(proposals)).map(Asked::next);
-        let due = |(entry, asked): &(MachineEntry, Option<Asked>)| {
-            self.announces_from(entry, state).map(|from| asked.map_or(from, Asked::next))
+        let session = self.session.filter(|_| self.wants_session(proposals)).map(SentEntry::next);
+        let due = |(entry, asked): &(MachineEntry, Option<SentEntry>)| {
+            self.announces_from(entry, state).map(|from| asked.map_or(from, SentEntry::next))
         };
         self.unannounced.iter().filter_map(due).chain(session).min().filter(|_| state.reachable_leader(cx).is_some())
     }
@@ -120,7 +124,7 @@ impl Registration {
         Some(if entry.readable.is_some() { caught_up } else { caught_up + REGISTERS_WITHIN })
     }
 
-    fn all_asked(&mut self) -> impl Iterator<Item = &mut Option<Asked>> {
+    fn all_asked(&mut self) -> impl Iterator<Item = &mut Option<SentEntry>> {
         self.unannounced.iter_mut().map(|(_, asked)| asked).chain([&mut self.session])
     }
 }

@@ -1,4 +1,6 @@
-//! Forwards without an answer. A forward is a message with commands for the leader.
+//! Tracks the unanswered *forwards*, the messages with commands for the leader, and decides when one counts as lost.
+//!
+//! A lost forward is sent again under the same number, so that the leader can recognise the copy (`received.rs`).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -130,13 +132,13 @@ impl SentForwards {
     pub(super) fn lose_silent(&mut self, now: Instant) -> Vec<u64> {
         let read_until = self.read_until;
         let answered_at = self.answered_at;
-        let patience = LOST_AFTER * (1 << self.silences.min(2));
+        let timeout = LOST_AFTER * (1 << self.silences.min(2));
         let mut is_silent = false;
         let lost = self.lose(|forwarded| {
             if forwarded.last_sent < read_until {
                 return now.since(forwarded.last_sent) >= LOST_AFTER;
             }
-            let is_lost = now.since(forwarded.last_sent.max(answered_at)) >= patience;
+            let is_lost = now.since(forwarded.last_sent.max(answered_at)) >= timeout;
             is_silent |= is_lost;
             is_lost
         });

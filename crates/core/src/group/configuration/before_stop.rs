@@ -1,13 +1,13 @@
-//! A graceful stop never costs the majority while a learner could take a vote (rule 30).
+//! Promotes learners before voters shut down, so that a graceful stop does not cost the majority (rule 30).
 //!
 //! A node cannot know whether it will return: a platform sends the same signal for a restart and for a replacement. So
-//! the first voter that stops keeps its vote, and a plain restart moves nothing. The next one would end the majority,
-//! so learners then take the votes of both. If these two come back and are better voters, `rebalance` returns them.
+//! the first of three voters that stops stays a voter, and a plain restart changes nothing. The next stop would end the
+//! majority, so learners then replace both. If these two come back and are better voters, `rebalance` promotes them.
 //!
-//! The leader decides, because many nodes may stop at the same moment, and each would count on the others. Learners
-//! ask, too. Otherwise the leader could give a vote to one that is just ending.
+//! The leader decides, because many nodes may stop at the same moment, and each would count on the others. A stopping
+//! learner tells the leader, too. Otherwise the leader could promote it just as it shuts down.
 
-use super::requests::never;
+use super::requests::permanent_refusal;
 use super::view::View;
 use crate::NodeId;
 use crate::context::Context;
@@ -43,8 +43,11 @@ pub(crate) fn change_before_stop(cx: &Context, state: &State) -> Option<Change> 
 
 /// If this node leaves no majority behind, names the nodes that the next start needs. The votes may have moved during
 /// the stops, so the operator cannot know them. In a cluster of voters alone, any majority will do.
-pub(crate) fn needs_of_next_start(cx: &Context, state: &State) -> Option<String> {
-    let configuration = state.raft.as_ref().filter(|_| !cx.is_in_memory())?.configuration();
+pub(crate) fn next_start_warning(cx: &Context, state: &State) -> Option<String> {
+    if cx.is_in_memory() {
+        return None;
+    }
+    let configuration = state.raft.as_ref()?.configuration();
     let bootstrap = cx.bootstrap()?;
     let links = cx.links().echoes.health();
     let stays = |id: NodeId| {
@@ -74,8 +77,8 @@ pub(crate) fn needs_of_next_start(cx: &Context, state: &State) -> Option<String>
 }
 
 impl View<'_> {
-    /// The configuration that keeps a majority without `node`. With `None`, the node must wait, and after a refusal it
-    /// stops.
+    /// The configuration that keeps a majority without `node`. With `None`, the node must wait, and a refusal tells it
+    /// to go ahead and stop.
     pub(super) fn do_without(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
         let stays = |id| id != node && self.stays(id);
         let commits = |id| stays(id) && self.works(id) || mutant!(StoppedVotersCounted) && id != node;
@@ -84,7 +87,7 @@ impl View<'_> {
             return Ok(None);
         }
         if !configuration.is_voter(node) || configuration.is_quorum(commits) || configuration.voters_wanted() == 0 {
-            return Err(never(format!("the cluster does not need {}", self.name(node))));
+            return Err(permanent_refusal(format!("the cluster does not need {}", self.name(node))));
         }
         if self.has_new_leader && configuration.is_quorum(stays) {
             // The voters have had no time yet to store the first entry of this term.
@@ -92,8 +95,8 @@ impl View<'_> {
         }
         match self.with_voters(&self.best_voters_without(|id| !stays(id)), |_| false) {
             Ok(next) if next.is_quorum(commits) => Ok(Some(next)),
-            _ if self.heirs().any(|(_, heir)| !heir.is_caught_up) => Ok(None),
-            _ => Err(never(format!("no other node can take the place of {}", self.name(node)))),
+            _ if self.promotable_learners().any(|(_, learner)| !learner.is_caught_up) => Ok(None),
+            _ => Err(permanent_refusal(format!("no other node can take the place of {}", self.name(node)))),
         }
     }
 }

@@ -1,19 +1,19 @@
-//! The one rule that says who votes (rule 61).
+//! Ranks the nodes, to decide which of them should be voters (rule 61).
 //!
 //! Every path that moves a vote asks [`best_voters`]: replacing a lost voter, filling a missing vote, shrinking,
-//! removing, stopping, and returning to the best set. A path only states each node's [`Claim`], that is, whose vote is
-//! in question. For example, a voter that has been silent for 5 s keeps its vote, and one that has been silent for
-//! `replace_after` yields it. Nodes that are not eligible are no contenders at all.
+//! removing, stopping, and returning to the best set. A path only states each node's [`VoteClaim`], that is, whose vote
+//! is in question. For example, a voter that has been silent for 5 s keeps its vote, and one that has been silent for
+//! `replace_after` yields it. Nodes that cannot vote are not ranked at all.
 //!
 //! Among nodes with the same claim, the rule prefers, in this order:
 //!
 //! 1. **The operator's choice.** The operator may know something that the nodes do not.
-//! 2. **A lasting disk.** A platform can take away all passing disks at once, and the majority with them.
+//! 2. **A persistent disk.** A platform can take away all ephemeral disks at once, and the majority with them.
 //! 3. **The zone with the fewest voters so far,** so that the loss of one zone leaves a majority.
 //! 4. **Today's voters, and among them the leader.** So nothing moves between equal nodes.
 //! 5. **A node that is not drained** or otherwise reluctant to lead. The name breaks the last ties.
 //!
-//! The first three depend on settings alone. Health comes after today's voters, so passing trouble moves no vote.
+//! The first three depend on settings alone. Health comes after today's voters, so a temporary fault changes no voter.
 //!
 //! dqlite's role management also ranks its nodes, by being online, by failure domain and by a weight, and its leader
 //! adjusts the roles all the time. We have the operator's choice in place of weights. And we keep the vote of an absent
@@ -27,7 +27,7 @@ use crate::mutants::mutant;
 
 /// How firmly a node holds a vote, or asks for one. The best claim comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Claim {
+pub(super) enum VoteClaim {
     /// The node votes, whatever the preferences say.
     Keeps,
     /// The preferences decide.
@@ -41,11 +41,11 @@ pub(super) enum Claim {
 pub(super) struct Contender<'a> {
     pub(super) id: NodeId,
     pub(super) name: &'a str,
-    pub(super) claim: Claim,
+    pub(super) claim: VoteClaim,
     pub(super) is_chosen: bool,
-    pub(super) has_lasting_disk: bool,
+    pub(super) has_persistent_disk: bool,
     pub(super) zone: Option<&'a str>,
-    /// A voter has this name. A node that has come back without its data thus stands for its former self.
+    /// A voter has this name. A node that has come back without its data thus counts as the voter that it was.
     pub(super) votes_today: bool,
     pub(super) leads: bool,
     pub(super) is_reluctant: bool,
@@ -58,7 +58,7 @@ pub(super) fn best_voters(contenders: &[Contender<'_>], count: usize) -> Vec<Nod
     loop {
         let others = contenders.iter().filter(|other| voters.iter().all(|voter| voter.name != other.name));
         match others.min_by_key(|other| other.rank(&voters)) {
-            Some(next) if voters.len() < count || next.claim == Claim::Keeps => voters.push(next),
+            Some(next) if voters.len() < count || next.claim == VoteClaim::Keeps => voters.push(next),
             _ => return voters.iter().map(|voter| voter.id).collect(),
         }
     }
@@ -74,7 +74,7 @@ impl<'a> Contender<'a> {
             None if self.votes_today => 0,
             None => usize::MAX,
         };
-        let by_settings = (!self.is_chosen, !self.has_lasting_disk, voters_in_zone);
+        let by_settings = (!self.is_chosen, !self.has_persistent_disk, voters_in_zone);
         (self.claim, by_settings, !self.votes_today, !self.leads, self.is_reluctant, self.name)
     }
 }
@@ -90,16 +90,16 @@ mod tests {
             .map(|(word, id)| {
                 let (name, traits) = word.split_once(':').unwrap_or((word, ""));
                 let claim = match (traits.contains('k'), traits.contains('y')) {
-                    (true, _) => Claim::Keeps,
-                    (_, true) => Claim::Yields(Liveness::Here),
-                    _ => Claim::Competes,
+                    (true, _) => VoteClaim::Keeps,
+                    (_, true) => VoteClaim::Yields(Liveness::Responsive),
+                    _ => VoteClaim::Competes,
                 };
                 Contender {
                     id: NodeId(id),
                     name,
                     claim,
                     is_chosen: traits.contains('c'),
-                    has_lasting_disk: !traits.contains('p'),
+                    has_persistent_disk: !traits.contains('p'),
                     zone: Some(&name[..1]).filter(|zone| *zone != "x"),
                     votes_today: traits.contains('v'),
                     leads: traits.contains('l'),

@@ -1,4 +1,5 @@
-//! Changes of the configuration: those that a node asks for, and those that the leader makes by itself.
+//! Membership changes, that is, changes of the Raft configuration (the voters and learners): those that a node asks
+//! for, and those that the leader makes by itself.
 //!
 //! A request names the result that it wants, so it may be repeated. It is fulfilled when the log of the asking node
 //! says so. The leader decides each change as a pure function of its `view` of the nodes, and one rule says who votes.
@@ -21,6 +22,6 @@ mod survey;
 mod tests;
 mod view;
 
-pub(super) use before_stop::{change_before_stop, needs_of_next_start};
+pub(super) use before_stop::{change_before_stop, next_start_warning};
 pub(super) use changes::Changes;
 pub(crate) use changes::Departure;

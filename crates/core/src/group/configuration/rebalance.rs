@@ -1,12 +1,14 @@
-//! Returns the votes to the best voters, after stops and failures have moved them (rule 61).
+//! Swaps voters for better learners, after stops and failures have left a worse set of voters (rule 61).
 //!
-//! Nothing forces these changes, so they must do no harm. The leader swaps one vote at a time, and only while the heir
-//! and all running voters are steady. Each swap improves the set, so the votes never go round in a circle.
+//! For example, a failover has put two voters into one zone, and the node in the third zone has come back. `choice.rs`
+//! says which set is best. Nothing forces these changes, so they must do no harm. The leader swaps one voter at a time,
+//! and only while the learner and all running voters are stable (`probation.rs`). Each swap improves the set, so the
+//! swaps come to an end.
 
-use super::choice::Claim;
+use super::choice::VoteClaim;
 use super::probation::PROBATION;
 use super::reconcile::Step;
-use super::view::{Liveness, Steadiness, View};
+use super::view::{Liveness, Stability, View};
 use crate::NodeId;
 use crate::mutants::mutant;
 use crate::raft::Fitness;
@@ -18,40 +20,44 @@ impl View<'_> {
         }
         let count = self.voters().count();
         let is_voter = |id: NodeId| self.configuration.is_voter(id);
-        let among_voters_and = |is_heir: &dyn Fn(NodeId) -> bool| {
+        let among_voters_and = |is_promotable: &dyn Fn(NodeId) -> bool| {
             self.best_voters(count, |id| match is_voter(id) {
-                true if self.is_away(id) => Some(Claim::Keeps),
-                is_voter => (is_voter || is_heir(id)).then_some(Claim::Competes),
+                true if self.is_away(id) => Some(VoteClaim::Keeps),
+                is_voter => (is_voter || is_promotable(id)).then_some(VoteClaim::Competes),
             })
         };
-        // An heir on probation counts, too. Otherwise a lesser one would get the vote for a few seconds.
+        // A promotable learner on probation counts, too. Otherwise a lesser one would get the vote for a few seconds.
         let best = among_voters_and(&|id| {
-            self.is_heir(id) && self.steadiness(id) > Steadiness::Unsteady && self.fitness(id) > Fitness::Unfit
+            self.is_promotable(id) && self.stability(id) > Stability::Unstable && self.fitness(id) > Fitness::Unfit
         });
-        let is_ready = |id: NodeId| self.steadiness(id) == Steadiness::Steady && self.works(id);
-        let heirs = best.iter().copied().filter(|id| !is_voter(*id));
-        let Some(heir) = heirs.min_by_key(|id| !is_ready(*id)) else { return Step::Nothing };
-        let next = among_voters_and(&|id| id == heir);
-        if !next.contains(&heir) {
+        let is_ready = |id: NodeId| self.stability(id) == Stability::Stable && self.works(id);
+        let promotable_learners = best.iter().copied().filter(|id| !is_voter(*id));
+        let Some(learner) = promotable_learners.min_by_key(|id| !is_ready(*id)) else { return Step::Nothing };
+        let next = among_voters_and(&|id| id == learner);
+        if !next.contains(&learner) {
             return Step::Nothing;
         }
 
-        let text = format!("{} takes the vote of {}", self.name(heir), self.voters_except(&next));
+        let text = format!("{} takes the vote of {}", self.name(learner), self.voters_except(&next));
         // The leader's own probation is the pause between two swaps. A transfer need not wait for it.
         let are_others_ready = next.iter().all(|id| *id == self.own || self.is_away(*id) || is_ready(*id));
-        let are_voters_steady =
-            self.voters().all(|it| self.is_away(it.id) || self.steadiness(it.id) == Steadiness::Steady);
-        match self.successor_among(&best).filter(|_| !next.contains(&self.own)) {
+        let are_voters_stable =
+            self.voters().all(|it| self.is_away(it.id) || self.stability(it.id) == Stability::Stable);
+        // A leader that would lose its own vote transfers the leadership first.
+        let successor = if next.contains(&self.own) { None } else { self.successor_among(&best) };
+        match successor {
             Some(successor) if are_others_ready => self.hand_over(successor, &text),
-            None if are_others_ready && are_voters_steady => self.change(self.with_voters(&next, |_| false), text),
+            None if are_others_ready && are_voters_stable => self.change(self.with_voters(&next, |_| false), text),
             _ => Step::Wait(format!("{text} once the nodes have been stable for a while")),
         }
     }
 
-    /// Older releases state neither a zone nor the kind of their disk, so any swap beside them would be a guess.
+    /// Older releases state neither a zone nor the kind of their disk, so any swap would be a guess while one of them
+    /// runs.
     fn may_rebalance(&self) -> bool {
-        let mut running = self.configuration.nodes().iter().filter(|node| self.liveness(node.id) == Liveness::Here);
-        let is_calm = |id| self.is_away(id) || self.stays(id) && self.steadiness(id) > Steadiness::Unsteady;
+        let mut running =
+            self.configuration.nodes().iter().filter(|node| self.liveness(node.id) == Liveness::Responsive);
+        let is_calm = |id| self.is_away(id) || self.stays(id) && self.stability(id) > Stability::Unstable;
         self.configuration.voters_wanted() > 0
             && self.configuration.learners().next().is_some()
             && self.is_committed
@@ -65,7 +71,7 @@ impl View<'_> {
         self.liveness(id) >= Liveness::SilentFor(PROBATION)
     }
 
-    fn steadiness(&self, id: NodeId) -> Steadiness {
-        self.known.get(&id).map_or(Steadiness::Unsteady, |known| known.steadiness)
+    fn stability(&self, id: NodeId) -> Stability {
+        self.known.get(&id).map_or(Stability::Unstable, |known| known.stability)
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! A voter counts as gone only if neither Raft nor the list of members hears of it. Voters that are gone never reduce
 //! the number of voters: they stay until another node can take their place.
+//!
+//! A *namesake* is a new node with the name of a configured one, usually the same host after it has lost its data. It
+//! replaces that voter after 10 s, while other learners must wait for `replace_after`.
 
 use std::time::Duration;
 
-use super::choice::Claim;
-use super::view::{Known, Liveness, View};
+use super::choice::VoteClaim;
+use super::view::{Liveness, NodeFacts, View};
 use crate::NodeId;
 use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, Fitness, NODES_MAX, Standing};
 use crate::sorted::VecMap;
@@ -36,8 +39,15 @@ impl Step {
 impl View<'_> {
     /// The first step that is possible, or else the first one that must wait.
     pub(super) fn plan(&self) -> Step {
-        let steps =
-            [Self::rename, Self::let_in, Self::drop_learners, Self::shrink, Self::replace, Self::grow, Self::rebalance];
+        let steps = [
+            Self::rename,
+            Self::admit_learners,
+            Self::drop_learners,
+            Self::shrink,
+            Self::replace,
+            Self::grow,
+            Self::rebalance,
+        ];
         let mut waits = None;
         for step in steps {
             match step(self) {
@@ -49,8 +59,8 @@ impl View<'_> {
         waits.map_or(Step::Nothing, Step::Wait)
     }
 
-    /// A store may run under a new name, for example in a recreated container. Operators know the node by that name,
-    /// and the old one must become free.
+    /// A node may restart with its data under a new name, for example in a recreated container. Operators know the node
+    /// by that name, and the old one must become free.
     fn rename(&self) -> Step {
         let nodes = self.configuration.nodes();
         let running = nodes.iter().filter_map(|node| Some((node.id, self.known.get(&node.id)?.name.as_str())));
@@ -74,9 +84,10 @@ impl View<'_> {
     }
 
     /// New nodes become learners.
-    fn let_in(&self) -> Step {
-        let is_new =
-            |(id, known): &(&NodeId, &Known)| !self.configuration.contains(**id) && known.liveness == Liveness::Here;
+    fn admit_learners(&self) -> Step {
+        let is_new = |(id, known): &(&NodeId, &NodeFacts)| {
+            !self.configuration.contains(**id) && known.liveness == Liveness::Responsive
+        };
         let mut waits = Step::Nothing;
         for (&id, known) in self.known.iter().filter(is_new) {
             let is_namesake =
@@ -97,7 +108,7 @@ impl View<'_> {
             let durability = known.durability;
             let node = ConfiguredNode { id, name, durability, standing: Standing::Learner };
             if let Ok(next) = self.configuration.edited(|nodes| nodes.push(node)) {
-                // Without a majority, the new node would only get data that a recovery makes void.
+                // Without a majority, the new node would only get data that `slimcluster recover` would discard.
                 return self.change(Ok(next), format!("{} joins as a learner", known.name));
             }
         }
@@ -110,7 +121,9 @@ impl View<'_> {
         };
         let Some(gone) = self.configuration.nodes().iter().find(is_gone) else { return Step::Nothing };
         match self.configuration.edited(|nodes| nodes.retain(|node| node.id != gone.id)) {
-            Ok(next) => Step::Change(next, format!("{} is gone, and had no vote", gone.name)),
+            Ok(next) => {
+                Step::Change(next, format!("the learner {} is gone, and is removed from the cluster", gone.name))
+            }
             Err(_) => Step::Nothing,
         }
     }
@@ -122,12 +135,17 @@ impl View<'_> {
             return Step::Nothing;
         }
         let voters = self.best_voters(wanted, |id| {
-            let claim =
-                if self.stays(id) && self.works(id) { Claim::Competes } else { Claim::Yields(self.liveness(id)) };
+            let claim = if self.stays(id) && self.works(id) {
+                VoteClaim::Competes
+            } else {
+                VoteClaim::Yields(self.liveness(id))
+            };
             self.configuration.is_voter(id).then_some(claim)
         });
         let text = format!("{wanted} voters are enough: {} gives up its vote", self.voters_except(&voters));
-        match self.successor_among(&voters).filter(|_| !voters.contains(&self.own)) {
+        // A leader that would lose its own vote transfers the leadership first.
+        let successor = if voters.contains(&self.own) { None } else { self.successor_among(&voters) };
+        match successor {
             Some(successor) => self.hand_over(successor, &text),
             None => self.change(self.with_voters(&voters, |_| false), text),
         }
@@ -137,21 +155,29 @@ impl View<'_> {
     fn replace(&self) -> Step {
         let longest_gone = self.voters().filter(|voter| !self.is_present(voter.id));
         let longest_gone = longest_gone.min_by_key(|voter| std::cmp::Reverse(self.liveness(voter.id)));
-        let Some(gone) = longest_gone.filter(|_| self.configuration.voters_wanted() > 0) else { return Step::Nothing };
-        let is_due = |voter: NodeId, heir: &Known| self.liveness(voter) >= Liveness::SilentFor(self.wait(voter, heir));
-        let is_succession = |voter: NodeId, heir: NodeId| {
-            let is_namesake = |known: &Known| known.name == self.name(voter) && is_due(voter, known);
-            self.is_heir(heir) && self.works(heir) && self.known.get(&heir).is_some_and(is_namesake)
+        let Some(gone) = longest_gone else { return Step::Nothing };
+        if self.configuration.voters_wanted() == 0 {
+            // The operator has fixed the voters.
+            return Step::Nothing;
+        }
+        let is_due = |voter: NodeId, learner: &NodeFacts| {
+            self.liveness(voter) >= Liveness::SilentFor(self.replacement_delay(voter, learner))
+        };
+        let is_same_name_replacement = |voter: NodeId, learner: NodeId| {
+            let is_namesake = |known: &NodeFacts| known.name == self.name(voter) && is_due(voter, known);
+            self.is_promotable(learner) && self.works(learner) && self.known.get(&learner).is_some_and(is_namesake)
         };
         let voters = self.best_voters(self.voters().count(), |id| match self.usual_claim(id)? {
-            Claim::Keeps
+            VoteClaim::Keeps
                 if self.liveness(id) >= Liveness::SilentFor(self.replace_after)
-                    || self.configuration.learners().any(|heir| is_succession(id, heir)) =>
+                    || self.configuration.learners().any(|learner| is_same_name_replacement(id, learner)) =>
             {
-                Some(Claim::Yields(self.liveness(id)))
+                Some(VoteClaim::Yields(self.liveness(id)))
             }
-            // A namesake inherits the vote, so no other heir gets it before `replace_after`.
-            Claim::Competes if self.voters().any(|voter| is_succession(voter.id, id)) => Some(Claim::Keeps),
+            // A namesake inherits the vote, so no other learner gets it before `replace_after`.
+            VoteClaim::Competes if self.voters().any(|voter| is_same_name_replacement(voter.id, id)) => {
+                Some(VoteClaim::Keeps)
+            }
             claim => Some(claim),
         });
         if voters.iter().any(|id| !self.configuration.is_voter(*id)) {
@@ -160,25 +186,31 @@ impl View<'_> {
         }
         let name = &gone.name;
         let next = self.best_voters(self.voters().count(), |id| match self.configuration.is_voter(id) {
-            true => (id != gone.id).then_some(Claim::Keeps),
-            false => self.is_heir(id).then_some(Claim::Competes),
+            true => (id != gone.id).then_some(VoteClaim::Keeps),
+            false => self.is_promotable(id).then_some(VoteClaim::Competes),
         });
-        let heirs = self.heirs().filter(|(id, heir)| next.contains(id) || heir.name == *name);
-        Step::Wait(match heirs.map(|(_, heir)| heir).min_by_key(|heir| self.wait(gone.id, heir)) {
-            None => format!("{name} does not answer: start another node, which will take its place"),
-            Some(heir) if is_due(gone.id, heir) => {
-                format!("{} takes the place of {name} once it has caught up", heir.name)
-            }
-            Some(heir) => {
-                let seconds = self.wait(gone.id, heir).as_secs();
-                format!("{} takes the place of {name} if that does not answer for {seconds} s", heir.name)
-            }
-        })
+        let promotable_learners =
+            self.promotable_learners().filter(|(id, learner)| next.contains(id) || learner.name == *name);
+        Step::Wait(
+            match promotable_learners
+                .map(|(_, learner)| learner)
+                .min_by_key(|learner| self.replacement_delay(gone.id, learner))
+            {
+                None => format!("{name} does not answer: start another node, which will take its place"),
+                Some(learner) if is_due(gone.id, learner) => {
+                    format!("{} takes the place of {name} once it has caught up", learner.name)
+                }
+                Some(learner) => {
+                    let seconds = self.replacement_delay(gone.id, learner).as_secs();
+                    format!("{} takes the place of {name} if {name} does not answer for {seconds} s", learner.name)
+                }
+            },
+        )
     }
 
-    /// How long the voter must be gone before this heir takes its place.
-    fn wait(&self, voter: NodeId, heir: &Known) -> Duration {
-        if heir.name == self.name(voter) { NAMESAKE_AFTER.min(self.replace_after) } else { self.replace_after }
+    /// How long the voter must be gone before this learner takes its place.
+    fn replacement_delay(&self, voter: NodeId, learner: &NodeFacts) -> Duration {
+        if learner.name == self.name(voter) { NAMESAKE_AFTER.min(self.replace_after) } else { self.replace_after }
     }
 
     /// Gives missing votes to learners.
@@ -191,7 +223,7 @@ impl View<'_> {
         let voters = self.best_voters(wanted, |id| self.usual_claim(id));
         if voters.len() > today {
             self.change(self.with_voters(&voters, |_| false), "learners that have caught up become voters".to_owned())
-        } else if self.heirs().next().is_some() {
+        } else if self.promotable_learners().next().is_some() {
             Step::Wait(format!("{today} of {wanted} voters: another node becomes one when it has caught up"))
         } else {
             Step::Wait(format!("{today} of {wanted} voters: start another node"))

@@ -1,8 +1,9 @@
-//! No vote moves on old news: the leader first asks all nodes, and counts only those that answer (rule 61).
+//! Checks which nodes are reachable right before the voters change (rule 61). In this *roll call*, the leader sends a
+//! heartbeat to all nodes, and counts only those that answer.
 //!
-//! A node that has lost power still counts as in contact for an election timeout, and a resting learner for longer. A
-//! configuration that needs such a node commits nothing, and cannot be taken back. So each decision about votes waits
-//! for a round of heartbeats that begins after its cause, as a linearizable read does. That usually takes a round trip.
+//! A node that has lost power still counts as in contact for an election timeout, and an idle learner for longer. A
+//! configuration that needs such a node commits nothing, and cannot be taken back. So each decision about voters waits
+//! for a heartbeat round that begins after its cause, as a linearizable read does. That usually takes one round trip.
 
 use crate::context::Context;
 use crate::mutants::mutant;
@@ -16,8 +17,12 @@ const OPEN_MAX: usize = 2 * NODES_MAX;
 /// The decision that waits for the answers.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
+    /// The change that the leader plans by itself.
     Plan,
-    Request { from: NodeId, change: Change },
+    Request {
+        from: NodeId,
+        change: Change,
+    },
 }
 
 #[derive(Debug)]
@@ -58,7 +63,7 @@ impl RollCalls {
 }
 
 impl RollCall {
-    /// Nodes that are known to be away get no time.
+    /// Whether an answer is still expected. The roll call does not wait for nodes that are known to be unreachable.
     fn awaits_answer(&self, cx: &Context, raft: &Raft) -> bool {
         mutant!(RollCallIgnored => return false);
         let linked = raft.configuration().nodes().iter().filter(|node| cx.reaches(node.id));

@@ -1,6 +1,9 @@
-//! Collects what Raft, the members and bootstrap say about each node, for the decisions of the leader.
+//! Builds the [`View`], from which the leader decides on the voters and learners.
+//!
+//! Three sources describe each node. Raft knows whether it answers and keeps up. Gossip (SWIM) knows whether other
+//! members still hear it. Its greeting, which the bootstrap keeps, has its name, its zone, and whether it may vote.
 
-use super::view::{Intent, Known, Liveness, View};
+use super::view::{Intent, Liveness, NodeFacts, View};
 use crate::NodeId;
 use crate::context::{Activity, Context};
 use crate::group::state::State;
@@ -10,7 +13,8 @@ use crate::raft::Role;
 use crate::sorted::VecMap;
 
 /// `None` if this node does not lead, or if a change is under way. `is_giving_vote` is true while this node waits for
-/// another one to take its vote. After a roll call, `round` is its round.
+/// another one to take its vote. With a `round`, a node counts as working only if it has answered that heartbeat round
+/// (`roll_call.rs`).
 pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, round: Option<u64>) -> Option<View<'a>> {
     let raft = state.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
     let consensus = cx.options().consensus.as_ref()?;
@@ -20,42 +24,42 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
         members.get(&id).is_some_and(is_here)
     };
-    let mut known: VecMap<NodeId, Known> = VecMap::new();
+    let mut known: VecMap<NodeId, NodeFacts> = VecMap::new();
     for node in raft.configuration().nodes() {
         let (peer, member) = (raft.peer(node.id), members.get(&node.id));
         let has_answered = peer.is_none_or(|peer| Some(peer.round) >= round) || mutant!(RollCallIgnored);
         let contact = peer.map_or(cx.now(), |peer| peer.contact);
         let liveness = match raft.timeouts().answers(cx.now(), contact) {
             _ if member.is_some_and(|member| member.state == MemberState::Left) => Liveness::Left,
-            // A learner that was only late remains an heir, for which a stop waits.
-            true if has_answered || !raft.configuration().is_voter(node.id) => Liveness::Here,
+            // A learner that was only late remains a promotable learner, and a stopping voter waits for it.
+            true if has_answered || !raft.configuration().is_voter(node.id) => Liveness::Responsive,
             false if !is_alive(node.id) => Liveness::SilentFor(cx.now().since(contact)),
             _ => Liveness::Doubtful,
         };
-        let described = Known {
+        let described = NodeFacts {
             generation: member.map(|member| member.generation),
             liveness,
             is_caught_up: has_answered && peer.is_some_and(|peer| peer.is_caught_up),
             fitness: peer.map_or(raft.fitness(), |peer| peer.fitness),
             intent: if member.is_some_and(|member| member.restarting) { Intent::Restarts } else { Intent::Stays },
-            ..Known::new(node.name.clone(), node.durability)
+            ..NodeFacts::new(node.name.clone(), node.durability)
         };
         known.insert(node.id, described);
     }
-    // The operator will stop an odd node, so no majority may need it (rule 57). But in memory, a voter that stops needs
-    // any heir. And if this node has halted, no new one can announce its build.
-    let may_be_odd = |id| state.builds.cannot_follow(id) || state.builds.is_unannounced(id);
-    let is_odd = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now()) && may_be_odd(id);
+    // The operator will stop a node with an incompatible build, so no majority may need it (rule 57). But in memory, a
+    // voter that stops needs any learner that can vote. And if this node has halted, no new one can announce its build.
+    let may_be_incompatible = |id| state.builds.cannot_follow(id) || state.builds.is_unannounced(id);
+    let is_incompatible = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now()) && may_be_incompatible(id);
     for (id, hello) in bootstrap.formed_with() {
         if let Some(known) = known.get_mut(&id) {
             known.name.clone_from(&hello.name);
-            known.may_vote = hello.may_vote && !is_odd(id);
+            known.may_vote = hello.may_vote && !is_incompatible(id);
             known.placement.clone_from(&hello.placement);
             if hello.is_leaving && known.intent == Intent::Stays {
                 known.intent = Intent::Leaves;
             }
         } else if is_alive(id) && !hello.is_leaving {
-            known.insert(id, Known::new(hello.name.clone(), hello.durability));
+            known.insert(id, NodeFacts::new(hello.name.clone(), hello.durability));
         }
     }
     let own = cx.id();
@@ -63,10 +67,10 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         own.name.clone_from(&cx.options().name);
         own.placement = Some(cx.options().placement());
         (own.liveness, own.intent) = match (is_giving_vote, cx.options().returns) {
-            (false, true) if cx.activity() == Activity::Stops => (Liveness::Here, Intent::Restarts),
-            (false, false) if cx.activity() == Activity::Stops => (Liveness::Here, Intent::Leaves),
-            (false, _) => (Liveness::Here, Intent::Stays),
-            (true, true) => (Liveness::Here, Intent::Restarts),
+            (false, true) if cx.activity() == Activity::Stopping => (Liveness::Responsive, Intent::Restarts),
+            (false, false) if cx.activity() == Activity::Stopping => (Liveness::Responsive, Intent::Leaves),
+            (false, _) => (Liveness::Responsive, Intent::Stays),
+            (true, true) => (Liveness::Responsive, Intent::Restarts),
             (true, false) => (Liveness::Left, Intent::Leaves),
         };
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::probation::Probations;
 use super::reconcile::Step;
-use super::view::{Intent, Known, Liveness, Steadiness, View};
+use super::view::{Intent, Liveness, NodeFacts, Stability, View};
 use crate::bootstrap::Placement;
 use crate::peers::message::Change;
 use crate::raft::{Configuration, ConfiguredNode, Fitness, Standing};
@@ -13,7 +13,7 @@ use crate::sorted::VecMap;
 use crate::timeouts::Timeouts;
 use crate::{Durability, Generation, Instant, NodeId};
 
-const HERE: Liveness = Liveness::Here;
+const HERE: Liveness = Liveness::Responsive;
 
 fn silent(seconds: u64) -> Liveness {
     Liveness::SilentFor(Duration::from_secs(seconds))
@@ -22,7 +22,7 @@ fn silent(seconds: u64) -> Liveness {
 /// Describes nodes by id, name, standing (`None`: wants to join) and liveness. Node 1 leads.
 struct Case {
     configuration: Configuration,
-    known: VecMap<NodeId, Known>,
+    known: VecMap<NodeId, NodeFacts>,
 }
 
 fn case(nodes: &[(u128, &str, Option<Standing>, Liveness)]) -> Case {
@@ -34,8 +34,8 @@ fn case(nodes: &[(u128, &str, Option<Standing>, Liveness)]) -> Case {
         // A node that said goodbye still answers for a while.
         let is_caught_up = matches!(liveness, HERE | Liveness::Left);
         let placement = Some(Placement { zone: None, returns: true });
-        let (new, steadiness) = (Known::new(name.to_owned(), durability), Steadiness::Steady);
-        (NodeId(id), Known { may_vote: true, placement, liveness, is_caught_up, steadiness, ..new })
+        let (new, stability) = (NodeFacts::new(name.to_owned(), durability), Stability::Stable);
+        (NodeId(id), NodeFacts { may_vote: true, placement, liveness, is_caught_up, stability, ..new })
     });
     Case { configuration: Configuration::new(configured.collect()).unwrap(), known: known.collect() }
 }
@@ -100,7 +100,7 @@ fn a_voter_is_replaced_when_it_has_been_silent_for_long_enough() {
         let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, liveness)];
         case(&[&voters[..], &[(4, name, LEARNER, HERE)]].concat()).next()
     };
-    assert_eq!(with("d", silent(59)), "d takes the place of c if that does not answer for 60 s");
+    assert_eq!(with("d", silent(59)), "d takes the place of c if c does not answer for 60 s");
     assert_eq!(with("d", silent(60)), "1 2 4 | ");
     assert!(with("c", silent(9)).contains("for 10 s"));
     assert_eq!(with("c", silent(10)), "1 2 4 | ");
@@ -168,7 +168,7 @@ impl Case {
         }
     }
 
-    fn with(mut self, id: u128, change: impl FnOnce(&mut Known)) -> Self {
+    fn with(mut self, id: u128, change: impl FnOnce(&mut NodeFacts)) -> Self {
         change(self.known.get_mut(&NodeId(id)).unwrap());
         self
     }
@@ -192,7 +192,7 @@ fn an_operator_names_the_voters() {
 #[test]
 fn a_voter_that_restarts_gives_its_vote_to_a_learner_that_stays() {
     let nodes = [(1, "c", VOTER, HERE), (2, "a", LEARNER, HERE), (3, "b", LEARNER, HERE)];
-    let restarts = |known: &mut Known| known.intent = Intent::Restarts;
+    let restarts = |known: &mut NodeFacts| known.intent = Intent::Restarts;
     assert_eq!(case(&nodes).with(1, restarts).after(Change::Replace(NodeId(1))), "2 | 1 3");
     assert_eq!(case(&nodes).with(1, restarts).with(2, restarts).after(Change::Replace(NodeId(1))), "3 | 1 2");
 }
@@ -217,7 +217,7 @@ fn a_stop_moves_votes_only_if_the_majority_needs_it() {
         ])
     };
     let stop = |case: Case| case.after(Change::DoWithout(NodeId(2)));
-    let stops = |known: &mut Known| known.intent = Intent::Leaves;
+    let stops = |known: &mut NodeFacts| known.intent = Intent::Leaves;
     let without_learners = case(&[(1, "a", VOTER, HERE), (2, "b", VOTER, HERE)]).with(2, stops);
     assert_eq!(without_learners.after(Change::Replace(NodeId(2))), "1 | ");
     assert!(without_learners.wanted(0).after(Change::Replace(NodeId(2))).starts_with("no other node"));
@@ -279,7 +279,7 @@ fn in_zones(names: &str) -> Case {
     case
 }
 
-fn passes(known: &mut Known) {
+fn passes(known: &mut NodeFacts) {
     known.placement.iter_mut().for_each(|placement| placement.returns = false);
 }
 
@@ -293,11 +293,11 @@ impl Case {
 #[test]
 fn every_path_prefers_the_same_heir() {
     let nodes = || in_zones("a1 b1 c1 a2 b2 c2");
-    let gone = |known: &mut Known| (known.liveness, known.is_caught_up) = (silent(60), false);
+    let gone = |known: &mut NodeFacts| (known.liveness, known.is_caught_up) = (silent(60), false);
     assert_eq!(nodes().with(3, gone).next(), "1 2 6 | 4 5");
     assert_eq!(
         nodes().with(3, |c1| c1.liveness = silent(1)).next(),
-        "c2 takes the place of c1 if that does not answer for 60 s"
+        "c2 takes the place of c1 if c1 does not answer for 60 s"
     );
     assert_eq!(nodes().after(Change::Remove(NodeId(3))), "1 2 6 | 4 5");
     assert_eq!(nodes().after(Change::Replace(NodeId(3))), "1 2 6 | 4 5");
@@ -312,7 +312,7 @@ fn every_path_prefers_the_same_heir() {
 fn only_a_namesake_takes_a_vote_early() {
     let nodes = in_zones("a1 b1 c1 c1 d1").choosing("d1").with(3, |c1| c1.liveness = silent(10));
     assert_eq!(nodes.next(), "1 2 4 | 5");
-    let nodes = nodes.with(5, |d1| d1.steadiness = Steadiness::OnProbation);
+    let nodes = nodes.with(5, |d1| d1.stability = Stability::OnProbation);
     assert_eq!(nodes.with(4, |c1| c1.is_caught_up = false).next(), "c1 takes the place of c1 once it has caught up");
 }
 
@@ -335,13 +335,13 @@ fn the_votes_return_only_while_all_is_calm() {
     assert_eq!(in_zones("a2 b2 c2 a1 b1 c1").next(), "nothing");
     assert_eq!(nodes().wanted(0).next(), "nothing");
     assert_eq!(nodes().with(5, |b2| b2.placement = None).next(), "nothing", "an older release");
-    assert_eq!(nodes().with(3, |b1| b1.steadiness = Steadiness::Unsteady).next(), "nothing");
-    assert_eq!(nodes().with(4, |c1| c1.steadiness = Steadiness::Unsteady).next(), "nothing");
+    assert_eq!(nodes().with(3, |b1| b1.stability = Stability::Unstable).next(), "nothing");
+    assert_eq!(nodes().with(4, |c1| c1.stability = Stability::Unstable).next(), "nothing");
     assert_eq!(nodes().with(4, |c1| c1.fitness = Fitness::Unfit).next(), "nothing");
     let away = |seconds| in_zones("a1 a2 b1 c1").with(3, |b1| b1.liveness = silent(seconds)).next();
-    assert_eq!([away(2), away(3)], ["c1 takes the place of b1 if that does not answer for 60 s", "1 3 4 | 2"]);
+    assert_eq!([away(2), away(3)], ["c1 takes the place of b1 if b1 does not answer for 60 s", "1 3 4 | 2"]);
     for id in 1..=4 {
-        let text = nodes().with(id, |known| known.steadiness = Steadiness::OnProbation).next();
+        let text = nodes().with(id, |known| known.stability = Stability::OnProbation).next();
         assert_eq!(text, "c1 takes the vote of a2 once the nodes have been stable for a while");
     }
 }
@@ -392,7 +392,7 @@ fn an_heir_waits_longer_after_each_crash() {
             now += Duration::from_secs(1);
             let mut view = case.view();
             probations.judge(now, &Timeouts::default(), &mut view);
-            view.known.get(&NodeId(4)).unwrap().steadiness == Steadiness::Steady
+            view.known.get(&NodeId(4)).unwrap().stability == Stability::Stable
         })
     };
     let waits = [0, 0, 0, 0, 0, 0, 600].map(|pause| {

@@ -1,8 +1,11 @@
-//! The leader's knowledge of each node, and the questions that all its decisions share.
+//! The leader's view of all nodes at one moment, from which it decides on the voters and learners.
+//!
+//! `survey.rs` builds the [`View`]. This file has the queries that all decisions share, for example whether a learner
+//! is *promotable*: whether it may become a voter once it has caught up.
 
 use std::time::Duration;
 
-use super::choice::{Claim, Contender, best_voters};
+use super::choice::{Contender, VoteClaim, best_voters};
 use crate::bootstrap::Placement;
 use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, Fitness, Standing};
 use crate::sorted::VecMap;
@@ -10,11 +13,13 @@ use crate::{Durability, Generation, NodeId};
 
 pub(super) struct View<'a> {
     pub(super) configuration: &'a Configuration,
+    /// The configuration is committed, so the next change may begin.
     pub(super) is_committed: bool,
+    /// The leader was elected so recently that healthy peers may not have caught up yet.
     pub(super) has_new_leader: bool,
     /// The leader.
     pub(super) own: NodeId,
-    pub(super) known: VecMap<NodeId, Known>,
+    pub(super) known: VecMap<NodeId, NodeFacts>,
     /// Any other node may take the place of a voter that is gone for this time.
     pub(super) replace_after: Duration,
     /// The leader has lately tried to hand over, because a better node should have its vote.
@@ -23,7 +28,7 @@ pub(super) struct View<'a> {
 
 /// A node that is in the configuration or wants to join.
 #[derive(Clone, Debug)]
-pub(super) struct Known {
+pub(super) struct NodeFacts {
     pub(super) name: String,
     pub(super) durability: Durability,
     pub(super) may_vote: bool,
@@ -35,7 +40,7 @@ pub(super) struct Known {
     pub(super) is_caught_up: bool,
     pub(super) fitness: Fitness,
     pub(super) intent: Intent,
-    pub(super) steadiness: Steadiness,
+    pub(super) stability: Stability,
 }
 
 /// The statement of a node about its near future.
@@ -48,10 +53,11 @@ pub(super) enum Intent {
     Leaves,
 }
 
+/// Whether a node runs. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
     /// The node answers the leader.
-    Here,
+    Responsive,
     /// The node does not answer the leader, but other members still hear of it.
     Doubtful,
     SilentFor(Duration),
@@ -59,28 +65,28 @@ pub(super) enum Liveness {
     Left,
 }
 
-/// Whether a node has worked long enough for a change that nothing forces.
+/// Whether a node has worked long enough for an optional swap of voters (`probation.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Steadiness {
-    Unsteady,
+pub(super) enum Stability {
+    Unstable,
     OnProbation,
-    Steady,
+    Stable,
 }
 
-impl Known {
+impl NodeFacts {
     /// A node that runs, and of which the leader knows nothing else yet.
     pub(super) fn new(name: String, durability: Durability) -> Self {
-        Known {
+        NodeFacts {
             name,
             durability,
             may_vote: false,
             placement: None,
             generation: None,
-            liveness: Liveness::Here,
+            liveness: Liveness::Responsive,
             is_caught_up: false,
             fitness: Fitness::Fit,
             intent: Intent::Stays,
-            steadiness: Steadiness::Unsteady,
+            stability: Stability::Unstable,
         }
     }
 }
@@ -110,7 +116,7 @@ impl View<'_> {
 
     /// Whether the node answers, and has announced no stop.
     pub(super) fn stays(&self, id: NodeId) -> bool {
-        self.intent(id) == Intent::Stays && self.liveness(id) == Liveness::Here
+        self.intent(id) == Intent::Stays && self.liveness(id) == Liveness::Responsive
     }
 
     /// Whether the node can commit entries now.
@@ -119,15 +125,15 @@ impl View<'_> {
     }
 
     /// Whether the node is a learner that may get a vote once it has caught up.
-    pub(super) fn is_heir(&self, id: NodeId) -> bool {
+    pub(super) fn is_promotable(&self, id: NodeId) -> bool {
         let is_learner = self.configuration.get(id).is_some_and(|node| node.standing == Standing::Learner);
         let durability = self.voters().next().map(|node| node.durability);
-        let is_eligible = |known: &Known| known.may_vote && Some(known.durability) == durability;
+        let is_eligible = |known: &NodeFacts| known.may_vote && Some(known.durability) == durability;
         is_learner && self.stays(id) && self.known.get(&id).is_some_and(is_eligible)
     }
 
-    pub(super) fn heirs(&self) -> impl Iterator<Item = (NodeId, &Known)> {
-        self.known.iter().map(|(id, known)| (*id, known)).filter(|(id, _)| self.is_heir(*id))
+    pub(super) fn promotable_learners(&self) -> impl Iterator<Item = (NodeId, &NodeFacts)> {
+        self.known.iter().map(|(id, known)| (*id, known)).filter(|(id, _)| self.is_promotable(*id))
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &ConfiguredNode> {
@@ -137,17 +143,18 @@ impl View<'_> {
 
 /// Questions about sets of voters.
 impl View<'_> {
-    /// The claim of a node whose vote is not in question: a voter keeps it, and an heir competes for a free one.
-    pub(super) fn usual_claim(&self, id: NodeId) -> Option<Claim> {
+    /// The claim of a node whose vote is not in question: a voter keeps it, and a promotable learner competes for a
+    /// free one.
+    pub(super) fn usual_claim(&self, id: NodeId) -> Option<VoteClaim> {
         if self.configuration.is_voter(id) {
-            Some(Claim::Keeps)
+            Some(VoteClaim::Keeps)
         } else {
-            (self.is_heir(id) && self.works(id)).then_some(Claim::Competes)
+            (self.is_promotable(id) && self.works(id)).then_some(VoteClaim::Competes)
         }
     }
 
     /// The best `count` voters among the nodes that have a claim.
-    pub(super) fn best_voters(&self, count: usize, claim: impl Fn(NodeId) -> Option<Claim>) -> Vec<NodeId> {
+    pub(super) fn best_voters(&self, count: usize, claim: impl Fn(NodeId) -> Option<VoteClaim>) -> Vec<NodeId> {
         let contender = |id: NodeId| {
             let known = self.known.get(&id)?;
             // A learner may run under a name that is still taken.
@@ -157,7 +164,7 @@ impl View<'_> {
                 name,
                 claim: claim(id)?,
                 is_chosen: self.configuration.chosen_voters().iter().any(|chosen| chosen == name),
-                has_lasting_disk: known.placement.as_ref().is_some_and(|placement| placement.returns),
+                has_persistent_disk: known.placement.as_ref().is_some_and(|placement| placement.returns),
                 zone: known.placement.as_ref().and_then(|placement| placement.zone.as_deref()),
                 votes_today: self.voters().any(|voter| voter.name == name),
                 leads: id == self.own,
@@ -171,7 +178,7 @@ impl View<'_> {
     /// The best voters if those for which `goes` is true yield. There are as many as today.
     pub(super) fn best_voters_without(&self, goes: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
         self.best_voters(self.voters().count(), |id| match self.usual_claim(id)? {
-            Claim::Keeps if goes(id) => Some(Claim::Yields(self.liveness(id))),
+            VoteClaim::Keeps if goes(id) => Some(VoteClaim::Yields(self.liveness(id))),
             claim => Some(claim),
         })
     }
@@ -190,9 +197,9 @@ impl View<'_> {
         })
     }
 
-    /// Whether most of today's voters answer. A voter that has said goodbye still does.
+    /// Whether most of today's voters answer. A voter that has announced its stop may still do so.
     pub(super) fn has_majority(&self) -> bool {
-        self.configuration.is_quorum(|id| self.liveness(id) == Liveness::Here || self.works(id))
+        self.configuration.is_quorum(|id| self.liveness(id) == Liveness::Responsive || self.works(id))
     }
 
     pub(super) fn moves_votes(&self, next: &Configuration) -> bool {

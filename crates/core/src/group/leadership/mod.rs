@@ -1,7 +1,7 @@
 //! The leadership as the application sees it.
 //!
 //! Raft elects the leader. `tenure` decides when that leader may run the application's tasks. `transfer` gives the
-//! leadership to another node: on request, before a stop, or when `abdication` decides so. `successor` judges that
+//! leadership to another node: on request, before a stop, or when `step_down` decides so. `successor` judges that
 //! node.
 //!
 //! A leadership transfer has two steps:
@@ -10,11 +10,11 @@
 //! 2. `src/raft/leadership_transfer.rs` rejects new commands until the successor has all entries, and then resigns. The
 //!    rejected commands are sent again, to the successor.
 
-mod abdication;
+mod step_down;
 mod successor;
 mod tenure;
 mod transfer;
 
-pub(super) use abdication::Abdication;
+pub(super) use step_down::StepDownPolicy;
 pub(crate) use tenure::Tenures;
 pub(super) use transfer::{LeadershipTransfers, TransferStep};

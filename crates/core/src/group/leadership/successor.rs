@@ -1,4 +1,8 @@
-//! Judges a certain voter as the next leader. If any voter will do, Raft chooses the fittest one.
+//! Chooses or checks the target of a leadership transfer.
+//!
+//! An operator may name the successor, and a leader that is slow or has a wrong clock needs one that is better in this
+//! respect. A peer states its speed and its clock (its *pace*) in its answers to pings (`peers/echoes.rs`). If any
+//! voter will do, Raft chooses the successor instead.
 
 use crate::NodeId;
 use crate::context::Context;
@@ -35,8 +39,8 @@ pub(super) fn much_quicker(cx: &Context, raft: &Raft) -> Option<NodeId> {
     better.min_by_key(|(_, pace)| pace.as_leader()).map(|(id, _)| id)
 }
 
-/// The fittest voter that has caught up, and whose date is not outvoted. Even a slow or drained one does less harm than
-/// a wrong date. A voter of an older release states no date, so it is the last choice.
+/// The fittest voter that has caught up, and whose clock agrees with the majority. Even a slow or drained one does less
+/// harm than a wrong date. A voter of an older release states no date, so it is the last choice.
 pub(super) fn with_right_date(cx: &Context, raft: &Raft) -> Option<NodeId> {
     let ranked = raft.configuration().voters().filter_map(|id| {
         let peer = raft.peer(id)?;

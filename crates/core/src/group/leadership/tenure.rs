@@ -1,4 +1,4 @@
-//! The tenure of a leader: the time in which it may run the application's leader tasks.
+//! The *tenure* of a leader: a lease for running the application's leader tasks, which must run on one node at a time.
 //!
 //! A leader cannot know whether the others have already elected another one. The limits of its tenure make sure that at
 //! most one node has a tenure, even if their clocks run up to 20 % too fast or too slow:
@@ -24,8 +24,8 @@ use crate::{Index, Instant, Term};
 
 /// How long the tasks of a stopping leader may take to end in order.
 const TASKS_END_WITHIN: Duration = Duration::from_secs(3);
-const RAN_OUT: &str = "this node resigns, because no majority has confirmed it in time for its leader tasks. If that \
-    repeats, give the nodes more processor time, or raise the election timeout";
+const EXPIRED_WARNING: &str = "this node resigns, because no majority has confirmed it in time for its leader \
+    tasks. If that repeats, give the nodes more processor time, or raise the election timeout";
 
 #[derive(Debug, Default)]
 pub(crate) struct Tenures {
@@ -52,7 +52,7 @@ impl Tenures {
         self.has_no_tasks = self.current.is_some_and(|current| current.is_ending);
     }
 
-    /// The host could not make the tenure longer in time, so a task may have seen the end.
+    /// The extension of the tenure has reached the host too late, so a task may already have seen the end.
     pub(crate) fn lose(&mut self) {
         self.current.iter_mut().for_each(|current| current.until = Instant::ZERO);
     }
@@ -78,10 +78,12 @@ impl Tenures {
             self.ends_by = None;
             self.has_no_tasks = false;
         }
-        let Some(before) = before.filter(|_| next.is_none()) else { return };
+        // If the tenure has expired while this node still leads, it resigns. A second tenure in the same term would
+        // have the same fencing token.
+        let (Some(before), None) = (before, next) else { return };
         if state.raft.as_ref().is_some_and(|raft| raft.leadership().is_some() && raft.term() == before.term) {
             sometimes(Situation::TenureRanOut);
-            cx.warn(RAN_OUT.to_owned());
+            cx.warn(EXPIRED_WARNING.to_owned());
             state.feed(cx.now(), raft::Input::Resign { is_final: false });
         }
     }
@@ -96,7 +98,7 @@ impl Tenures {
             Some(current) if has_ended(current) || current.term != raft.term() => None,
             Some(current) => Some(Tenure { until: until.max(current.until), is_ending, ..current }),
             None => {
-                let may_begin = self.begins(raft)? <= now && now < until && !is_ending && !state.awaits_base;
+                let may_begin = self.earliest_begin(raft)? <= now && now < until && !is_ending && !state.awaits_base;
                 let token = Index(state.builds.era.base + opening.0);
                 may_begin.then_some(Tenure { term: raft.term(), token, until, is_ending: false })
             }
@@ -104,21 +106,24 @@ impl Tenures {
     }
 
     /// When this leader may begin its tenure. `None` if it does not lead, or has not applied its first entry.
-    fn begins(&self, raft: &Raft) -> Option<Instant> {
-        let (opened, before) = self.opened.filter(|_| self.is_wanted)?;
+    fn earliest_begin(&self, raft: &Raft) -> Option<Instant> {
+        if !self.is_wanted {
+            return None;
+        }
+        let (opened, before) = self.opened?;
         let Leadership { elected, .. } = raft.leadership().filter(|leadership| leadership.opening <= opened)?;
         if before.is_zero() || mutant!(TenureAtOnce) {
             return Some(elected);
         }
         let longest = before.max(raft.options().election_timeout_max);
-        // The eighth is for clocks with coarse ticks.
+        // A margin of one eighth allows for clocks with a coarse resolution.
         Some(elected + longest * 3 / 2 + longest / 8)
     }
 
     pub(crate) fn poll_timeout(&self, now: Instant, state: &State) -> Option<Instant> {
         match self.current {
             Some(current) => Some(self.ends_by.map_or(current.until, |by| by.min(current.until))),
-            None => self.begins(state.raft.as_ref()?).filter(|begins| *begins > now),
+            None => self.earliest_begin(state.raft.as_ref()?).filter(|earliest_begin| *earliest_begin > now),
         }
     }
 
@@ -133,7 +138,11 @@ impl Tenures {
         self.ended = Some(current.term);
         cx.output(Output::Tenure(None));
         // If a task does not end, the successor must wait as after a crash.
-        state.raft.iter_mut().filter(|_| self.has_no_tasks).for_each(Raft::end_tenure);
+        if self.has_no_tasks
+            && let Some(raft) = &mut state.raft
+        {
+            raft.end_tenure();
+        }
         true
     }
 

@@ -1,4 +1,8 @@
 //! Carries out a leadership transfer. The leader tasks end first. Then Raft moves the leadership.
+//!
+//! A leader's *tenure* is the time in which it may run these tasks (`tenure.rs`). If the transfer fails after the
+//! tenure has ended, the leader has itself elected for a new term, so that the tasks can start again. A *drain* is an
+//! operator's request to take this node out of service.
 
 use super::successor;
 use super::tenure::Tenures;
@@ -11,31 +15,31 @@ use crate::{NodeId, Term};
 
 #[derive(Debug, Default)]
 pub(crate) struct LeadershipTransfers {
-    attempt: Option<Attempt>,
+    attempt: Option<TransferAttempt>,
     /// These requests wait until this node does not lead.
     drains: Vec<RequestId>,
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct TransferAttempt {
     term: Term,
     /// `None`: any voter may be the successor.
-    wanted: Option<Wanted>,
-    stage: Stage,
+    requested: Option<RequestedSuccessor>,
+    stage: TransferStage,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct RequestedSuccessor {
     successor: NodeId,
     asker: NodeId,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Stage {
-    EndsTenure,
-    Transfers,
+enum TransferStage {
+    EndingTenure,
+    Transferring,
     /// The transfer has failed, and this node campaigns for the next term.
-    Campaigns,
+    Campaigning,
 }
 
 pub(crate) enum TransferStep {
@@ -66,7 +70,11 @@ impl LeadershipTransfers {
     /// Begins a transfer to any voter. Returns false if this node does not lead, or if no voter can take over.
     pub(crate) fn begin(&mut self, state: &State) -> bool {
         let Some(raft) = state.raft.as_ref().filter(|raft| raft.has_successor()) else { return false };
-        self.attempt.get_or_insert(Attempt { term: raft.term(), wanted: None, stage: Stage::EndsTenure });
+        self.attempt.get_or_insert(TransferAttempt {
+            term: raft.term(),
+            requested: None,
+            stage: TransferStage::EndingTenure,
+        });
         true
     }
 
@@ -85,31 +93,40 @@ impl LeadershipTransfers {
     }
 
     pub(super) fn begin_unchecked(&mut self, raft: &Raft, asker: NodeId, successor: NodeId) {
-        let wanted = Some(Wanted { successor, asker });
-        self.attempt.get_or_insert(Attempt { term: raft.term(), wanted, stage: Stage::EndsTenure });
+        let requested = Some(RequestedSuccessor { successor, asker });
+        self.attempt.get_or_insert(TransferAttempt {
+            term: raft.term(),
+            requested,
+            stage: TransferStage::EndingTenure,
+        });
     }
 
+    /// Takes the next step of the transfer, and answers the drains once it is over.
     pub(crate) fn step(&mut self, cx: &mut Context, state: &mut State, tenures: &mut Tenures) -> TransferStep {
         if let Some(attempt) = &mut self.attempt {
             let leadership = state.raft.as_ref().filter(|raft| raft.term() == attempt.term).and_then(Raft::leadership);
-            match (attempt.stage, leadership, attempt.wanted) {
-                (Stage::EndsTenure, Some(_), wanted) => {
+            match (attempt.stage, leadership, attempt.requested) {
+                (TransferStage::EndingTenure, Some(_), requested) => {
                     if !tenures.end(cx, state) {
                         return TransferStep::None;
                     }
-                    attempt.stage = Stage::Transfers;
+                    attempt.stage = TransferStage::Transferring;
                     state.tick(cx.now());
-                    state.feed(cx.now(), raft::Input::HandOver(wanted.map(|wanted| wanted.successor)));
+                    state.feed(cx.now(), raft::Input::HandOver(requested.map(|requested| requested.successor)));
                     return TransferStep::Taken;
                 }
-                (Stage::Transfers, Some(leadership), _) if leadership.is_handing_over => return TransferStep::None,
-                (Stage::Transfers, Some(_), Some(Wanted { successor, asker })) => {
-                    attempt.wanted = None;
+                (TransferStage::Transferring, Some(leadership), _) if leadership.is_handing_over => {
+                    return TransferStep::None;
+                }
+                (TransferStage::Transferring, Some(_), Some(RequestedSuccessor { successor, asker })) => {
+                    attempt.requested = None;
                     return TransferStep::Failed { asker, successor };
                 }
                 // The term fences the writes of leader tasks, so the next tenure needs another one.
-                (Stage::Transfers, Some(_), None) if tenures.has_ended_in(attempt.term) && !cx.is_stopping() => {
-                    attempt.stage = Stage::Campaigns;
+                (TransferStage::Transferring, Some(_), None)
+                    if tenures.has_ended_in(attempt.term) && !cx.is_stopping() =>
+                {
+                    attempt.stage = TransferStage::Campaigning;
                     self.answer_drains(cx, state);
                     state.feed(cx.now(), raft::Input::Reelect);
                     return TransferStep::Taken;

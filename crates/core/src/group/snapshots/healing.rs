@@ -1,8 +1,8 @@
-//! Heals damage in the old files of a running node (rule 60).
+//! Repairs corruption in the old log segments and snapshots of a running node (rule 60).
 //!
 //! The state in memory is a sound copy of everything that was applied. So the node saves it as a new snapshot, and
 //! frees the log before that one. It keeps its id and its vote, and needs no peer. A restart would be too late for
-//! this: it could only begin a new store, as a new member.
+//! this: the node could then only start empty, as a new member.
 //!
 //! A snapshot that exists already does not suffice, although it may cover the damaged entries. It lies on the same
 //! disk, nothing may have read it for hours, and it would be the only copy once the log is freed.
@@ -20,7 +20,7 @@ use crate::storage::LatentDamage;
 use crate::{Index, Instant};
 
 #[derive(Debug, Default)]
-pub(crate) struct Healing {
+pub(crate) struct DamageHealer {
     /// The latest result of the storage's own verification.
     pub(crate) found: Option<LatentDamage>,
     /// The latest report about damage in this process, for people.
@@ -29,9 +29,10 @@ pub(crate) struct Healing {
     pause: Duration,
 }
 
-impl Healing {
-    /// Keeps [`State::damage`] up to date, and demands snapshots until it is gone. Needs no timer, like health.
-    pub(crate) fn look(&mut self, cx: &mut Context, state: &mut State, snapshots: &mut KeptSnapshots) {
+impl DamageHealer {
+    /// Keeps [`State::damage`] up to date, and demands snapshots until it is gone. Needs no timer, because it runs with
+    /// each health check.
+    pub(crate) fn poll(&mut self, cx: &mut Context, state: &mut State, snapshots: &mut KeptSnapshots) {
         let Some(raft) = &state.raft else { return };
         // A peer may need the damaged entries before the verification has reached them.
         let unreadable = || Some(LatentDamage::new("old entries of the log cannot be read back", raft.unreadable()?));
@@ -41,6 +42,7 @@ impl Healing {
             }
             return;
         };
+        // The storage has repaired the damage by itself, so it is only reported.
         if through == Index(0) {
             self.found = None;
             self.on_damaged(cx, &reason);
@@ -63,21 +65,25 @@ impl Healing {
     }
 
     fn on_damaged(&mut self, cx: &mut Context, reason: &str) {
-        self.tell(cx, Event::Damaged, format!("{reason}. This node replaces the file from its memory"));
+        self.publish_report(cx, Event::Damaged, format!("{reason}. This node replaces the file from its memory"));
     }
 
     fn on_repaired(&mut self, cx: &mut Context, reason: &str) {
         sometimes(Situation::LatentDamageHealed);
-        self.tell(cx, Event::Repaired, format!("this node is repaired, but check its disk. The reason was: {reason}"));
+        self.publish_report(
+            cx,
+            Event::Repaired,
+            format!("this node is repaired, but check its disk. The reason was: {reason}"),
+        );
     }
 
-    fn tell(&mut self, cx: &mut Context, event: fn(String) -> Event, report: String) {
+    fn publish_report(&mut self, cx: &mut Context, event: fn(String) -> Event, report: String) {
         self.report = Some(report.as_str().into());
         cx.event(event(report));
     }
 }
 
 /// The pause between two demands doubles. A snapshot may hold up commands, on a failing disk each one may be in vain,
-/// and on a slow one the next snapshot must not keep replacing the one that waits to be kept.
+/// and on a slow one each new snapshot would replace the last one before that is stored.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(160);

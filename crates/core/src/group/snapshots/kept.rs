@@ -1,4 +1,10 @@
-//! Decides when the storage keeps a snapshot, how much of the log it frees, and when a snapshot is demanded.
+//! Snapshot retention and log compaction: when a snapshot becomes permanent, and how much of the log is then deleted.
+//!
+//! The state machine host *takes* a snapshot, which means that it writes the file. The storage then *keeps* it, so that
+//! a restart begins with it. A node keeps two snapshots, and the log after the older one, in case the newer is damaged.
+//!
+//! One case needs an extra snapshot: release 0.1.0 encoded commands with Postcard. After such a log is *converted* to
+//! MessagePack (`format.rs`), a snapshot must replace the old entries.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,7 +20,7 @@ use crate::storage::Baseline;
 use crate::{Index, Instant};
 
 /// A storage keeps this many snapshots.
-const SNAPSHOTS: usize = 2;
+const KEPT_MAX: usize = 2;
 const DEMAND_EVERY: Duration = Duration::from_secs(1);
 /// The pause before the snapshot of a converted log is tried again. Each attempt may hold up apply.
 const CONVERTED_AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -67,13 +73,13 @@ impl KeptSnapshots {
 
     /// A snapshot was not written or not kept.
     pub(crate) fn on_failed(&mut self, now: Instant, state: &State) {
-        if self.lacks_converted(state) {
+        if self.lacks_snapshot_after_conversion(state) {
             self.next_demand.get_or_insert(now + CONVERTED_AGAIN_AFTER);
         }
     }
 
     pub(crate) fn on_storage_changed(&mut self, now: Instant, state: &State) {
-        self.next_demand = (state.is_full() || self.lacks_converted(state)).then_some(now);
+        self.next_demand = (state.is_full() || self.lacks_snapshot_after_conversion(state)).then_some(now);
     }
 
     /// A snapshot counts only once the log is durable up to its last entry, because a restart needs both. It also waits
@@ -128,7 +134,7 @@ impl KeptSnapshots {
         if self.newest().is_none_or(|newest| newest.last < baseline.last) {
             self.kept.push_back(baseline);
         }
-        if self.kept.len() > SNAPSHOTS {
+        if self.kept.len() > KEPT_MAX {
             self.kept.pop_front();
         }
     }
@@ -145,11 +151,11 @@ impl KeptSnapshots {
     }
 
     fn older(&self) -> Option<&Baseline> {
-        self.kept.front().filter(|_| self.kept.len() == SNAPSHOTS)
+        if self.kept.len() == KEPT_MAX { self.kept.front() } else { None }
     }
 
     /// Whether a restart would read the Postcard commands again, although the log is converted.
-    fn lacks_converted(&self, state: &State) -> bool {
+    fn lacks_snapshot_after_conversion(&self, state: &State) -> bool {
         matches!(state.format, LogFormat::Converted { at } if self.newest().is_none_or(|kept| kept.last.index < at))
     }
 }

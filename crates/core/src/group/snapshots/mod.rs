@@ -20,7 +20,7 @@ mod kept;
 mod receiving;
 mod sending;
 
-pub(super) use healing::Healing;
+pub(super) use healing::DamageHealer;
 pub(super) use kept::KeptSnapshots;
 pub(super) use receiving::SnapshotReceiver;
 pub(super) use sending::SnapshotSender;

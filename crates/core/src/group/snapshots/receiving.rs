@@ -1,4 +1,7 @@
-//! The side of a snapshot transfer that pulls and stores the pieces.
+//! The follower's side of a snapshot transfer (InstallSnapshot in the Raft paper).
+//!
+//! The leader offers a snapshot. This node then requests one piece at a time, and stores it before it asks for the
+//! next. It first counts the pieces that it already has, so an interrupted transfer continues where it stopped.
 
 use std::time::Duration;
 
@@ -18,28 +21,28 @@ use crate::{Index, Instant, NodeId};
 const PIECE_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotReceiver(Option<Transfer>);
+pub(crate) struct SnapshotReceiver(Option<IncomingTransfer>);
 
 #[derive(Debug)]
-struct Transfer {
+struct IncomingTransfer {
     from: NodeId,
     baseline: Baseline,
     /// The pieces that are stored.
     pieces: u64,
     /// The pieces of the whole snapshot. 0 until the first one arrives.
     of: u64,
-    stage: Stage,
+    stage: ReceiveStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ReceiveStage {
     /// The host stores a piece, or counts those that it has.
     Storing,
     AwaitingPiece {
         piece: u64,
         since: Instant,
     },
-    /// A machine on disk fetches its image first, or a piece was not stored.
+    /// An on-disk state machine must first copy its files from a peer, or a piece was not stored.
     Paused {
         since: Instant,
     },
@@ -62,24 +65,24 @@ impl SnapshotReceiver {
         if !state.is_led_by(from) {
             return cx.count_drop("a snapshot of a node that does not lead");
         }
-        let goes_on = self.0.as_ref().is_some_and(|transfer| match transfer.stage {
-            Stage::Storing | Stage::Keeping => true,
-            Stage::AwaitingPiece { since, .. } | Stage::Paused { since } => {
+        let is_progressing = self.0.as_ref().is_some_and(|transfer| match transfer.stage {
+            ReceiveStage::Storing | ReceiveStage::Keeping => true,
+            ReceiveStage::AwaitingPiece { since, .. } | ReceiveStage::Paused { since } => {
                 cx.now().since(since) < PIECE_WITHIN && cx.links().is_up(transfer.from)
             }
         });
-        if !goes_on && !has_committed(state, baseline.last.index) {
+        if !is_progressing && !has_committed(state, baseline.last.index) {
             cx.output(Output::Receive { index: baseline.last.index, piece: None });
-            self.0 = Some(Transfer { from, baseline, pieces: 0, of: 0, stage: Stage::Storing });
+            self.0 = Some(IncomingTransfer { from, baseline, pieces: 0, of: 0, stage: ReceiveStage::Storing });
         }
     }
 
     pub(crate) fn on_piece(&mut self, cx: &mut Context, from: NodeId, index: Index, piece: u64, of: u64, bytes: Bytes) {
         let Some(transfer) = &mut self.0 else { return };
-        let is_awaited = matches!(transfer.stage, Stage::AwaitingPiece { piece: asked, .. } if asked == piece);
+        let is_awaited = matches!(transfer.stage, ReceiveStage::AwaitingPiece { piece: asked, .. } if asked == piece);
         if is_awaited && transfer.from == from && transfer.baseline.last.index == index {
             transfer.of = of;
-            transfer.stage = Stage::Storing;
+            transfer.stage = ReceiveStage::Storing;
             cx.output(Output::Receive { index, piece: Some((piece, bytes)) });
         }
     }
@@ -92,9 +95,10 @@ impl SnapshotReceiver {
         index: Index,
         stored: Result<Received, String>,
     ) {
-        let is_meant =
-            |transfer: &&mut Transfer| transfer.baseline.last.index == index && transfer.stage != Stage::Keeping;
-        let Some(transfer) = self.0.as_mut().filter(is_meant) else { return };
+        let is_current = |transfer: &&mut IncomingTransfer| {
+            transfer.baseline.last.index == index && transfer.stage != ReceiveStage::Keeping
+        };
+        let Some(transfer) = self.0.as_mut().filter(is_current) else { return };
         match stored {
             // Meanwhile the entries have arrived one by one.
             _ if has_committed(state, index) => self.0 = None,
@@ -102,26 +106,28 @@ impl SnapshotReceiver {
                 sometimes(Situation::SnapshotAwaitedImage);
                 // The request only makes the sender keep this snapshot and the log after it. A later offer repeats it.
                 transfer.pieces = pieces;
-                transfer.stage = Stage::Paused { since: cx.now() };
+                transfer.stage = ReceiveStage::Paused { since: cx.now() };
                 let request = PeerMessage::SnapshotRequest { group: state.id, index, piece: pieces - 1 };
                 cx.send(transfer.from, Lane::Control, &request);
             }
             Ok(Received { pieces, is_complete: true, .. }) => {
                 transfer.pieces = pieces;
-                transfer.stage = Stage::Keeping;
+                transfer.stage = ReceiveStage::Keeping;
                 cx.output(Output::KeepSnapshot(transfer.baseline.clone()));
             }
             Ok(Received { pieces: piece, .. }) => {
                 sometimes_if(transfer.of == 0 && piece > 0, Situation::TransferContinued);
                 transfer.pieces = piece;
-                transfer.stage = Stage::AwaitingPiece { piece, since: cx.now() };
+                transfer.stage = ReceiveStage::AwaitingPiece { piece, since: cx.now() };
                 let request = PeerMessage::SnapshotRequest { group: state.id, index, piece };
                 cx.send(transfer.from, Lane::Control, &request);
             }
             Err(reason) => {
                 // An offer after a pause tries again.
-                transfer.stage = Stage::Paused { since: cx.now() };
-                let text = format!("the snapshot at {index} from another node is not stored: {reason}");
+                transfer.stage = ReceiveStage::Paused { since: cx.now() };
+                let text = format!(
+                    "the snapshot at {index} from the leader cannot be stored: {reason}. This node tries again"
+                );
                 cx.warn_of(Subject::Snapshot, text);
             }
         }

@@ -1,4 +1,7 @@
-//! The leader's side of a snapshot transfer.
+//! The leader's side of a snapshot transfer (InstallSnapshot in the Raft paper).
+//!
+//! The leader offers a snapshot to a peer that needs compacted entries, and answers each of its requests with one
+//! piece. It remembers which snapshot the peer has begun, so that this one is not deleted during the transfer.
 
 use std::time::Duration;
 
@@ -20,13 +23,13 @@ const CONTINUES_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct SnapshotSender {
     group: GroupId,
-    transfers: VecMap<NodeId, Transfer>,
+    transfers: VecMap<NodeId, OutgoingTransfer>,
 }
 
 #[derive(Debug)]
-struct Transfer {
+struct OutgoingTransfer {
     index: Index,
-    asked: Instant,
+    requested_at: Instant,
     /// The storage reads a piece for this peer.
     is_reading: bool,
 }
@@ -38,7 +41,9 @@ impl SnapshotSender {
 
     /// Whether a peer has begun to receive the snapshot at `index`, and may continue.
     pub(crate) fn is_sending(&self, index: Index, now: Instant) -> bool {
-        self.transfers.values().any(|transfer| transfer.index == index && now.since(transfer.asked) < CONTINUES_WITHIN)
+        self.transfers
+            .values()
+            .any(|transfer| transfer.index == index && now.since(transfer.requested_at) < CONTINUES_WITHIN)
     }
 
     /// The log up to `index` is gone. A peer with an earlier snapshot could not continue.
@@ -57,7 +62,7 @@ impl SnapshotSender {
         if !state.is_configured(from) {
             return cx.count_drop("a request for a snapshot from outside the configuration");
         }
-        let before = self.transfers.insert(from, Transfer { index, asked: cx.now(), is_reading: true });
+        let before = self.transfers.insert(from, OutgoingTransfer { index, requested_at: cx.now(), is_reading: true });
         if before.is_some_and(|before| before.is_reading) {
             return cx.count_drop("a request for a second piece of a snapshot at the same time");
         }
@@ -85,7 +90,10 @@ impl SnapshotSender {
             // A damaged snapshot is not offered again.
             Err(StorageError::Failed(reason)) if snapshots.at(index).is_some() => {
                 snapshots.forget_damaged(index);
-                cx.warn_of(Subject::Snapshot, format!("the snapshot at {index} cannot be sent: {reason}"));
+                cx.warn_of(
+                    Subject::Snapshot,
+                    format!("the snapshot at {index} cannot be sent: {reason}. This node writes a new one"),
+                );
                 cx.output(Output::TakeSnapshot { damaged: Some(index) });
             }
             // Newer snapshots have replaced this one.

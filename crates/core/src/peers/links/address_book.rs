@@ -1,4 +1,5 @@
-//! Where the peers are, and when each one may be dialled again. This part knows nothing of connections.
+//! The addresses of the peers, and the exponential backoff between failed connection attempts. This part knows nothing
+//! of connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const CONTACTS_MAX: usize = 4_096;
 /// The most listed addresses, which this node dials to find unknown nodes.
 const ADDRESSES_MAX: usize = 256;
 /// An address that failed this many times in a row, over several seconds, may be replaced by a new one.
-pub(super) const FAILURES_IN_VAIN: u32 = 8;
+pub(super) const FAILURES_UNTIL_UNREACHABLE: u32 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Contact {
@@ -27,6 +28,7 @@ pub(crate) struct Contact {
     pub(crate) generation: Generation,
 }
 
+/// Something to dial: a known node, or a listed address whose node may be unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     Node(NodeId),
@@ -34,16 +36,16 @@ pub(super) enum Target {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Attempt {
+struct DialBackoff {
     failures: u32,
     next: Instant,
     /// The host of the address has answered the last dial, and no process listens there.
-    is_vacant: bool,
+    is_port_closed: bool,
 }
 
-impl Attempt {
+impl DialBackoff {
     fn first(now: Instant) -> Self {
-        Attempt { failures: 0, next: now, is_vacant: false }
+        DialBackoff { failures: 0, next: now, is_port_closed: false }
     }
 }
 
@@ -57,7 +59,7 @@ pub(super) struct AddressBook {
     pub(super) targets: VecSet<NodeId>,
     /// The listed addresses, and the node that greeted there. A node may have several addresses, but only one link.
     pub(super) addresses: VecMap<SocketAddr, Option<NodeId>>,
-    attempts: VecMap<Target, Attempt>,
+    attempts: VecMap<Target, DialBackoff>,
 }
 
 impl AddressBook {
@@ -73,10 +75,10 @@ impl AddressBook {
     }
 
     /// Whether the host of the peer says that no process listens at its address.
-    pub(super) fn is_vacant(&self, peer: NodeId) -> bool {
+    pub(super) fn is_port_closed(&self, peer: NodeId) -> bool {
         let address = self.contacts.get(&peer).map(|contact| Target::Address(contact.address));
         let mut attempts = address.into_iter().chain([Target::Node(peer)]).filter_map(|to| self.attempts.get(&to));
-        attempts.any(|attempt| attempt.is_vacant)
+        attempts.any(|attempt| attempt.is_port_closed)
     }
 
     pub(super) fn contacts(&self) -> &VecMap<NodeId, Contact> {
@@ -121,26 +123,26 @@ impl AddressBook {
                 continue;
             }
             if self.addresses.len() >= ADDRESSES_MAX {
-                let in_vain = |attempt: &Attempt| attempt.failures >= FAILURES_IN_VAIN;
-                let vain = self
+                let is_unreachable = |attempt: &DialBackoff| attempt.failures >= FAILURES_UNTIL_UNREACHABLE;
+                let unreachable = self
                     .addresses
                     .keys()
                     .copied()
-                    .find(|address| self.attempts.get(&Target::Address(*address)).is_some_and(in_vain));
-                let Some(vain) = vain else { return };
-                self.addresses.remove(&vain);
-                self.attempts.remove(&Target::Address(vain));
+                    .find(|address| self.attempts.get(&Target::Address(*address)).is_some_and(is_unreachable));
+                let Some(unreachable) = unreachable else { return };
+                self.addresses.remove(&unreachable);
+                self.attempts.remove(&Target::Address(unreachable));
             }
             self.addresses.insert(address, None);
-            self.attempts.insert(Target::Address(address), Attempt::first(now));
+            self.attempts.insert(Target::Address(address), DialBackoff::first(now));
         }
     }
 
-    /// Where to dial a node next. Every second attempt uses the reported address, because the greeting may have been an
-    /// old one that a stranger repeated.
+    /// Where to dial a node next. Every second attempt uses the reported address, because the greeting may have been a
+    /// replay of an old one.
     pub(super) fn address_of(&self, id: NodeId) -> Option<SocketAddr> {
         let failures = self.failures(Target::Node(id));
-        let reported = self.reported.get(&id).copied().filter(|_| failures % 2 == 1);
+        let reported = if failures % 2 == 1 { self.reported.get(&id).copied() } else { None };
         reported.or_else(|| self.contacts.get(&id).map(|contact| contact.address))
     }
 }
@@ -159,19 +161,20 @@ impl AddressBook {
     pub(super) fn pause(&mut self, now: Instant, target: Target, failures: u32) {
         let pause = PAUSE_MIN.saturating_mul(1 << failures.min(10)).min(PAUSE_MAX);
         let next = now + self.rng.duration(pause / 2, pause);
-        self.attempts.insert(target, Attempt { failures, next, is_vacant: false });
+        self.attempts.insert(target, DialBackoff { failures, next, is_port_closed: false });
     }
 
+    /// Makes a long pause, because the address has led to another node or cluster than expected.
     pub(super) fn pause_as_stranger(&mut self, now: Instant, target: Target) {
         let next = now + self.rng.duration(PAUSE_STRANGER / 2, PAUSE_STRANGER);
-        // Begin to count anew, but stay odd or even, because `address_of` takes turns.
+        // Reset the count, but keep its parity, because `address_of` uses that to alternate between two addresses.
         let failures = 2 - self.attempts.get(&target).map_or(1, |attempt| attempt.failures % 2);
-        self.attempts.insert(target, Attempt { failures, next, is_vacant: false });
+        self.attempts.insert(target, DialBackoff { failures, next, is_port_closed: false });
     }
 
-    pub(super) fn set_vacant(&mut self, target: Target, is_vacant: bool) {
+    pub(super) fn set_port_closed(&mut self, target: Target, is_port_closed: bool) {
         if let Some(attempt) = self.attempts.get_mut(&target) {
-            attempt.is_vacant = is_vacant;
+            attempt.is_port_closed = is_port_closed;
         }
     }
 
@@ -180,16 +183,16 @@ impl AddressBook {
         self.attempts.remove(&Target::Address(address));
     }
 
-    /// Ends the pause of a peer that has given a sign of life.
+    /// Ends the pause of a peer that is known to run again.
     pub(super) fn retry_now(&mut self, now: Instant, peer: NodeId) {
         if self.targets.contains(&peer) {
-            self.attempts.insert(Target::Node(peer), Attempt::first(now));
+            self.attempts.insert(Target::Node(peer), DialBackoff::first(now));
         }
     }
 
     pub(super) fn retry_all_now(&mut self, now: Instant) {
         for attempt in self.attempts.values_mut() {
-            *attempt = Attempt::first(now);
+            *attempt = DialBackoff::first(now);
         }
     }
 }

@@ -1,11 +1,14 @@
-//! Dials the peers that lack a link, and ends the links whose time is over.
+//! Opens the outbound links (connections to peers), and handles the timeouts of all links.
+//!
+//! A *target* is a node that needs a link, or a listed address that may lead to one. A link is closed if its handshake
+//! takes too long, or if it stays silent while a *trial* connection to the same peer works (`peers/echoes.rs`).
 
 use std::net::SocketAddr;
 
-use super::address_book::{Contact, FAILURES_IN_VAIN, Target};
-use super::table::{Link, LinkEvent, Links, State};
+use super::address_book::{Contact, FAILURES_UNTIL_UNREACHABLE, Target};
+use super::table::{Link, LinkEvent, LinkState, Links};
 use crate::io::{Lane, LinkId, Output};
-use crate::peers::echoes::Step;
+use crate::peers::echoes::EchoAction;
 use crate::peers::message::{Hello, PeerMessage};
 use crate::situations::{Situation, sometimes};
 use crate::sorted::{VecMap, VecSet};
@@ -14,8 +17,8 @@ use crate::{Instant, NodeId};
 
 /// The address book, for the other parts of the node.
 impl Links {
-    pub(crate) fn is_vacant(&self, peer: NodeId) -> bool {
-        self.book.is_vacant(peer)
+    pub(crate) fn is_port_closed(&self, peer: NodeId) -> bool {
+        self.book.is_port_closed(peer)
     }
 
     pub(crate) fn contacts(&self) -> &VecMap<NodeId, Contact> {
@@ -38,7 +41,7 @@ impl Links {
 
     /// Makes the longest pause before this peer is dialled again.
     pub(crate) fn back_off(&mut self, now: Instant, peer: NodeId) {
-        self.book.pause(now, Target::Node(peer), FAILURES_IN_VAIN + 1);
+        self.book.pause(now, Target::Node(peer), FAILURES_UNTIL_UNREACHABLE + 1);
     }
 }
 
@@ -65,14 +68,14 @@ impl Links {
         for (peer, step) in self.echoes.handle_timeout(now, &self.book.targets) {
             let Some(&link) = self.outbound.get(&peer) else { continue };
             match step {
-                Step::Echo => self.send_on(link, Lane::Control, &PeerMessage::Echo(now)),
-                Step::Trial { is_first } => {
+                EchoAction::Echo => self.send_on(link, Lane::Control, &PeerMessage::Echo(now)),
+                EchoAction::Trial { is_first } => {
                     if is_first {
                         self.probe_inbound(peer);
                     }
                     self.begin_trial(now, link);
                 }
-                Step::Replace => {
+                EchoAction::Replace => {
                     self.count_drop("a link that was silent, although a new connection worked");
                     self.close(link);
                 }
@@ -85,16 +88,16 @@ impl Links {
 
     /// The host of a silent peer may be gone. The transport notices that soon only on a link with unacknowledged bytes.
     fn probe_inbound(&mut self, peer: NodeId) {
-        let is_of_peer = |link: &Link| matches!(&link.state, State::Inbound { hello, .. } if hello.from == peer);
+        let is_of_peer = |link: &Link| matches!(&link.state, LinkState::Inbound { hello, .. } if hello.from == peer);
         let inbound = self.links.iter().find(|(_, link)| is_of_peer(link)).map(|(id, _)| *id);
         inbound.into_iter().for_each(|link| self.send_on(link, Lane::Control, &PeerMessage::Receipt(0)));
     }
 
     fn begin_trial(&mut self, now: Instant, silent: LinkId) {
-        let Some(&Link { state: State::Outbound { peer, to, .. }, .. }) = self.links.get(&silent) else { return };
-        let is_under_way = |link: &Link| matches!(link.state, State::Trial { peer: other } if other == peer);
+        let Some(&Link { state: LinkState::Outbound { peer, to, .. }, .. }) = self.links.get(&silent) else { return };
+        let is_under_way = |link: &Link| matches!(link.state, LinkState::Trial { peer: other } if other == peer);
         if !self.links.values().any(is_under_way) && self.has_room_to_dial(Target::Node(peer)) {
-            self.connect(now, to, State::Trial { peer });
+            self.connect(now, to, LinkState::Trial { peer });
         }
     }
 
@@ -143,10 +146,10 @@ impl Links {
         };
         let is_under_way = self.links.values().any(|link| match link.state {
             // A peer that gets a second link closes the first one. So only one of its addresses may be dialled.
-            State::Dialling { to, expected, .. } => {
+            LinkState::Dialling { to, expected, .. } => {
                 to == address || owner.is_some() && owner == expected.or_else(|| owner_of(to))
             }
-            State::Outbound { to, .. } => target == Target::Address(to),
+            LinkState::Outbound { to, .. } => target == Target::Address(to),
             _ => false,
         });
         (!is_under_way).then_some(address)
@@ -160,13 +163,14 @@ impl Links {
             return;
         }
         let expected = if let Target::Node(id) = target { Some(id) } else { None };
-        if failures == FAILURES_IN_VAIN {
+        if failures == FAILURES_UNTIL_UNREACHABLE {
             self.events.extend(expected.map(LinkEvent::Unreachable));
         }
-        self.connect(now, to, State::Dialling { expected, to, up: false });
+        self.connect(now, to, LinkState::Dialling { expected, to, up: false });
     }
 
-    fn connect(&mut self, now: Instant, to: SocketAddr, state: State) {
+    fn connect(&mut self, now: Instant, to: SocketAddr, state: LinkState) {
+        // Dialled links have odd ids, because the host gives even ones to accepted links.
         self.last_dialled = if self.last_dialled == 0 { 1 } else { self.last_dialled + 2 };
         let link = LinkId(self.last_dialled);
         self.links.insert(link, Link::unproven(now, state));
@@ -175,11 +179,11 @@ impl Links {
 
     pub(crate) fn handle_connected(&mut self, link: LinkId, hello: Hello) {
         let first = match self.links.get_mut(&link).map(|link| &mut link.state) {
-            Some(State::Dialling { expected, up, .. }) => {
+            Some(LinkState::Dialling { expected, up, .. }) => {
                 *up = true;
                 PeerMessage::Hello(Box::new(Hello { to: *expected, ..hello }))
             }
-            Some(State::Trial { .. }) => PeerMessage::Echo(Instant::ZERO),
+            Some(LinkState::Trial { .. }) => PeerMessage::Echo(Instant::ZERO),
             _ => return self.outputs.push_back(Output::Close(link)),
         };
         self.send_on(link, Lane::Control, &first);
@@ -188,16 +192,16 @@ impl Links {
     pub(crate) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
         self.failed(now, link);
         if let Some(target) = self.target_of(link) {
-            self.book.set_vacant(target, is_refused);
+            self.book.set_port_closed(target, is_refused);
         }
         self.forget(link);
     }
 
     fn target_of(&self, link: LinkId) -> Option<Target> {
         match self.links.get(&link)?.state {
-            State::Dialling { expected: Some(id), .. } => Some(Target::Node(id)),
-            State::Dialling { expected: None, to, .. } => Some(Target::Address(to)),
-            State::Outbound { peer, .. } => Some(Target::Node(peer)),
+            LinkState::Dialling { expected: Some(id), .. } => Some(Target::Node(id)),
+            LinkState::Dialling { expected: None, to, .. } => Some(Target::Address(to)),
+            LinkState::Outbound { peer, .. } => Some(Target::Node(peer)),
             _ => None,
         }
     }

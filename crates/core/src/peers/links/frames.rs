@@ -1,15 +1,17 @@
-//! Passes each arriving frame on, by the state of its link. A message that does not fit that state ends the link.
+//! Assembles the frames that arrive on a link (a connection to a peer) into messages, and dispatches them by the state
+//! of the link. A message that does not fit that state ends the link.
 
 use bytes::Bytes;
 
-use super::table::{LinkEvent, Links, State, WINDOW_BYTES};
+use super::table::{LinkEvent, LinkState, Links, WINDOW_BYTES};
 use crate::io::{Lane, LinkId};
 use crate::peers::message::{Hello, PROTOCOL_OF_ECHOES, Pace, PeerMessage, Refusal};
 use crate::wire::decode_peer_message;
 use crate::{ClusterUuid, Generation, Instant, NodeId, Nonce};
 
-/// Fewer bytes, such as a few heartbeats, hold up no echo. So they need no sign of life.
-const SIGN_AFTER_BYTES: usize = 1_024;
+/// A ping may wait behind much data, so the receiver sends keepalives while data arrives. Fewer bytes than this, such
+/// as a few heartbeats, delay no ping.
+const KEEPALIVE_AFTER_BYTES: usize = 1_024;
 
 /// The sender of a message, with the data of its greeting. This is a copy, because another process with the same id may
 /// greet before the message is handled.
@@ -22,8 +24,9 @@ pub(crate) struct Sender {
 }
 
 impl Links {
-    /// Handles a frame. `own` returns this node's own greeting. A peer must read the version `format`. `clash` returns
-    /// the proof that a peer is outdated. Returns the message if it is for other parts of the node.
+    /// Handles a frame. `own` returns this node's own greeting. A peer must read the version `format`. `outdated_proof`
+    /// says whether a peer runs on an old copy of its data directory. Returns the message if it is for other parts of
+    /// the node.
     pub(crate) fn handle_frame(
         &mut self,
         now: Instant,
@@ -31,15 +34,15 @@ impl Links {
         bytes: &Bytes,
         own: impl Fn() -> Hello,
         format: u32,
-        clash: impl FnOnce(&Hello) -> Option<String>,
+        outdated_proof: impl FnOnce(&Hello) -> Option<String>,
     ) -> Option<(Sender, PeerMessage)> {
         // This node may have closed the link while the frame was on its way.
         let mut entry = self.links.get_mut(&link)?;
-        if let State::Inbound { hello, answered, bytes_since, .. } = &mut entry.state
+        if let LinkState::Inbound { hello, answered, bytes_since, .. } = &mut entry.state
             && hello.protocol >= PROTOCOL_OF_ECHOES
         {
             *bytes_since = bytes_since.saturating_add(bytes.len());
-            if *bytes_since >= SIGN_AFTER_BYTES && now.since(*answered) > self.echoes.sign_interval() {
+            if *bytes_since >= KEEPALIVE_AFTER_BYTES && now.since(*answered) > self.echoes.keepalive_interval() {
                 *answered = now;
                 *bytes_since = 0;
                 self.send_on(link, Lane::Control, &PeerMessage::Receipt(0));
@@ -59,48 +62,51 @@ impl Links {
                 return None;
             }
         };
-        if let (State::Accepted { .. }, PeerMessage::Hello(hello))
-        | (State::Dialling { .. }, PeerMessage::Welcome(hello)) = (&entry.state, &message)
-            && let Some(proof) = clash(hello)
+        if let (LinkState::Accepted { .. }, PeerMessage::Hello(hello))
+        | (LinkState::Dialling { .. }, PeerMessage::Welcome(hello)) = (&entry.state, &message)
+            && let Some(proof) = outdated_proof(hello)
         {
             self.refuse_outdated(now, link, hello, proof);
             return None;
         }
         match (&mut entry.state, message) {
-            (state, PeerMessage::Refused(refusal)) if state.believes(&refusal, &own()) => {
+            (state, PeerMessage::Refused(refusal)) if state.proves_outdated(&refusal, &own()) => {
                 self.events.push_back(LinkEvent::Outdated(refusal.reason));
                 self.close(link);
             }
-            (State::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own(), format),
-            (State::Dialling { .. }, PeerMessage::Welcome(hello)) => self.on_welcome(now, link, *hello, &own(), format),
-            (State::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
-            (State::Accepted { .. }, PeerMessage::Echo(sent)) => {
+            (LinkState::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own(), format),
+            (LinkState::Dialling { .. }, PeerMessage::Welcome(hello)) => {
+                self.on_welcome(now, link, *hello, &own(), format)
+            }
+            (LinkState::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
+            (LinkState::Accepted { .. }, PeerMessage::Echo(sent)) => {
                 self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, Pace::default()));
                 self.close(link);
             }
-            (State::Trial { peer }, PeerMessage::EchoResponse(..)) => {
+            (LinkState::Trial { peer }, PeerMessage::EchoResponse(..)) => {
                 self.echoes.on_trial_answered(now, *peer);
                 self.close(link);
             }
-            (State::Inbound { answered, bytes_since, .. }, PeerMessage::Echo(sent)) => {
+            (LinkState::Inbound { answered, bytes_since, .. }, PeerMessage::Echo(sent)) => {
                 *bytes_since = 0;
                 *answered = now;
                 self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.answer(now)));
             }
-            (State::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
+            (LinkState::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
                 self.echoes.on_response(now, *peer, sent, pace);
             }
-            (State::Outbound { peer, unconfirmed, .. }, PeerMessage::Receipt(bytes)) => {
+            (LinkState::Outbound { peer, unconfirmed, .. }, PeerMessage::Receipt(bytes)) => {
                 self.echoes.on_heard(now, *peer);
                 *unconfirmed = unconfirmed.saturating_sub(bytes as usize);
-                self.events.push_back(LinkEvent::Room(*peer));
+                self.events.push_back(LinkEvent::WindowOpened(*peer));
             }
-            (State::Inbound { hello, unconfirmed, .. }, message) => {
+            (LinkState::Inbound { hello, unconfirmed, .. }, message) => {
                 let Hello { from: id, uuid, generation, nonce, .. } = **hello;
                 let sender = Sender { id, uuid, generation, nonce };
                 if let PeerMessage::Piece(piece) = &message {
                     *unconfirmed += piece.cost();
                 }
+                // Flow control for the application's messages: the receipt lets the sender send more.
                 if *unconfirmed >= WINDOW_BYTES / 4 {
                     let receipt = PeerMessage::Receipt(std::mem::take(unconfirmed) as u32);
                     self.send_on(link, Lane::Control, &receipt);
@@ -117,12 +123,12 @@ impl Links {
     }
 }
 
-impl State {
+impl LinkState {
     /// Whether the refusal says that this process is outdated, and comes from a peer that can know it.
-    fn believes(&self, refusal: &Refusal, own: &Hello) -> bool {
+    fn proves_outdated(&self, refusal: &Refusal, own: &Hello) -> bool {
         let can_know = match self {
-            State::Dialling { .. } => refusal.cluster_id == own.cluster_id,
-            State::Inbound { hello, .. } => hello.uuid == own.uuid,
+            LinkState::Dialling { .. } => refusal.cluster_id == own.cluster_id,
+            LinkState::Inbound { hello, .. } => hello.uuid == own.uuid,
             _ => false,
         };
         can_know && refusal.outdated == Some(own.nonce)

@@ -1,7 +1,10 @@
-//! The first two messages of a link, in which both peers say who they are.
+//! The handshake of a link, called the *greeting*: the dialling node sends `Hello`, and gets `Welcome` or `Refused`.
+//!
+//! Each side checks the cluster id, the node id and the format version of the other one. No other message counts before
+//! that, so a reused address or a copied data directory cannot pass for a member of the cluster.
 
 use super::address_book::Contact;
-use super::table::{Link, LinkEvent, Links, State};
+use super::table::{Link, LinkEvent, LinkState, Links};
 use crate::Instant;
 use crate::io::{Lane, LinkId};
 use crate::mutants::mutant;
@@ -13,8 +16,8 @@ use crate::wire::Assembler;
 
 impl Links {
     pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello, format: u32) {
-        if let Err(objection) = judge(&hello, &own, format) {
-            if let Some(reason) = self.object(objection, &hello, &own) {
+        if let Err(rejection) = check_greeting(&hello, &own, format) {
+            if let Some(reason) = self.report_rejection(rejection, &hello, &own) {
                 let refusal = Refusal { cluster_id: own.cluster_id, reason, outdated: None };
                 self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
             }
@@ -32,10 +35,11 @@ impl Links {
             self.close(link);
             return;
         }
+        // A peer dials only one link at a time, so its earlier ones are dead.
         let stale: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, l)| matches!(&l.state, State::Inbound { hello: other, .. } if other.from == hello.from))
+            .filter(|(_, l)| matches!(&l.state, LinkState::Inbound { hello: other, .. } if other.from == hello.from))
             .map(|(id, _)| *id)
             .collect();
         for id in stale {
@@ -47,9 +51,10 @@ impl Links {
             return;
         }
         self.send_on(link, Lane::Control, &PeerMessage::Welcome(Box::new(own.clone())));
-        let restarted = self.outbound.get(&hello.from).copied().filter(|id| {
-            matches!(self.links.get(id), Some(Link { state: State::Outbound { nonce, .. }, .. }) if *nonce != hello.nonce)
-        });
+        let has_other_nonce =
+            |link: &Link| matches!(link.state, LinkState::Outbound { nonce, .. } if nonce != hello.nonce);
+        let restarted =
+            self.outbound.get(&hello.from).copied().filter(|id| self.links.get(id).is_some_and(has_other_nonce));
         if let Some(id) = restarted {
             sometimes(Situation::LinkToAnEarlierProcess);
             self.close(id); // It leads to an earlier process of the peer.
@@ -57,7 +62,7 @@ impl Links {
         self.note(now, &hello, &own);
         self.book.retry_now(now, hello.from);
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state = State::Inbound {
+            entry.state = LinkState::Inbound {
                 hello: Box::new(hello.clone()),
                 since: now,
                 answered: now,
@@ -67,7 +72,7 @@ impl Links {
             entry.assembler = Assembler::default();
             entry.deadline = None;
         }
-        self.events.push_back(LinkEvent::Heard(Box::new(hello)));
+        self.events.push_back(LinkEvent::InboundUp(Box::new(hello)));
     }
 
     pub(super) fn refuse_outdated(&mut self, now: Instant, link: LinkId, hello: &Hello, proof: String) {
@@ -83,13 +88,13 @@ impl Links {
     }
 
     pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format: u32) {
-        if let Err(objection) = judge(&hello, own, format) {
-            self.object(objection, &hello, own);
+        if let Err(rejection) = check_greeting(&hello, own, format) {
+            self.report_rejection(rejection, &hello, own);
             self.pause_as_stranger(now, link);
             self.close(link);
             return;
         }
-        let Some(Link { state: State::Dialling { to, expected, .. }, .. }) = self.links.get(&link) else {
+        let Some(Link { state: LinkState::Dialling { to, expected, .. }, .. }) = self.links.get(&link) else {
             return;
         };
         let to = *to;
@@ -110,8 +115,13 @@ impl Links {
         self.outbound.insert(hello.from, link);
         self.echoes.on_link_up(now, hello.from, hello.protocol >= PROTOCOL_OF_ECHOES);
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.state =
-                State::Outbound { peer: hello.from, nonce: hello.nonce, protocol: hello.protocol, to, unconfirmed: 0 };
+            entry.state = LinkState::Outbound {
+                peer: hello.from,
+                nonce: hello.nonce,
+                protocol: hello.protocol,
+                to,
+                unconfirmed: 0,
+            };
             entry.deadline = None;
         }
         if hello.protocol >= PROTOCOL_OF_DATES {
@@ -122,7 +132,7 @@ impl Links {
     }
 
     pub(super) fn on_refused(&mut self, now: Instant, link: LinkId, refusal: &Refusal) {
-        if let Some(Link { state: State::Dialling { to, .. }, .. }) = self.links.get(&link) {
+        if let Some(Link { state: LinkState::Dialling { to, .. }, .. }) = self.links.get(&link) {
             let text = format!("{to} (cluster {:?}) refuses this node: {}", refusal.cluster_id, refusal.reason);
             self.warn(Subject::Refused, text);
         }
@@ -135,8 +145,10 @@ impl Links {
     fn note(&mut self, now: Instant, hello: &Hello, own: &Hello) {
         if own.uuid.zip(hello.uuid).is_some_and(|(ours, theirs)| ours.succeeds(theirs)) {
             let Hello { name, address, .. } = hello;
-            let text =
-                format!("node {name} at {address} knows this cluster from before its recovery; its data is refused");
+            let text = format!(
+                "node {name} at {address} knows this cluster from before its recovery; its data is refused. \
+                 Stop that node, move its data directory aside, and start it again"
+            );
             self.warn(Subject::Namesake, text);
         }
         let contact = Contact { name: hello.name.clone(), address: hello.address, generation: hello.generation };
@@ -144,19 +156,20 @@ impl Links {
         self.book.set_contact(now, hello.from, contact, self.is_up(hello.from));
     }
 
-    /// Warns about an objection. Returns the reason to send to the peer, if any.
-    fn object(&mut self, objection: Objection, hello: &Hello, own: &Hello) -> Option<String> {
-        match objection {
-            Objection::Myself => None,
-            Objection::Cluster => {
+    /// Warns about a rejected greeting. Returns the reason to send to the peer, if any.
+    fn report_rejection(&mut self, rejection: Rejection, hello: &Hello, own: &Hello) -> Option<String> {
+        match rejection {
+            Rejection::Myself => None,
+            Rejection::Cluster => {
                 let text = format!(
-                    "a node of cluster {:?} at {} speaks to this node of cluster {:?}; it is ignored",
+                    "a node of cluster {:?} at {} speaks to this node of cluster {:?}; it is ignored. Check the seeds \
+                     and the cluster id of both nodes",
                     hello.cluster_id, hello.address, own.cluster_id
                 );
                 self.warn(Subject::OtherCluster, text);
                 Some(format!("it belongs to cluster {:?}, not to {:?}", own.cluster_id, hello.cluster_id))
             }
-            Objection::Clash => {
+            Rejection::Clash => {
                 let text = format!(
                     "another process at {} runs with this node's identity {}: was its data directory copied?",
                     hello.address, own.from
@@ -164,7 +177,7 @@ impl Links {
                 self.warn(Subject::Identity, text);
                 Some(format!("node {} is already running elsewhere: was its data directory copied?", own.from))
             }
-            Objection::TooOld(reason) => {
+            Rejection::TooOld(reason) => {
                 self.events.push_back(LinkEvent::TooOld(hello.from, reason.clone()));
                 Some(reason)
             }
@@ -172,7 +185,7 @@ impl Links {
     }
 }
 
-enum Objection {
+enum Rejection {
     /// This node dialled itself. That is harmless: the seeds may include its own address.
     Myself,
     Cluster,
@@ -182,12 +195,12 @@ enum Objection {
     TooOld(String),
 }
 
-fn judge(hello: &Hello, own: &Hello, format: u32) -> Result<(), Objection> {
+fn check_greeting(hello: &Hello, own: &Hello, format: u32) -> Result<(), Rejection> {
     if hello.cluster_id != own.cluster_id && !mutant!(ClusterIdNotCompared) {
-        return Err(Objection::Cluster);
+        return Err(Rejection::Cluster);
     }
     if hello.from == own.from {
-        return Err(if hello.nonce == own.nonce { Objection::Myself } else { Objection::Clash });
+        return Err(if hello.nonce == own.nonce { Rejection::Myself } else { Rejection::Clash });
     }
-    releases::too_old(hello, own, format).map(Objection::TooOld).map_or(Ok(()), Err)
+    releases::too_old(hello, own, format).map(Rejection::TooOld).map_or(Ok(()), Err)
 }

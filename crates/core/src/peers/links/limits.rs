@@ -1,14 +1,15 @@
-//! The limits of links, and which link makes room at each.
+//! Limits the connections (links) of a node, so that other hosts cannot use up its file descriptors or its memory.
 //!
 //! A greeting proves only that the peer knows the cluster id, which is no secret. So every peer outside this node's
-//! configuration is a *guest*. Guests, unproven links and dialled links each have a limit, at which an older link makes
-//! room. Nodes of the configuration are always let in and always dialled.
+//! configuration is a *guest*. A link is *unproven* until its greeting has arrived. Guests, unproven links and dialled
+//! links each have a limit, at which an older link is closed to make room. Nodes of the configuration are always let in
+//! and always dialled.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use super::address_book::Target;
-use super::table::{Link, Links, State};
+use super::table::{Link, LinkState, Links};
 use crate::io::LinkId;
 use crate::situations::{Situation, sometimes};
 use crate::wire::MESSAGE_BYTES_MAX;
@@ -27,34 +28,34 @@ impl Links {
     pub(crate) fn handle_accepted(&mut self, now: Instant, link: LinkId, from: SocketAddr) {
         let source = source_of(from);
         self.make_room(source, false);
-        self.links.insert(link, Link::unproven(now, State::Accepted { source, has_opened: false }));
+        self.links.insert(link, Link::unproven(now, LinkState::Accepted { source, has_opened: false }));
     }
 
     pub(crate) fn handle_opened(&mut self, link: LinkId) {
-        if let Some(Link { state: State::Accepted { source, .. }, .. }) = self.links.get(&link) {
+        if let Some(Link { state: LinkState::Accepted { source, .. }, .. }) = self.links.get(&link) {
             self.make_room(*source, true);
         }
-        if let Some(Link { state: State::Accepted { has_opened, .. }, .. }) = self.links.get_mut(&link) {
+        if let Some(Link { state: LinkState::Accepted { has_opened, .. }, .. }) = self.links.get_mut(&link) {
             *has_opened = true;
         }
     }
 
     /// At a limit, the oldest unproven link makes room for one more from this source. A dialling peer speaks first, so
-    /// an old silent link is useless. With a key, the greeting takes another round trip, and silent links must not end
-    /// it.
+    /// an old silent link is useless. With a cluster key, the greeting takes another round trip. A link that
+    /// `has_opened` is in that phase, so silent links must not push it out.
     fn make_room(&mut self, source: IpAddr, has_opened: bool) {
         let unproven = self.links.iter().filter_map(|(id, link)| match link.state {
-            State::Accepted { source, has_opened } => Some((has_opened, *id, source)),
+            LinkState::Accepted { source, has_opened } => Some((has_opened, *id, source)),
             _ => None,
         });
-        let alike = unproven.clone().filter(|(opened, _, of)| (*opened, *of) == (has_opened, source));
-        let alike_max = if has_opened { OPENED_PER_SOURCE_MAX } else { SILENT_PER_SOURCE_MAX };
+        let same_source = unproven.clone().filter(|(opened, _, of)| (*opened, *of) == (has_opened, source));
+        let same_source_max = if has_opened { OPENED_PER_SOURCE_MAX } else { SILENT_PER_SOURCE_MAX };
         // Loopback is exempt, because one machine may run many nodes, or a proxy through which all peers connect.
-        let is_crowd = alike.clone().count() >= alike_max && !source.is_loopback();
+        let is_source_full = same_source.clone().count() >= same_source_max && !source.is_loopback();
         let is_full = !has_opened && unproven.clone().count() >= self.strangers_max;
         // Accepted links have rising ids, so the lowest is the oldest.
-        let oldest = match (alike.min(), unproven.min()) {
-            (oldest, _) if is_crowd => oldest,
+        let oldest = match (same_source.min(), unproven.min()) {
+            (oldest, _) if is_source_full => oldest,
             (_, oldest) => oldest.filter(|_| is_full),
         };
         if let Some((_, oldest, _)) = oldest {
@@ -67,7 +68,7 @@ impl Links {
     /// Whether a peer that has greeted may stay. At the limit, the guest that has stayed longest makes room.
     pub(super) fn has_room_for(&mut self, now: Instant, peer: NodeId) -> bool {
         let guests = self.links.iter().filter_map(|(id, link)| match &link.state {
-            State::Inbound { hello, since, .. } if !self.configured.contains(&hello.from) => Some((*id, *since)),
+            LinkState::Inbound { hello, since, .. } if !self.configured.contains(&hello.from) => Some((*id, *since)),
             _ => None,
         });
         if self.configured.contains(&peer) || guests.clone().count() < self.strangers_max {
@@ -84,8 +85,8 @@ impl Links {
     /// Whether `target` may be dialled. At the limit, a link that is no longer needed makes room.
     pub(super) fn has_room_to_dial(&mut self, target: Target) -> bool {
         let is_dialled = |link: &&Link| match &link.state {
-            State::Dialling { expected, .. } => expected.is_none_or(|peer| !self.configured.contains(&peer)),
-            State::Outbound { peer, .. } | State::Trial { peer } => !self.configured.contains(peer),
+            LinkState::Dialling { expected, .. } => expected.is_none_or(|peer| !self.configured.contains(&peer)),
+            LinkState::Outbound { peer, .. } | LinkState::Trial { peer } => !self.configured.contains(peer),
             _ => false,
         };
         if matches!(target, Target::Node(id) if self.configured.contains(&id))
@@ -100,7 +101,7 @@ impl Links {
     /// If the unfinished messages of guests take too much memory, the guest with the largest message loses its link.
     pub(super) fn limit_unfinished(&mut self) {
         let is_guest = |link: &Link| match &link.state {
-            State::Inbound { hello, .. } => !self.configured.contains(&hello.from),
+            LinkState::Inbound { hello, .. } => !self.configured.contains(&hello.from),
             _ => true,
         };
         let held =

@@ -1,4 +1,11 @@
-//! The open links of a node, and the sending on them.
+//! The table of a node's links (connections to peers), and the functions that send on them.
+//!
+//! ```text
+//!  dialled by this node:  Dialling ── Welcome ──► Outbound   (this node sends)
+//!  dialled by the peer:   Accepted ─── Hello ───► Inbound    (this node receives)
+//! ```
+//!
+//! The other files of this module add the transitions. The host owns the sockets, and knows each link by its id.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -27,12 +34,12 @@ pub(crate) enum LinkEvent {
     /// The peer welcomed this node, which can now send messages to it.
     Up(Box<Hello>),
     /// A peer dialled this node and was welcomed.
-    Heard(Box<Hello>),
+    InboundUp(Box<Hello>),
     Down(NodeId),
     /// An inbound link is gone. Its peer may no longer need a link from this node.
-    Unheard(NodeId),
+    InboundDown(NodeId),
     /// The link to this peer has room for more pieces.
-    Room(NodeId),
+    WindowOpened(NodeId),
     /// Many dials in a row have failed.
     Unreachable(NodeId),
     Warning(Subject, String),
@@ -44,26 +51,26 @@ pub(crate) enum LinkEvent {
 
 #[derive(Debug)]
 pub(super) struct Link {
-    pub(super) state: State,
+    pub(super) state: LinkState,
     pub(super) assembler: Assembler,
     pub(super) deadline: Option<Instant>,
 }
 
 impl Link {
-    pub(super) fn unproven(now: Instant, state: State) -> Self {
+    pub(super) fn unproven(now: Instant, state: LinkState) -> Self {
         let deadline = if mutant!(ProofAwaitedForEver) { None } else { Some(now + PROOF_WITHIN) };
         Link { state, assembler: Assembler::unproven(), deadline }
     }
 }
 
 #[derive(Debug)]
-pub(super) enum State {
+pub(super) enum LinkState {
     /// `Hello` is sent when the connection is up.
     Dialling { expected: Option<NodeId>, to: SocketAddr, up: bool },
     /// The peer welcomed this node, and this node sends on the link. `unconfirmed` is the used part of the window.
     Outbound { peer: NodeId, nonce: Nonce, protocol: u32, to: SocketAddr, unconfirmed: usize },
-    /// The peer has not greeted yet. `has_opened` means that it has at least sent what only a member can send, or a
-    /// copy of that.
+    /// The peer has not greeted yet. `has_opened` means that its first bytes were valid for the cluster key, although
+    /// they may be a replay.
     Accepted { source: IpAddr, has_opened: bool },
     /// The peer has proved itself with `hello`, and this node receives on the link. It last sent something back at
     /// `answered`, and has got `bytes_since` after that.
@@ -76,7 +83,8 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(crate) struct Links {
     codec: Codec,
-    /// Limits unproven links, links of guests, and dialled links, each kind separately.
+    /// Limits links without a greeting, accepted links of nodes outside the configuration, and dialled links, each kind
+    /// separately.
     pub(super) strangers_max: usize,
     pub(super) last_dialled: u64,
     pub(super) links: VecMap<LinkId, Link>,
@@ -148,7 +156,7 @@ impl Links {
     /// Sends pieces while the window of the link has room.
     pub(crate) fn send_pieces(&mut self, to: NodeId, mut next: impl FnMut() -> Option<Piece>) {
         let Some(&link) = self.outbound.get(&to) else { return };
-        while let Some(Link { state: State::Outbound { unconfirmed, .. }, .. }) = self.links.get_mut(&link)
+        while let Some(Link { state: LinkState::Outbound { unconfirmed, .. }, .. }) = self.links.get_mut(&link)
             && *unconfirmed < WINDOW_BYTES
             && let Some(piece) = next()
         {
@@ -161,7 +169,7 @@ impl Links {
     /// `None` without an outbound link.
     pub(crate) fn protocol_of(&self, peer: NodeId) -> Option<u32> {
         match self.links.get(self.outbound.get(&peer)?)?.state {
-            State::Outbound { protocol, .. } => Some(protocol),
+            LinkState::Outbound { protocol, .. } => Some(protocol),
             _ => None,
         }
     }
@@ -173,7 +181,7 @@ impl Links {
     /// The peers that have a link to this node, the latest first.
     pub(crate) fn heard_from(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.links.values().rev().filter_map(|link| match &link.state {
-            State::Inbound { hello, .. } => Some(hello.from),
+            LinkState::Inbound { hello, .. } => Some(hello.from),
             _ => None,
         })
     }
@@ -185,7 +193,7 @@ impl Links {
     /// The greeting of the peer on the link that it dialled.
     pub(crate) fn proven(&self, peer: NodeId) -> Option<&Hello> {
         self.links.values().find_map(|link| match &link.state {
-            State::Inbound { hello, .. } if hello.from == peer => Some(&**hello),
+            LinkState::Inbound { hello, .. } if hello.from == peer => Some(&**hello),
             _ => None,
         })
     }
@@ -211,12 +219,12 @@ impl Links {
 
     pub(super) fn forget(&mut self, link: LinkId) {
         match self.links.remove(&link).map(|link| link.state) {
-            Some(State::Outbound { peer, .. }) => {
+            Some(LinkState::Outbound { peer, .. }) => {
                 self.outbound.remove(&peer);
                 self.echoes.on_link_lost(peer);
                 self.events.push_back(LinkEvent::Down(peer));
             }
-            Some(State::Inbound { hello, .. }) => self.events.push_back(LinkEvent::Unheard(hello.from)),
+            Some(LinkState::Inbound { hello, .. }) => self.events.push_back(LinkEvent::InboundDown(hello.from)),
             _ => {}
         }
     }

@@ -1,6 +1,10 @@
-//! The cluster that a node belongs to, when there are others with the same cluster id (rules 25, 46 and 47).
+//! Decides what a node does when it meets another cluster with the same cluster id (rules 25, 46 and 47).
 //!
-//! A cluster that was founded separately stays apart. A cluster that was recovered from this one takes its place.
+//! The cluster id is a setting, so two clusters may share it. Each also has a uuid, which tells the two cases apart:
+//!
+//! * A *foreign* cluster was bootstrapped separately. The node ignores it, and reports a health problem.
+//! * A *recovered* cluster was made from this one, by `slimcluster recover` or `restore`. It replaces this one, so the
+//!   node stops its consensus, or joins anew if it has no data.
 
 use std::net::SocketAddr;
 
@@ -14,40 +18,40 @@ use crate::situations::{Situation, sometimes};
 use crate::storage::Phase;
 use crate::{ClusterUuid, Instant, NodeId, swim};
 
-/// A new node waits this long for its seeds, before it joins a cluster that has found it. A name may take 5 s.
+/// A new node waits this long for its seeds, before it joins a cluster that has found it. A DNS lookup may take 5 s.
 const SEEDS_ANSWER_BY: Instant = Instant::from_micros(6_000_000);
 
 #[derive(Debug, Default)]
-pub(super) struct Belonging {
+pub(super) struct ClusterAffiliation {
     /// The cluster that this node names in its gossip.
-    stated: Option<ClusterUuid>,
+    advertised: Option<ClusterUuid>,
     /// This node has a cluster, or waits to join a certain one.
     is_bound: bool,
     /// A member that is said to belong to a recovered cluster. Only its greeting proves that, so it needs a link.
     recovered: Option<NodeId>,
 }
 
-/// The fate of a node whose cluster is over.
-pub(super) enum Verdict {
+/// The action that a node takes when its cluster is replaced or lost.
+pub(super) enum ClusterEnd {
     /// The node has no data, so it loses nothing if it begins again and joins this cluster.
     JoinAnew(ClusterUuid),
     /// Consensus stops, for this reason.
     Fail(String),
 }
 
-impl Belonging {
-    pub(super) fn stated(&self) -> Option<ClusterUuid> {
-        self.stated
+impl ClusterAffiliation {
+    pub(super) fn advertised(&self) -> Option<ClusterUuid> {
+        self.advertised
     }
 
     pub(super) fn recovered(&self) -> Option<NodeId> {
         self.recovered
     }
 
-    /// Names the cluster in gossip, once its founders can no longer give it up. Until then, they must hear all nodes.
-    /// A node that only waits to join names none. Otherwise it would hide a living cluster from new nodes. Returns true
-    /// if something has changed.
-    pub(super) fn state_cluster(&mut self, cx: &mut Context, group: &Group) -> bool {
+    /// Names the cluster in gossip, once its bootstrap can no longer be abandoned. Until then, they must hear all
+    /// nodes. A node that only waits to join names none. Otherwise it would hide a living cluster from new nodes.
+    /// Returns true if something has changed.
+    pub(super) fn advertise_cluster(&mut self, cx: &mut Context, group: &Group) -> bool {
         let Some(bootstrap) = cx.bootstrap() else { return false };
         let cluster = match &bootstrap.identity().phase {
             Phase::Formed { uuid, founders } if group.has_had_a_leader() || !founders.contains(cx.id()) => Some(*uuid),
@@ -59,7 +63,7 @@ impl Belonging {
             // This node has ignored the greetings of other clusters, and may now join one of them.
             cx.restart_links();
         }
-        let has_changed = std::mem::replace(&mut self.stated, cluster) != cluster || is_released;
+        let has_changed = std::mem::replace(&mut self.advertised, cluster) != cluster || is_released;
         if has_changed {
             cx.feed_swim(swim::Input::SetCluster(cluster));
         }
@@ -94,7 +98,7 @@ pub(super) fn foreign_cluster(cx: &Context, hello: &Hello) -> Option<ClusterUuid
 }
 
 /// The problem that a node of a foreign cluster causes. `None` if this node has no cluster.
-pub(super) fn foreigner(cx: &Context, address: SocketAddr, theirs: ClusterUuid) -> Option<Problem> {
+pub(super) fn other_cluster_problem(cx: &Context, address: SocketAddr, theirs: ClusterUuid) -> Option<Problem> {
     let ours = cx.uuid()?;
     let name = &cx.identity().cluster_id;
     let text = format!(
@@ -106,15 +110,17 @@ pub(super) fn foreigner(cx: &Context, address: SocketAddr, theirs: ClusterUuid) 
 
 /// Stops consensus if the peer's cluster has taken the place of this one. Otherwise lost nodes that return together
 /// would elect a leader of their own.
-pub(super) fn yield_to_recovered(cx: &Context, group: &Group, hello: &Hello) -> Option<Verdict> {
-    let recovered = hello.uuid.filter(|theirs| cx.uuid().is_some_and(|ours| theirs.succeeds(ours)));
-    let recovered = recovered.filter(|_| group.raft().is_some() && !mutant!(RecoveryIgnored))?;
+pub(super) fn yield_to_recovered(cx: &Context, group: &Group, hello: &Hello) -> Option<ClusterEnd> {
+    let recovered = hello.uuid.filter(|theirs| cx.uuid().is_some_and(|ours| theirs.succeeds(ours)))?;
+    if group.raft().is_none() || mutant!(RecoveryIgnored) {
+        return None;
+    }
     if !group.has_data() && !mutant!(EmptyNodeRefused) {
-        return Some(Verdict::JoinAnew(recovered));
+        return Some(ClusterEnd::JoinAnew(recovered));
     }
     sometimes(Situation::YieldedToRecovered);
     let Hello { name, address, .. } = hello;
-    Some(Verdict::Fail(format!(
+    Some(ClusterEnd::Fail(format!(
         "the cluster was recovered or restored without this node, or again after it, so {name} at {address} refuses its \
          data. If that was intended, move the data directory aside. If not, stop {name}. Then start this node again"
     )))

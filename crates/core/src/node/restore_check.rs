@@ -1,8 +1,11 @@
-//! A restored node asks whether its original cluster has a leader, before it takes that cluster's place (rule 46).
+//! Keeps a restore from stopping a cluster that still works (rule 46).
 //!
-//! Each node of the original cluster stops at the first greeting with the new uuid. So the node greets without a uuid,
-//! and runs neither Raft nor the bootstrap. It asks as a new node does, because every release answers that question: a
-//! member sends an invitation exactly if it knows a leader. The node never accepts one, and writes nothing.
+//! A restored cluster has a new uuid, and each node of the original cluster stops at the first greeting with it. So a
+//! restored node first checks whether the original cluster has a leader. If so, the restored node stops instead.
+//!
+//! During the check, the node greets without a uuid, and runs neither Raft nor the bootstrap. It pretends to be a new
+//! node that wants to join, because every release answers that: a member sends an invitation exactly if it knows a
+//! leader. The node never accepts the invitation, and writes nothing.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,13 +22,13 @@ use crate::{ClusterUuid, Instant, NodeId, recovery};
 const ASK_EVERY: Duration = Duration::from_millis(100);
 /// A seed has this time to answer, and a cluster without a leader to elect one. Slow settings lengthen both.
 const WAIT_MIN: Duration = Duration::from_secs(3);
-/// A name may take 5 s, and so may the next announcement of a multicast group.
+/// A DNS lookup may take 5 s, and so may the next announcement of a multicast group.
 const FOUND_WITHIN: Duration = Duration::from_secs(6);
 const ELECTIONS_AWAITED: u32 = 3;
 /// An operator restores several nodes within this time. A cluster that was restored earlier is in production.
 const SIBLINGS_WITHIN_SECONDS: u64 = 600;
 
-pub(super) struct Inquiry {
+pub(super) struct RestoreCheck {
     own: ClusterUuid,
     /// The cluster that has made the backup.
     original: ClusterUuid,
@@ -38,13 +41,13 @@ pub(super) struct Inquiry {
     has_seeds: bool,
     listens_until: Instant,
     /// This map is limited, because the node limits its links.
-    witnesses: VecMap<NodeId, Witness>,
-    /// `None` once the inquiry has failed.
-    next_look: Option<Instant>,
+    original_members: VecMap<NodeId, OriginalMember>,
+    /// `None` once the check has found a leader.
+    next_poll: Option<Instant>,
 }
 
 /// A linked member of the original cluster.
-struct Witness {
+struct OriginalMember {
     name: String,
     address: SocketAddr,
     uuid: ClusterUuid,
@@ -52,10 +55,14 @@ struct Witness {
     answers_since: Option<Instant>,
 }
 
-impl Inquiry {
+impl RestoreCheck {
     /// The original cluster, if the node with this log must ask for it. Without discovery, it has no seeds to ask.
-    pub(super) fn subject(cx: &Context, options: &ConsensusOptions, log: &RecoveredLog) -> Option<ClusterUuid> {
-        recovery::original_in(log.hard_state, cx.uuid()?).filter(|_| options.bootstrap.has_discovery)
+    pub(super) fn original_cluster(
+        cx: &Context,
+        options: &ConsensusOptions,
+        log: &RecoveredLog,
+    ) -> Option<ClusterUuid> {
+        if options.bootstrap.has_discovery { recovery::original_in(log.hard_state, cx.uuid()?) } else { None }
     }
 
     pub(super) fn begin(
@@ -78,7 +85,7 @@ impl Inquiry {
         };
         cx.greet_as(Some(claim.clone()));
         let seeds_wait = WAIT_MIN.max(options.bootstrap.listen_first);
-        Inquiry {
+        RestoreCheck {
             own,
             original,
             claim,
@@ -87,8 +94,8 @@ impl Inquiry {
             leader_wait: WAIT_MIN.max(options.raft.election_timeout_max * ELECTIONS_AWAITED),
             has_seeds: false,
             listens_until: cx.now() + FOUND_WITHIN.max(seeds_wait),
-            witnesses: VecMap::new(),
-            next_look: Some(cx.now() + ASK_EVERY),
+            original_members: VecMap::new(),
+            next_poll: Some(cx.now() + ASK_EVERY),
         }
     }
 
@@ -103,23 +110,23 @@ impl Inquiry {
         match claim {
             Some(&Claim::Formed { uuid, .. }) if self.is_original(uuid) => {
                 let Hello { name, address, .. } = hello;
-                let witness = || Witness { name: name.clone(), address: *address, uuid, answers_since: None };
-                self.witnesses.get_or_insert_with(hello.from, witness);
+                let member = || OriginalMember { name: name.clone(), address: *address, uuid, answers_since: None };
+                self.original_members.get_or_insert_with(hello.from, member);
             }
-            _ => drop(self.witnesses.remove(&hello.from)),
+            _ => drop(self.original_members.remove(&hello.from)),
         }
     }
 
     /// Returns the reason why this node must stop, if the message proves a leader.
     pub(super) fn on_message(&mut self, cx: &Context, from: NodeId, message: &bootstrap::Message) -> Option<String> {
-        let Witness { name, address, answers_since, .. } = self.witnesses.get_mut(&from)?;
+        let OriginalMember { name, address, answers_since, .. } = self.original_members.get_mut(&from)?;
         if !matches!(message, bootstrap::Message::Invitation(_)) {
             if cx.links().is_up(from) {
                 answers_since.get_or_insert(cx.now());
             }
             return None;
         }
-        self.next_look = None;
+        self.next_poll = None;
         Some(format!(
             "this node was restored from a backup, but the original cluster still works: {name} at {address} has a \
              leader. To try a backup, restore it with --as and another cluster name. To replace that cluster, stop its \
@@ -128,33 +135,33 @@ impl Inquiry {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_look
+        self.next_poll
     }
 
-    /// Repeats the question. Returns true if the node may announce itself.
+    /// Repeats the question. Returns true if no leader was found, so that the node may start.
     pub(super) fn handle_timeout(&mut self, cx: &mut Context) -> bool {
         let now = cx.now();
-        if self.next_look.is_none_or(|at| at > now) {
+        if self.next_poll.is_none_or(|at| at > now) {
             return false;
         }
-        self.next_look = Some(now + ASK_EVERY);
-        self.witnesses.retain(|id, _| cx.links().is_up(*id) || cx.links().proven(*id).is_some());
-        for (id, witness) in self.witnesses.iter() {
-            let claim = Claim::JoinOnly { uuid: witness.uuid, is_alone: false };
+        self.next_poll = Some(now + ASK_EVERY);
+        self.original_members.retain(|id, _| cx.links().is_up(*id) || cx.links().proven(*id).is_some());
+        for (id, member) in self.original_members.iter() {
+            let claim = Claim::JoinOnly { uuid: member.uuid, is_alone: false };
             let question = bootstrap::Message::Hello(bootstrap::Hello { claim, ..self.claim.clone() });
             cx.send(*id, Lane::Control, &PeerMessage::Bootstrap(question));
         }
         // A member that cannot answer may have a leader, and would still stop at the next greeting.
         let lacks_leader =
-            |witness: &Witness| witness.answers_since.is_some_and(|at| now.since(at) >= self.leader_wait);
-        now >= self.listens_until && self.witnesses.values().all(lacks_leader)
+            |member: &OriginalMember| member.answers_since.is_some_and(|at| now.since(at) >= self.leader_wait);
+        now >= self.listens_until && self.original_members.values().all(lacks_leader)
     }
 
     /// The stage of the node, for people.
     pub(super) fn waiting(&self) -> String {
         let text = "this node was restored, and first asks whether the original cluster still works";
-        match self.witnesses.values().find(|witness| witness.answers_since.is_none()) {
-            Some(Witness { name, address, .. }) => format!(
+        match self.original_members.values().find(|member| member.answers_since.is_none()) {
+            Some(OriginalMember { name, address, .. }) => format!(
                 "{text}. Its node {name} at {address} runs, but has not answered: stop it, or let both nodes connect \
                  to each other"
             ),
@@ -168,7 +175,8 @@ impl Inquiry {
         self.log
     }
 
-    /// Whether this node would stop that cluster, and it is no sibling from the same round of restores.
+    /// Whether this node would stop that cluster. A *sibling*, which the operator has restored at about the same time,
+    /// does not count.
     fn is_original(&self, theirs: ClusterUuid) -> bool {
         let is_sibling = theirs.succeeds(self.original) && self.own.seconds_after(theirs) <= SIBLINGS_WITHIN_SECONDS;
         self.own.succeeds(theirs) && !is_sibling

@@ -1,19 +1,20 @@
-//! An idle learner *rests*: it gets one heartbeat per second.
+//! Reduces the heartbeats to an idle learner to one per second. Such a learner is said to *rest*.
 //!
 //! Frequent heartbeats make elections quick, and a learner takes no part in them. Entries and commits still reach it at
 //! once, and so does the first message of a new leader. A learner of an older release would forget its leader between
-//! two heartbeats, so only peers rest that have announced it.
+//! two heartbeats, so only peers rest whose release supports it.
 //!
-//! The leader asks at the full rate until the learner has answered, so a lost message costs no second. Then it counts
-//! the learner as in contact until the next question. That scales every limit of contact at one place. But it is an
-//! assumption, so a learner must answer a roll call before it gets a vote.
+//! In each second, the leader sends heartbeats at the full rate until the learner has answered one. So a lost message
+//! does not cost a whole second. For the remainder, the leader assumes that the learner is in contact, and no other
+//! timeout needs a special case. The assumption may be wrong, so a learner must answer a fresh heartbeat before it is
+//! promoted to a voter.
 
 use crate::timeouts::{LEARNER_REST, Timeouts};
 use crate::{Index, Instant};
 
 /// The leader's knowledge about the rest of one peer.
 #[derive(Debug, Default)]
-pub(super) struct Rest {
+pub(super) struct LearnerRest {
     period: Option<Period>,
     /// The peer does not get the present heartbeat.
     pub(super) is_skipped: bool,
@@ -21,6 +22,7 @@ pub(super) struct Rest {
     pub(super) excused_until: Instant,
 }
 
+/// One second of rest. It ends early if the commit index changes.
 #[derive(Clone, Copy, Debug)]
 struct Period {
     /// The answer to this round proves that the peer knows `commit`.
@@ -29,7 +31,7 @@ struct Period {
     until: Instant,
 }
 
-impl Rest {
+impl LearnerRest {
     /// A heartbeat begins `round`, and the peer has `answered` an earlier one. It has all entries up to `commit`.
     pub(super) fn on_heartbeat(&mut self, now: Instant, round: u64, answered: u64, commit: Index, timeouts: &Timeouts) {
         self.period.take_if(|period| period.commit != commit || period.until <= now);

@@ -1,7 +1,7 @@
-//! Decides when a leader hands over by itself: this is the column "may lead" of the table in `health`.
+//! Decides when an unhealthy leader transfers the leadership by itself, for example because its disk is full or slow.
 //!
-//! Each transfer interrupts the writes, and the next leader may fare no better. So a cause must last, a suitable
-//! successor must exist, and attempts are rare.
+//! The column "may lead" in `health/condition.rs` says which causes call for that. Each transfer interrupts the writes,
+//! and the next leader may do no better. So a cause must last, a suitable successor must exist, and attempts are rare.
 
 use std::time::Duration;
 
@@ -16,16 +16,17 @@ use crate::raft::Raft;
 use crate::situations::{Situation, sometimes};
 
 #[derive(Debug, Default)]
-pub(crate) struct Abdication {
+pub(crate) struct StepDownPolicy {
     /// Since when this node has been unable to lead.
     unable_since: Option<Instant>,
     /// When this node last began a transfer because it was slow.
-    yielded: Option<Instant>,
+    yielded_at: Option<Instant>,
     /// The earliest time for the next transfer because of a wrong date.
     next_for_date: Instant,
 }
 
-impl Abdication {
+impl StepDownPolicy {
+    /// Begins a transfer if the condition of this node calls for one.
     pub(crate) fn consider(
         &mut self,
         cx: &mut Context,
@@ -39,9 +40,9 @@ impl Abdication {
             let can_go = if state.is_full() { raft.is_dispensable() } else { raft.has_successor() };
             if can_go && !condition.has(Cause::Resting) {
                 sometimes(Situation::UnfitLeaderHandedOver);
-                state.abdicated = Some(cx.now());
+                state.stepped_down_at = Some(cx.now());
                 transfers.begin(state);
-                announce(cx, cause);
+                warn_of_transfer(cx, cause);
             }
         }
         match condition.causes_with(Leads::UnlessBetter).next() {
@@ -55,7 +56,7 @@ impl Abdication {
     /// Whether this node was slow only while it led. No other slow leader then chooses it, so the leadership does not
     /// go round in a circle if the load makes each leader slow.
     pub(crate) fn has_yielded(&self, now: Instant) -> bool {
-        self.yielded.is_some_and(|at| now < at + YIELDED_FOR) && !mutant!(YieldForgotten)
+        self.yielded_at.is_some_and(|at| now < at + YIELDED_FOR) && !mutant!(YieldForgotten)
     }
 
     /// A cause that has kept this node from leading for an election timeout. Shorter trouble costs less than a
@@ -77,39 +78,40 @@ impl Abdication {
         {
             self.next_for_date = cx.now() + raft.timeouts().between_transfers();
             transfers.begin_unchecked(raft, cx.id(), successor);
-            announce(cx, Cause::WrongDate);
+            warn_of_transfer(cx, Cause::WrongDate);
         }
     }
 
     fn yield_to_quicker(&mut self, cx: &mut Context, state: &State, transfers: &mut LeadershipTransfers) {
-        if self.yielded.is_some_and(|at| cx.now() < at + YIELD_AGAIN_AFTER) || mutant!(SlowLeaderStays) {
+        if self.yielded_at.is_some_and(|at| cx.now() < at + YIELD_AGAIN_AFTER) || mutant!(SlowLeaderStays) {
             return;
         }
         if !state.leads() {
             // This node is still slow, so the leadership was not the cause.
-            self.yielded = None;
+            self.yielded_at = None;
         } else if let Some(successor) = state.raft.as_ref().and_then(|raft| successor::much_quicker(cx, raft))
             && transfers.begin_for(cx, state, cx.id(), successor).is_ok()
         {
-            self.yielded = Some(cx.now());
-            announce(cx, Cause::Slow);
+            self.yielded_at = Some(cx.now());
+            warn_of_transfer(cx, Cause::Slow);
         }
     }
 }
 
-fn announce(cx: &mut Context, cause: Cause) {
+fn warn_of_transfer(cx: &mut Context, cause: Cause) {
     let reason = match cause {
         Cause::StorageFull => "its storage is full",
         Cause::Halted => "a state machine has halted",
         Cause::ApplyStuck => "it has stopped applying commands",
         Cause::DiskStuck => "its disk is much slower than those of the other voters",
         Cause::Damaged => "one of its old files is damaged",
-        Cause::WrongDate => "most voters have another date",
+        Cause::WrongDate => "its clock differs from those of most voters",
         _ => &cx.links().echoes.own.slowest_part(),
     };
     cx.warn(format!("this node hands the leadership over, because {reason}"));
 }
 
+/// After a transfer because of slowness, other slow leaders do not choose this node for this time.
 const YIELDED_FOR: Duration = Duration::from_secs(3_600);
 /// Long enough for the verdict `Slow` to end, if the leadership was its cause.
 const YIELD_AGAIN_AFTER: Duration = Duration::from_secs(30);

@@ -1,5 +1,5 @@
-//! A cluster in memory is lost with most of its voters. Its other nodes must then stop, or they would keep all new
-//! nodes waiting for a leader (rule 48).
+//! Detects that a cluster without disks has lost its data, because most of its voters have ended. Its other nodes must
+//! then stop, or they would keep all new nodes waiting for a leader (rule 48).
 //!
 //! Silence proves no loss: the majority may work behind a partition, and a second cluster would grant the same locks.
 //! So a node gives up only on evidence that the processes of the voters have ended.
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::belonging::Verdict;
+use super::other_clusters::ClusterEnd;
 use crate::context::Context;
 use crate::group::Group;
 use crate::io::{Member, MemberState, Output};
@@ -20,26 +20,26 @@ use crate::{Instant, NodeId};
 
 /// A node first waits this long for a leader. Its configuration may be old, and a voter that has left may still run.
 const LEADERLESS_MIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 const ADDRESSES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Loss {
+pub(super) struct MajorityLossDetector {
     leaderless_since: Instant,
-    next_look: Option<Instant>,
+    next_poll: Option<Instant>,
     /// The latest answer of discovery.
     listed: Vec<SocketAddr>,
     /// The nodes whose address discovery has stopped listing, as a Kubernetes service does for a deleted pod.
     dropped: VecMap<NodeId, SocketAddr>,
     /// The addresses at which nodes of other clusters have spoken, since this node has had no leader.
-    foreign: Addresses,
+    foreign: RecentAddresses,
 }
 
 /// The latest addresses.
 #[derive(Debug, Default)]
-struct Addresses(VecDeque<SocketAddr>);
+struct RecentAddresses(VecDeque<SocketAddr>);
 
-impl Addresses {
+impl RecentAddresses {
     fn add(&mut self, address: SocketAddr) {
         self.0.retain(|known| *known != address);
         self.0.truncate(ADDRESSES_MAX - 1);
@@ -47,30 +47,32 @@ impl Addresses {
     }
 }
 
-/// What shows that the process of a voter has ended.
+/// The evidence that the process of a voter has ended.
 #[derive(PartialEq)]
 enum Evidence {
     None,
     /// Its host refuses connections. A firewall may do that, too.
     Refusal,
+    /// The voter has left or stopped its consensus, another node has its name or address, or discovery has dropped it.
     Certain,
 }
 
-impl Loss {
+impl MajorityLossDetector {
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_look
+        self.next_poll
     }
 
     /// Call this when consensus begins, and when the leader changes.
     pub(super) fn watch(&mut self, cx: &Context, group: &Group) {
         self.leaderless_since = cx.now();
         self.foreign.0.clear();
-        self.next_look = (cx.is_in_memory() && group.leader().is_none()).then(|| cx.now() + LEADERLESS_MIN);
+        self.next_poll = (cx.is_in_memory() && group.leader().is_none()).then(|| cx.now() + LEADERLESS_MIN);
     }
 
+    /// Records the latest answer of discovery, and which known nodes it no longer lists.
     pub(super) fn note_listed(&mut self, cx: &Context, addresses: &[SocketAddr]) {
         if follows_discovery(cx) && addresses.contains(&cx.options().address) {
-            let Loss { listed, dropped, .. } = self;
+            let MajorityLossDetector { listed, dropped, .. } = self;
             let contacts = cx.links().contacts();
             let is_dropped = |address: &SocketAddr| listed.contains(address) && !addresses.contains(address);
             for (id, contact) in contacts.iter().filter(|(_, contact)| is_dropped(&contact.address)) {
@@ -85,7 +87,7 @@ impl Loss {
     pub(super) fn note_arrival(&mut self, cx: &mut Context, member: &Member) {
         // Old gossip can revive an ended voter for a moment. Discovery drops its address only once, so a node without
         // a leader must keep this evidence.
-        if self.next_look.is_none() {
+        if self.next_poll.is_none() {
             self.dropped.remove(&member.id);
         }
         if follows_discovery(cx) && cx.membership().swim().is_some() && !self.listed.contains(&member.address) {
@@ -97,15 +99,15 @@ impl Loss {
         self.foreign.add(address);
     }
 
-    pub(super) fn handle_timeout(&mut self, cx: &Context, group: &Group) -> Option<Verdict> {
-        self.next_look.take_if(|at| *at <= cx.now())?;
+    pub(super) fn handle_timeout(&mut self, cx: &Context, group: &Group) -> Option<ClusterEnd> {
+        self.next_poll.take_if(|at| *at <= cx.now())?;
         let raft = group.raft()?;
         let consensus = cx.options().consensus.as_ref()?;
         let uuid = cx.uuid()?;
-        self.next_look = Some(cx.now() + LOOK_EVERY);
+        self.next_poll = Some(cx.now() + POLL_EVERY);
         if !group.has_data() {
             let has_waited = cx.now().since(self.leaderless_since) >= consensus.bootstrap.release;
-            return has_waited.then_some(Verdict::JoinAnew(uuid));
+            return has_waited.then_some(ClusterEnd::JoinAnew(uuid));
         }
         let bootstrap = cx.bootstrap()?;
         let configuration = raft.configuration();
@@ -128,7 +130,7 @@ impl Loss {
         sometimes(Situation::LostClusterGivenUp);
         let reason =
             "most voters are gone, and the data was in memory; an empty cluster forms once this node has restarted";
-        Some(Verdict::Fail(reason.to_owned()))
+        Some(ClusterEnd::Fail(reason.to_owned()))
     }
 
     fn evidence(&self, cx: &Context, voter: &ConfiguredNode, members: &[Member]) -> Evidence {
@@ -139,13 +141,13 @@ impl Loss {
         }
         let address = cx.links().contacts().get(&voter.id).map(|contact| contact.address);
         let has_its_place = |other: &Member| other.name == voter.name || Some(other.address) == address;
-        let Loss { dropped, foreign, .. } = self;
+        let MajorityLossDetector { dropped, foreign, .. } = self;
         if members.iter().any(|other| other.state == MemberState::Alive && has_its_place(other))
             || address.is_some_and(|address| dropped.get(&voter.id) == Some(&address) || foreign.0.contains(&address))
             || mutant!(SilenceTakenForLoss)
         {
             Evidence::Certain
-        } else if cx.links().is_vacant(voter.id) {
+        } else if cx.links().is_port_closed(voter.id) {
             Evidence::Refusal
         } else {
             Evidence::None

@@ -1,4 +1,9 @@
-//! The leader writes stand-ins for the nodes that must not hold up the others, and all nodes report them (rule 57).
+//! Keeps a node with an incompatible build from blocking the cluster (rule 57).
+//!
+//! Each node announces in the log which commands its build can read, and the cluster rejects a command that some node
+//! cannot read. So one node that lacks a state machine, or runs another program, would block all commands. The leader
+//! therefore writes a *stand-in* for it: an announcement that copies that of a compatible node. Then only the
+//! incompatible node stops applying, and all nodes report it as a health problem.
 
 use std::time::Duration;
 
@@ -9,21 +14,22 @@ use crate::mutants::mutant;
 use crate::{Instant, Run, RunHeader, RunKind};
 
 /// A new node has this time to attach a machine. The commands would be refused after twice as long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ATTACH_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct OddNodes {
+pub(super) struct IncompatibleNodes {
     /// The entries that the log lacks, and when each is due.
     corrections: Vec<(MachineEntry, Instant)>,
     pub(super) problems: Vec<Problem>,
 }
 
-impl OddNodes {
+impl IncompatibleNodes {
     pub(super) fn on_builds(&mut self, now: Instant, builds: &Builds) {
         let with_time = |entry: MachineEntry| {
             let known =
                 self.corrections.iter().find(|(known, _)| (known.node, &known.name) == (entry.node, &entry.name));
-            let first = if builds.before(&entry).is_some() { now } else { now + PATIENCE };
+            // A node that has announced nothing for this state machine may still be starting.
+            let first = if builds.before(&entry).is_some() { now } else { now + ATTACH_WITHIN };
             let due = known.map_or(first, |(_, due)| *due);
             (entry, due)
         };
@@ -35,15 +41,19 @@ impl OddNodes {
         self.problems = builds.stand_ins().map(problem).collect();
     }
 
-    /// Needs no timer, because a leader with a peer wakes for its heartbeats.
+    /// Appends the stand-ins that are due, if this node leads. Needs no timer, because a leader with a peer wakes for
+    /// its heartbeats.
     pub(super) fn correct_log(&mut self, now: Instant, state: &mut State) {
         mutant!(OddNodeAwaited => return);
         for (entry, due) in self.corrections.iter_mut().filter(|(_, due)| *due <= now) {
             let knows_builds = state.leads() && state.caught_up.is_some() && state.waiting.is_none();
-            let Some(raft) = state.raft.as_mut().filter(|_| knows_builds) else { return };
+            if !knows_builds {
+                return;
+            }
+            let Some(raft) = &mut state.raft else { return };
             let header = RunHeader::unplaced(state.id, RunKind::Machine, raft.term());
             if raft.propose(now, Run::single(header, entry.encode())).is_ok() {
-                *due = now + PATIENCE;
+                *due = now + ATTACH_WITHIN;
             }
         }
     }
