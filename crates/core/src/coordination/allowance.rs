@@ -1,30 +1,46 @@
-//! The permits that one process has in a rate limit.
+//! The local side of a cluster-wide rate limit: the permits that one process has got from the cluster, and has not
+//! spent yet.
+//!
+//! The cluster keeps one *budget* (a token bucket, see `rates.rs`) for each limit. Each request to it costs a Raft
+//! commit, so a process asks for several permits at a time. There are two strategies:
+//!
+//! * Without a burst size, the process caches permits for a short time ([`PermitCache`]).
+//! * With a burst size, it reserves a time slot for each permit ([`Turns`]).
 
 use std::time::Duration;
 
 use super::command::Command;
 use super::limit::Limit;
-use super::rates::{Permits, spent_within};
+use super::rates::{Permits, permit_lifetime};
 use super::turns::Turns;
 use crate::Instant;
 use crate::mutants::mutant;
 
 /// Spends the permits that a process has, and decides how many it asks the cluster for.
+#[doc(alias = "rate limiter")]
 #[derive(Clone, Debug)]
-pub struct Allowance(Kind);
+pub struct Allowance(Strategy);
 
 #[derive(Clone, Debug)]
-enum Kind {
-    Stock(Stock),
+enum Strategy {
+    PermitCache(PermitCache),
     Turns(Turns),
 }
 
 impl Allowance {
     pub fn new(limit: Limit, now: Instant) -> Self {
-        let Limit { permits, per, burst } = limit.workable();
+        let Limit { permits, per, burst } = limit.normalized();
         Allowance(match burst {
-            None => Kind::Stock(Stock { permits, per, left: 0, lapses: now, empty_until: now, spent: 0, asked: now }),
-            Some(burst) => Kind::Turns(Turns::new(permits, per, burst, now)),
+            None => Strategy::PermitCache(PermitCache {
+                permits,
+                per,
+                left: 0,
+                expires_at: now,
+                empty_until: now,
+                spent: 0,
+                asked: now,
+            }),
+            Some(burst) => Strategy::Turns(Turns::new(permits, per, burst, now)),
         })
     }
 
@@ -32,22 +48,23 @@ impl Allowance {
     /// `waits`, the caller stays until it has a permit.
     pub fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
         match &mut self.0 {
-            Kind::Stock(stock) => stock.take(now),
-            Kind::Turns(turns) => turns.take(now, waits),
+            Strategy::PermitCache(cache) => cache.take(now),
+            Strategy::Turns(turns) => turns.take(now, waits),
         }
     }
 
-    /// The command that asks the budget `rate` for the permits of this many callers.
+    /// The command that requests permits for this many callers from the budget named `rate`.
     pub fn question(&self, rate: String, now: Instant, callers: u32, waits: bool) -> Command {
         match &self.0 {
-            Kind::Stock(stock @ Stock { permits, per, .. }) => {
-                Command::Take { rate, permits: *permits, per: *per, wanted: stock.wanted(now, callers) }
+            Strategy::PermitCache(cache @ PermitCache { permits, per, .. }) => {
+                Command::Take { rate, permits: *permits, per: *per, wanted: cache.wanted(now, callers) }
             }
-            Kind::Turns(turns) => Command::Book { rate, booking: turns.booking(callers, waits) },
+            Strategy::Turns(turns) => Command::Book { rate, booking: turns.booking(callers, waits) },
         }
     }
 
-    /// Handles the answer to a question that was sent at `asked`, and then works like [`Allowance::take`].
+    /// Handles the reply to a [`question`](Allowance::question) that was sent at `asked`, and then works like
+    /// [`Allowance::take`].
     pub fn answered(
         &mut self,
         asked: Instant,
@@ -56,8 +73,8 @@ impl Allowance {
         waits: bool,
     ) -> Option<Result<(), Duration>> {
         match &mut self.0 {
-            Kind::Stock(stock) => Some(stock.answered(asked, now, permits)),
-            Kind::Turns(turns) => {
+            Strategy::PermitCache(cache) => Some(cache.answered(asked, now, permits)),
+            Strategy::Turns(turns) => {
                 turns.answered(asked, now, permits);
                 turns.take(now, waits)
             }
@@ -65,14 +82,16 @@ impl Allowance {
     }
 }
 
-/// The permits of a limit without a burst. A process that spends them quickly asks for several at a time.
+/// The cached permits of a limit without a burst size. A process that spends them quickly asks for several at a time.
 #[derive(Clone, Debug)]
-struct Stock {
+struct PermitCache {
+    /// The limit: this many permits in each period `per`.
     permits: u32,
     per: Duration,
+    /// The cached permits that are not spent yet.
     left: u32,
     /// When the remaining permits expire.
-    lapses: Instant,
+    expires_at: Instant,
     /// The cluster has said that there is no permit before this time.
     empty_until: Instant,
     /// How many permits were spent since the last question to the cluster, and when that was.
@@ -80,24 +99,24 @@ struct Stock {
     asked: Instant,
 }
 
-impl Stock {
+impl PermitCache {
     fn take(&mut self, now: Instant) -> Option<Result<(), Duration>> {
-        if self.left > 0 && (now < self.lapses || mutant!(PermitsKept)) {
+        if self.left > 0 && (now < self.expires_at || mutant!(PermitsKept)) {
             self.left -= 1;
             self.spent += 1;
             return Some(Ok(()));
         }
-        (now < self.empty_until).then(|| Err(self.empty_until - now))
+        if now < self.empty_until { Some(Err(self.empty_until - now)) } else { None }
     }
 
     /// How many permits to ask for: one per caller, or as many as the process will soon spend at its present rate.
     fn wanted(&self, now: Instant, callers: u32) -> u32 {
-        let within = spent_within(self.per).as_secs_f64();
+        let within = permit_lifetime(self.per).as_secs_f64();
         let soon = f64::from(self.spent) * within / now.since(self.asked).as_secs_f64().max(1e-6);
         // An expired permit is lost for all processes. So a process risks at most an eighth of what the budget gains in
         // that time.
         let risked = f64::from(self.permits) * within / self.per.as_secs_f64() / 8.0;
-        // The cast saturates.
+        // The batch at most doubles from one request to the next. The cast saturates.
         let ahead = (soon.min(risked) as u32).min(self.spent.saturating_mul(2));
         callers.max(ahead).clamp(1, self.permits)
     }
@@ -111,7 +130,7 @@ impl Stock {
             return Err(wait);
         }
         self.left = count - 1;
-        self.lapses = asked + spent_within(self.per);
+        self.expires_at = asked + permit_lifetime(self.per);
         self.spent = 1;
         Ok(())
     }
@@ -154,16 +173,16 @@ mod tests {
 
     #[test]
     fn permits_are_spent_here_until_they_lapse() {
-        let Allowance(Kind::Stock(mut stock)) = allowance(800, SECOND, None) else { unreachable!() };
-        assert_eq!((stock.take(at(0)), stock.wanted(at(0), 3)), (None, 3));
-        assert_eq!(stock.answered(at(0), at(5), Permits { count: 3, wait: Duration::ZERO }), Ok(()));
-        assert_eq!((stock.take(at(10)), stock.take(at(20)), stock.take(at(25))), (Some(Ok(())), Some(Ok(())), None));
-        assert_eq!(stock.wanted(at(25), 1), 6);
-        assert_eq!(stock.answered(at(25), at(30), Permits { count: 6, wait: Duration::ZERO }), Ok(()));
-        assert_eq!(stock.take(at(150)), None, "the others have lapsed");
+        let Allowance(Strategy::PermitCache(mut cache)) = allowance(800, SECOND, None) else { unreachable!() };
+        assert_eq!((cache.take(at(0)), cache.wanted(at(0), 3)), (None, 3));
+        assert_eq!(cache.answered(at(0), at(5), Permits { count: 3, wait: Duration::ZERO }), Ok(()));
+        assert_eq!((cache.take(at(10)), cache.take(at(20)), cache.take(at(25))), (Some(Ok(())), Some(Ok(())), None));
+        assert_eq!(cache.wanted(at(25), 1), 6);
+        assert_eq!(cache.answered(at(25), at(30), Permits { count: 6, wait: Duration::ZERO }), Ok(()));
+        assert_eq!(cache.take(at(150)), None, "the others have lapsed");
         let wait = Duration::from_millis(40);
-        assert_eq!(stock.answered(at(150), at(160), Permits { count: 0, wait }), Err(wait));
-        assert_eq!((stock.take(at(190)), stock.take(at(200))), (Some(Err(Duration::from_millis(10))), None));
+        assert_eq!(cache.answered(at(150), at(160), Permits { count: 0, wait }), Err(wait));
+        assert_eq!((cache.take(at(190)), cache.take(at(200))), (Some(Err(Duration::from_millis(10))), None));
     }
 
     #[test]

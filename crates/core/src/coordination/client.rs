@@ -1,4 +1,5 @@
-//! The client of the locks: it turns the commands of a [`Holder`] into proposals, and gives it their outcomes.
+//! Connects the locks of this process to the Raft log. The [`Holder`] decides which lock commands to send. The
+//! [`Client`] encodes them as proposals for the built-in state machine, and passes their outcomes back to the holder.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ impl Client {
         Client { holder: Holder::new(owner, election_timeout_max), machine: None }
     }
 
-    /// Looks for the built-in machine among those that the log has just confirmed.
+    /// Takes the id of the built-in state machine from `machines`, the machines that the log has confirmed for this
+    /// node.
     pub(crate) fn on_machines(&mut self, machines: &[(String, MachineId)]) {
         let found = machines.iter().find(|(name, _)| name == BUILT_IN);
         self.machine = found.map(|(_, id)| *id).or(self.machine);
@@ -37,7 +39,8 @@ impl Client {
         Some((number, proposal))
     }
 
-    /// Returns a waiter that has ended because its command was refused, and the reason.
+    /// Passes the outcome of command `number` to the holder. If a refusal has ended a *waiter* (one request for one
+    /// lock), returns its number and the reason.
     pub(crate) fn on_outcome(&mut self, now: Instant, number: u64, outcome: Outcome) -> Option<(u64, Refused)> {
         match outcome {
             Outcome::Committed { index, reply, .. } => match (Coordination::ENCODING.decode_reply)(&reply) {

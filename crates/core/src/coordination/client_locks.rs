@@ -1,7 +1,11 @@
 //! Client locks: locks for clients of the HTTP API, which are not processes of this cluster.
 //!
-//! A client names itself, and says how long its lock lasts without a renewal. Each client lock has its own presence
-//! with one waiter. So queues, tokens and expiry work as they do for processes.
+//! A client names itself, and says how long its lock lasts without a renewal. Each client lock has its own *presence*
+//! (a lease in the log) with one *waiter* (a request in the lock's queue). So queues, fencing tokens and expiry work as
+//! they do for processes.
+//!
+//! A client that had to wait may have disconnected by the time of the grant. So it first gets the lock only for a short
+//! time. A second command *claims* the lock, and starts its full time to live (rule 45).
 
 use std::time::Duration;
 
@@ -32,6 +36,8 @@ pub const WAIT_RENEWED_EVERY: Duration = Duration::from_secs(3);
 pub const WAIT_AT_ONCE: Duration = Duration::from_millis(3_500);
 
 impl Coordination {
+    /// Queues the client `owner` for `lock`, or renews its place. `lasts` is the time to live of the lock, and `wait`
+    /// is how long the client stays in the queue.
     pub(super) fn acquire_for_client(
         &mut self,
         cx: &ApplyContext,
@@ -44,7 +50,11 @@ impl Coordination {
         self.end_if_expired(cx, &id);
         let request = LockRequest { lock, permits: 1, waits: !wait.is_zero(), is_share: false };
         let reply = self.acquire(cx, id, cx.log_time() + lasts.min(CLAIMED_WITHIN), WAITER, request);
-        let Some(presence) = self.presences.get(&id).cloned().filter(|_| reply == Reply::Done) else { return reply };
+        if reply != Reply::Done {
+            return reply;
+        }
+        let Some(presence) = self.presences.get(&id).cloned() else { return reply };
+        // The client holds the lock: it was free, or was granted earlier.
         if token_of(&presence).is_some() {
             let waits_until = presence.client.as_ref().map_or(Some(cx.log_time()), |client| client.waits_until);
             return self.confirm(cx, id, presence, ClientLock { owner, lasts, since: cx.index(), waits_until });
@@ -61,6 +71,7 @@ impl Coordination {
         Reply::ClientLock { token: None, since, is_new: false }
     }
 
+    /// Renews or claims the lock, if the client still holds it with this fencing token.
     pub(super) fn extend(&mut self, cx: &ApplyContext, lock: &str, owner: &str, token: Index) -> Reply {
         let id = id_of(lock, owner);
         let presence = self.held_by_client(cx, &id, token).cloned();
@@ -93,6 +104,7 @@ impl Coordination {
         Reply::Done
     }
 
+    /// Removes a client that has disconnected, unless it has sent another command since the entry `since`.
     pub(super) fn give_up(&mut self, cx: &ApplyContext, lock: &str, owner: &str, since: Index) {
         let id = id_of(lock, owner);
         let client = self.presences.get(&id).and_then(|presence| presence.client.as_ref());
@@ -101,8 +113,9 @@ impl Coordination {
         }
     }
 
-    /// Returns the command that frees `lock`, if its holder had stopped waiting long before the grant. Only the first
-    /// client that still waits gets the command, so that it enters the log once.
+    /// Returns the command with which the waiting client `owner` evicts the holder of `lock`, if that holder had
+    /// stopped waiting long before it got the lock. Only the first client that still waits gets the command, so that it
+    /// enters the log once.
     pub fn eviction_by(&self, lock: &str, owner: &str) -> Option<Command> {
         let queue = self.locks.get(lock)?;
         let holder = self.presences.get(&queue.holders().next()?.owner)?;

@@ -1,4 +1,12 @@
 //! The commands of the built-in state machine, and their replies.
+//!
+//! The commands use these terms:
+//!
+//! * An *owner* is one process. Its *presence* is its lease in the log, on which all its locks depend.
+//! * A *waiter* is one request for one lock, while it is queued and while it holds the lock.
+//! * A *share* is a lock for one of many tasks, which the cluster spreads evenly over the processes.
+//! * A *client lock* is held by an HTTP client instead of a process.
+//! * A *budget* is the token bucket of a rate limit, and a *turn* is the time slot of one permit.
 
 use std::time::Duration;
 
@@ -50,7 +58,8 @@ pub enum Command {
     Take { rate: String, permits: u32, per: Duration, wanted: u32 },
     /// Books turns in the budget `rate`. Release 0.1.1 cannot read this command.
     Book { rate: String, booking: Booking },
-    /// Raises the base of the revisions after a recovery. Release 0.1.1 cannot read this command.
+    /// Raises the offset that is added to log indices to make key revisions, so that revisions keep rising after a
+    /// recovery. Release 0.1.1 cannot read this command.
     Rebase { base: u64 },
     /// Asks for a client lock, or renews it. The client waits in the queue for at most `wait`.
     #[serde(rename = "Lease")]

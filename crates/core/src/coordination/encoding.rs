@@ -1,7 +1,8 @@
 //! The encoding of the built-in state machine: only MessagePack, with the same bytes as for the machine of a user.
 //!
-//! Its types refuse unknown fields by `deny_unknown_fields`. The general search for such fields would triple their
-//! code, which is a large part of the build. These functions are not generic, so only this crate compiles them.
+//! Its types refuse unknown fields by `deny_unknown_fields`. The machines of users get a generic check for such fields
+//! instead, which would triple the generated code of these types and slow the build. These functions are not generic,
+//! so only this crate compiles them.
 
 use std::io::Write;
 
@@ -48,7 +49,7 @@ fn encode_reply(_: u8, reply: &Reply) -> Result<storage::Reply, CodecError> {
 }
 
 fn decode_reply(bytes: &[u8]) -> Result<Reply, CodecError> {
-    let (codec, bytes) = bytes.split_first().ok_or_else(|| CodecError("an empty reply".to_owned()))?;
+    let (codec, bytes) = bytes.split_first().ok_or_else(|| CodecError("the reply is empty".to_owned()))?;
     check(*codec)?;
     read_plain_message_pack(rmp_serde::Deserializer::from_read_ref(bytes))
 }
@@ -62,5 +63,9 @@ fn read_state(state: &dyn EncodedState) -> Result<Coordination, CodecError> {
 }
 
 fn check(codec: u8) -> Result<(), CodecError> {
-    if codec == CODEC_MESSAGE_PACK { Ok(()) } else { Err(CodecError(format!("codec {codec} is not MessagePack"))) }
+    if codec == CODEC_MESSAGE_PACK {
+        Ok(())
+    } else {
+        Err(CodecError(format!("the built-in state machine reads only MessagePack, not codec {codec}")))
+    }
 }

@@ -1,11 +1,14 @@
-//! Decides at a place of the log whether the sender of a write or a command still has its lock or its leadership.
+//! Checks *fences*. A fence names a lock or a leadership that the sender of a write or a command must still have.
+//!
+//! The check runs when the command is applied, not when it is sent. So a late write of a former holder is refused, and
+//! all nodes decide alike (rule 53).
 
 use super::command::Fence;
 use super::state::Coordination;
 use crate::machine::{ApplyContext, Fences, Typed, encode_message_pack, fenced_prefix, read_plain_message_pack};
 
 impl Fence {
-    /// The fence as a fenced command holds it.
+    /// The bytes of this fence within a fenced command.
     pub fn encode(&self) -> Option<Vec<u8>> {
         encode_message_pack(self).ok().map(Vec::from)
     }
@@ -17,6 +20,7 @@ impl Fence {
 }
 
 impl Coordination {
+    /// Whether the lock or the leadership is still held at this log entry. A lock also needs an unexpired lease.
     pub(super) fn holds(&self, cx: &ApplyContext, fence: &Fence) -> bool {
         match fence {
             Fence::Leader(term) => *term == cx.term(),

@@ -1,4 +1,24 @@
 //! The locks of one process: which ones it wants, which ones it holds, and until when.
+//!
+//! All locks of a process depend on one lease in the log, its *presence*. Each request for a lock is a *waiter*, also
+//! while it holds the lock. The [`Holder`] is a reconciliation loop: it compares the waiters that the application wants
+//! with those in the log, and sends commands until both agree. So a lost or repeated command does no harm.
+//!
+//! ```text
+//! acquire ─► Waiting ── granted, and the lease is fresh ─► Holding ── the lease runs out ─► lost
+//!               │                                             │
+//!               └─────── release ─► Releasing ◄─ release ─────┘
+//!                                       └─ the log has removed the waiter ─► released
+//! ```
+//!
+//! Invariants:
+//!
+//! 1. The holder gives up its locks before the log does. It counts a renewal from the moment at which it *sent* the
+//!    command, and uses less than two thirds of the lease. So two holders never overlap, even if clocks drift.
+//! 2. A lost lock stays lost, even if a late renewal succeeds, because the application may have seen the loss.
+//! 3. A waiter has at most one command in flight, so that its release cannot overtake its request.
+//!
+//! A *share* is a lock for one of many tasks. A process with too many shares asks its application to give one back.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,12 +32,12 @@ use crate::time::earliest;
 use crate::{Index, Instant, timeouts};
 
 /// How long the application may take to give back its locks when the node stops.
-const ENDS_WITHIN: Duration = Duration::from_secs(3);
+const RELEASE_WITHIN: Duration = Duration::from_secs(3);
 /// A process with too many shares waits this long before it gives one away, because processes come and go during a
 /// deployment.
-const SETTLES: Duration = Duration::from_secs(10);
+const REBALANCE_DELAY: Duration = Duration::from_secs(10);
 /// After a refused command, the holder compares all waiters with the log again after this time.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// An event for the application about its waiters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,15 +59,16 @@ pub enum LockEvent {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Waits,
-    Holds,
+enum WaiterStage {
+    Waiting,
+    Holding,
     /// The application has released the waiter, but the log still has it.
-    Leaves,
+    Releasing,
 }
 
+/// A command that waits for its outcome.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct SentCommand {
     at: Instant,
     /// The length of the presence that the command asks for.
     lasts: Duration,
@@ -57,6 +78,7 @@ struct Sent {
     waiter: Option<u64>,
 }
 
+#[doc(alias = "lease holder")]
 #[derive(Debug)]
 pub struct Holder {
     owner: Owner,
@@ -66,22 +88,24 @@ pub struct Holder {
     next_lasts: Duration,
     /// The locks end this much earlier, because some clocks have coarse ticks.
     margin: Duration,
-    waiters: BTreeMap<u64, (LockRequest, Stage)>,
+    waiters: BTreeMap<u64, (LockRequest, WaiterStage)>,
     /// The commands that wait for their outcome, by number.
-    sent: BTreeMap<u64, Sent>,
+    sent: BTreeMap<u64, SentCommand>,
     last_sent: u64,
     /// The waiters with a command in `sent`. Each has at most one, so commands cannot overtake each other.
-    busy: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
+    /// The presence and the waiters of this process, as the applied log has them.
     own_locks: OwnLocks,
-    /// Until when the application may use its locks, by the renewals of the presence.
+    /// Until when the application may use its locks. Each confirmed renewal extends this.
     until: Option<Instant>,
-    /// The highest token that the application was told about.
+    /// The highest fencing token that the application was told about.
     granted: Index,
     /// How many waiters hold a lock.
     held: usize,
     /// When to renew the presence, and to compare all waiters with the log.
     next_check: Instant,
-    ends_by: Option<Instant>,
+    /// Set while the node stops: when the application loses the locks that it has not released.
+    release_deadline: Option<Instant>,
     /// Since when this process has held too many shares.
     surplus_since: Option<Instant>,
     /// The share that the application was asked to release. It loses the share at this time at the latest.
@@ -103,13 +127,13 @@ impl Holder {
             waiters: BTreeMap::new(),
             sent: BTreeMap::new(),
             last_sent: 0,
-            busy: BTreeSet::new(),
+            in_flight: BTreeSet::new(),
             own_locks: OwnLocks::default(),
             until: None,
             granted: Index(0),
             held: 0,
             next_check: Instant::ZERO,
-            ends_by: None,
+            release_deadline: None,
             surplus_since: None,
             moving: None,
             has_ended_presence: false,
@@ -123,14 +147,14 @@ impl Holder {
         election_timeout_max * 15
     }
 
-    /// A command now takes this time.
+    /// Lengthens the next leases if commits are slow. `commit` is the time that a command takes now.
     pub fn allow_for(&mut self, commit: Duration) {
         self.next_lasts = timeouts::presence(self.lasts, commit);
     }
 
     /// The node has a new id. The locks of the old one are lost.
     pub fn change_owner(&mut self, owner: Owner) {
-        self.lose(|_, stage| stage == Stage::Holds);
+        self.lose(|_, stage| stage == WaiterStage::Holding);
         self.owner = owner;
         self.until = None;
     }
@@ -146,22 +170,24 @@ impl Holder {
 
     pub fn poll_timeout(&self) -> Option<Instant> {
         let has_work = self.has_presence() || self.own_locks.has_predecessor;
-        let check = has_work.then_some(self.next_check);
+        let check = if has_work { Some(self.next_check) } else { None };
         if self.waiters.is_empty() && self.moving.is_none() {
             return check;
         }
-        let end = self.ends_by.filter(|_| !self.waiters.is_empty());
+        let end = if self.waiters.is_empty() { None } else { self.release_deadline };
         let loss = if self.holds() { self.until } else { None };
         earliest([check, loss, end, self.next_move()])
     }
 
-    /// When to ask the application for a share, or to take it away.
+    /// When to ask the application to give a share back, or to take the share away because it has not done so in time.
     fn next_move(&self) -> Option<Instant> {
-        let surplus = self.own_locks.surplus.filter(|waiter| self.holds_waiter(*waiter) && self.ends_by.is_none());
+        let has_surplus =
+            self.own_locks.surplus.is_some_and(|waiter| self.holds_waiter(waiter) && self.release_deadline.is_none());
         match self.moving {
             Some((_, by)) => Some(by),
             // The processes act at different times, because one move can make another one needless.
-            None => self.surplus_since.filter(|_| surplus.is_some()).map(|since| since + SETTLES + self.stagger()),
+            None if has_surplus => self.surplus_since.map(|since| since + REBALANCE_DELAY + self.stagger()),
+            None => None,
         }
     }
 
@@ -170,7 +196,7 @@ impl Holder {
     }
 
     /// Moves shares to processes that hold fewer, one at a time.
-    fn share(&mut self, now: Instant) {
+    fn rebalance_shares(&mut self, now: Instant) {
         if self.moving.is_some_and(|(waiter, _)| !self.holds_waiter(waiter)) {
             self.moving = None;
         }
@@ -179,10 +205,10 @@ impl Holder {
         }
         if let Some((waiter, _)) = self.moving.take() {
             self.lose(|lost, _| lost == waiter);
-            self.compare(now, waiter);
+            self.reconcile(now, waiter);
         } else if let Some(waiter) = self.own_locks.surplus {
             sometimes(Situation::ShareMoved);
-            self.moving = Some((waiter, now + ENDS_WITHIN));
+            self.moving = Some((waiter, now + RELEASE_WITHIN));
             self.events.push_back(LockEvent::GiveBack { waiter });
         }
     }
@@ -190,12 +216,12 @@ impl Holder {
     /// Asks for a lock. The application numbers its waiters, and never uses a number again.
     pub fn acquire(&mut self, now: Instant, waiter: u64, request: LockRequest) {
         let was_idle = !self.has_presence();
-        self.waiters.insert(waiter, (request, Stage::Waits));
-        self.compare(now, waiter);
+        self.waiters.insert(waiter, (request, WaiterStage::Waiting));
+        self.reconcile(now, waiter);
         if was_idle {
             // The new command renews the presence. That would also keep leftover waiters alive, so release them now.
             self.next_check = now + self.lasts / 4;
-            self.compare_all(now);
+            self.reconcile_all(now);
         }
     }
 
@@ -203,29 +229,31 @@ impl Holder {
     pub fn release(&mut self, now: Instant, waiter: u64) {
         match self.waiters.get_mut(&waiter) {
             Some((_, stage)) => {
-                self.held -= usize::from(*stage == Stage::Holds);
-                *stage = Stage::Leaves;
+                self.held -= usize::from(*stage == WaiterStage::Holding);
+                *stage = WaiterStage::Releasing;
             }
             None => self.events.push_back(LockEvent::Released { waiter }),
         }
-        self.compare(now, waiter);
-        self.share(now);
+        self.reconcile(now, waiter);
+        self.rebalance_shares(now);
     }
 
     /// Takes the latest state of this process in the log. It must come before the outcomes of the commands that led to
     /// it.
     pub fn on_own_locks(&mut self, now: Instant, own_locks: OwnLocks) {
-        self.give_up(now);
+        self.lose_locks_if_expired(now);
         let opened = |own_locks: &OwnLocks| own_locks.presence.as_ref().map(|presence| presence.opened);
-        let is_new_life = opened(&own_locks) != opened(&self.own_locks);
+        let is_new_presence = opened(&own_locks) != opened(&self.own_locks);
         // A long renewal says nothing about the next presence, which may be shorter.
-        if is_new_life && self.own_locks.presence.is_some() {
+        if is_new_presence && self.own_locks.presence.is_some() {
             self.until = None;
         }
         let was_present = self.has_presence();
         let has_predecessor = own_locks.has_predecessor && !self.own_locks.has_predecessor;
         self.own_locks = own_locks;
+        // Keep the time at which the surplus began, for as long as there is one.
         self.surplus_since = self.own_locks.surplus.and(self.surplus_since.or(Some(now)));
+        // An earlier process of this node still has a lease. End it, so that its locks are free before it expires.
         if has_predecessor {
             self.next_check = now + self.lasts / 4;
             self.end_older(now, self.owner);
@@ -233,77 +261,82 @@ impl Holder {
         if self.has_presence() && !was_present {
             self.next_check = now + self.lasts / 4;
         }
-        if is_new_life {
-            self.compare_all(now);
+        if is_new_presence {
+            self.reconcile_all(now);
         }
-        self.pass_on_grants(now);
-        self.share(now);
+        self.report_grants(now);
+        self.rebalance_shares(now);
     }
 
     /// A command was applied at `index`.
     pub fn on_committed(&mut self, now: Instant, command: u64, index: Index, reply: Reply) {
-        self.give_up(now);
-        let Some(Sent { at, lasts, renews, waiter }) = self.sent.remove(&command) else { return };
+        self.lose_locks_if_expired(now);
+        let Some(SentCommand { at, lasts, renews, waiter }) = self.sent.remove(&command) else { return };
         // A presence that was opened after the command is a new one. The command has renewed only the one before it.
         let is_present = self.own_locks.presence.as_ref().is_some_and(|presence| presence.opened <= index);
         if renews && is_present && reply == Reply::Done {
+            // Count from the sending of the command: the lease in the log began at some unknown later moment (invariant
+            // 1).
             let at = if mutant!(RenewalCountedFromCommit) { now } else { at };
             let until = at + if mutant!(HeldUntilTheEnd) { lasts } else { lasts * 2 / 3 - self.margin };
             // Each event extends all holds, so the commands of one batch must make only one.
             if self.until < Some(until) {
                 self.until = Some(until);
-                self.events.extend(self.holds().then_some(LockEvent::Held { until }));
+                if self.holds() {
+                    self.events.push_back(LockEvent::Held { until });
+                }
             }
         }
         if let Some(waiter) = waiter {
-            self.busy.remove(&waiter);
+            self.in_flight.remove(&waiter);
             if reply != Reply::Done
                 && let Some((_, stage)) = self.waiters.remove(&waiter)
             {
                 // A repeated command can be refused after the waiter has got its lock and lost it again.
-                self.held -= usize::from(stage == Stage::Holds);
-                let event = if stage == Stage::Holds {
+                self.held -= usize::from(stage == WaiterStage::Holding);
+                let event = if stage == WaiterStage::Holding {
                     LockEvent::Lost { waiter }
                 } else {
                     LockEvent::Refused { waiter, why: reply }
                 };
                 self.events.push_back(event);
             }
-            self.compare(now, waiter);
+            self.reconcile(now, waiter);
         }
-        self.pass_on_grants(now);
+        self.report_grants(now);
     }
 
     /// A command was not applied and never will be. With `is_final`, the same holds for all later commands. Returns the
     /// waiter that has ended because of that.
     pub fn on_refused(&mut self, now: Instant, command: u64, is_final: bool) -> Option<u64> {
-        let Sent { waiter, .. } = self.sent.remove(&command)?;
-        self.next_check = self.next_check.min(now + TRY_AGAIN);
+        let SentCommand { waiter, .. } = self.sent.remove(&command)?;
+        self.next_check = self.next_check.min(now + RETRY_AFTER);
         let waiter = waiter?;
-        self.busy.remove(&waiter);
+        self.in_flight.remove(&waiter);
         let gives_up = match self.waiters.get(&waiter)?.1 {
             // An earlier copy of the command may have been applied.
-            Stage::Waits => !self.is_logged(waiter),
-            Stage::Holds => false,
-            Stage::Leaves => is_final,
+            WaiterStage::Waiting => !self.is_logged(waiter),
+            WaiterStage::Holding => false,
+            WaiterStage::Releasing => is_final,
         };
-        if gives_up {
-            self.waiters.remove(&waiter);
+        if !gives_up {
+            return None;
         }
-        gives_up.then_some(waiter)
+        self.waiters.remove(&waiter);
+        Some(waiter)
     }
 
     /// A command may have been applied, or may still be.
     pub fn on_unknown(&mut self, now: Instant, command: u64) {
-        if let Some(Sent { waiter: Some(waiter), .. }) = self.sent.remove(&command) {
-            self.busy.remove(&waiter);
-            self.compare(now, waiter);
+        if let Some(SentCommand { waiter: Some(waiter), .. }) = self.sent.remove(&command) {
+            self.in_flight.remove(&waiter);
+            self.reconcile(now, waiter);
         }
     }
 
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.give_up(now);
-        self.share(now);
+        self.lose_locks_if_expired(now);
+        self.rebalance_shares(now);
         if now < self.next_check {
             return;
         }
@@ -311,23 +344,24 @@ impl Holder {
         if self.own_locks.has_predecessor {
             self.end_older(now, self.owner);
         }
-        let is_leaving = !self.waiters.is_empty() && self.waiters.values().all(|(_, stage)| *stage == Stage::Leaves);
+        let is_leaving =
+            !self.waiters.is_empty() && self.waiters.values().all(|(_, stage)| *stage == WaiterStage::Releasing);
         // In a slow cluster, the first renewal must follow the command that opens the presence, not its outcome.
         let is_opened =
             self.own_locks.presence.is_some() || self.sent.values().any(|sent| sent.renews && sent.waiter.is_some());
         if self.has_presence() && !is_leaving && is_opened {
             self.send(now, None, true, Command::Renew { owner: self.owner, lasts: self.next_lasts });
         }
-        self.compare_all(now);
+        self.reconcile_all(now);
     }
 
     /// The node is stopping. Releases the waiters that do not hold their lock yet, and returns them.
     pub fn stop(&mut self, now: Instant) -> Vec<u64> {
-        self.ends_by = Some(now + ENDS_WITHIN);
+        self.release_deadline = Some(now + RELEASE_WITHIN);
         if self.holds() {
             self.events.push_back(LockEvent::Ending);
         }
-        let waiting = self.waiters.iter().filter(|(_, (_, stage))| *stage == Stage::Waits);
+        let waiting = self.waiters.iter().filter(|(_, (_, stage))| *stage == WaiterStage::Waiting);
         let waiting: Vec<u64> = waiting.map(|(waiter, _)| *waiter).collect();
         // The log may already have these waiters, or a command for them may be under way.
         waiting.iter().for_each(|waiter| self.release(now, *waiter));
@@ -337,11 +371,12 @@ impl Holder {
     /// Whether a stopping node holds no more locks. After 3 s, the application loses those that it still
     /// holds.
     pub fn has_ended(&mut self, now: Instant) -> bool {
-        if self.ends_by.is_some_and(|by| by <= now) {
+        if self.release_deadline.is_some_and(|by| by <= now) {
             self.lose(|_, _| true);
         }
         let has_ended = self.waiters.is_empty();
         if has_ended && !std::mem::replace(&mut self.has_ended_presence, true) && self.own_locks.presence.is_some() {
+            // `EndOlder` in the name of the next process start ends this process's own presence, and with it its keys.
             let Owner { node, generation } = self.owner;
             self.end_older(now, Owner { node, generation: generation.next() });
         }
@@ -360,54 +395,57 @@ impl Holder {
 
     /// Counts all locks as lost if the last renewal is too old. That is final, because the application may have seen
     /// it.
-    fn give_up(&mut self, now: Instant) {
+    fn lose_locks_if_expired(&mut self, now: Instant) {
         if self.until.is_some_and(|until| until <= now) && self.holds() {
             sometimes(Situation::LocksGivenUp);
-            self.lose(|_, stage| stage == Stage::Holds);
+            self.lose(|_, stage| stage == WaiterStage::Holding);
         }
     }
 
-    fn lose(&mut self, is_lost: impl Fn(u64, Stage) -> bool) {
+    /// Removes the waiters for which `is_lost` is true, and tells the application.
+    fn lose(&mut self, is_lost: impl Fn(u64, WaiterStage) -> bool) {
         let Holder { events, held, .. } = self;
         self.waiters.retain(|waiter, (_, stage)| {
             let is_lost = is_lost(*waiter, *stage);
-            *held -= usize::from(is_lost && *stage == Stage::Holds);
-            events.extend(is_lost.then_some(LockEvent::Lost { waiter: *waiter }));
+            *held -= usize::from(is_lost && *stage == WaiterStage::Holding);
+            if is_lost {
+                events.push_back(LockEvent::Lost { waiter: *waiter });
+            }
             !is_lost
         });
     }
 
     /// Tells the application about new grants. If the last renewal is too old, they wait for the next one.
-    fn pass_on_grants(&mut self, now: Instant) {
+    fn report_grants(&mut self, now: Instant) {
         let (Some(until), Some(presence)) = (self.until.filter(|until| *until > now), &self.own_locks.presence) else {
             return;
         };
         for (token, waiter) in presence.granted.range((self.granted.next(), 0)..) {
             self.granted = *token;
-            if let Some((_, stage @ Stage::Waits)) = self.waiters.get_mut(waiter) {
-                *stage = Stage::Holds;
+            if let Some((_, stage @ WaiterStage::Waiting)) = self.waiters.get_mut(waiter) {
+                *stage = WaiterStage::Holding;
                 self.held += 1;
                 self.events.push_back(LockEvent::Granted { waiter: *waiter, token: *token, until });
             }
         }
     }
 
-    fn compare_all(&mut self, now: Instant) {
+    fn reconcile_all(&mut self, now: Instant) {
         let logged = self.own_locks.presence.iter().flat_map(|presence| presence.waiters.keys());
         let waiters: BTreeSet<u64> = self.waiters.keys().chain(logged).copied().collect();
-        waiters.into_iter().for_each(|waiter| self.compare(now, waiter));
+        waiters.into_iter().for_each(|waiter| self.reconcile(now, waiter));
     }
 
     /// Sends the command that makes the log agree with the application about this waiter.
-    fn compare(&mut self, now: Instant, waiter: u64) {
-        if self.busy.contains(&waiter) {
+    fn reconcile(&mut self, now: Instant, waiter: u64) {
+        if self.in_flight.contains(&waiter) {
             return;
         }
         let is_logged = self.is_logged(waiter);
         let owner = self.owner;
         let lasts = self.next_lasts;
         match (self.waiters.get(&waiter), is_logged) {
-            (Some((request, Stage::Waits)), false) => {
+            (Some((request, WaiterStage::Waiting)), false) => {
                 let request = request.clone();
                 let command = match request.is_share {
                     true => Command::Share { owner, lasts, waiter, request },
@@ -415,26 +453,27 @@ impl Holder {
                 };
                 self.send(now, Some(waiter), true, command);
             }
-            (None | Some((_, Stage::Leaves)), true) => {
+            (None | Some((_, WaiterStage::Releasing)), true) => {
                 self.send(now, Some(waiter), false, Command::Release { owner, waiter });
             }
-            (Some((_, Stage::Leaves)), false) => {
+            (Some((_, WaiterStage::Releasing)), false) => {
                 self.waiters.remove(&waiter);
                 self.events.push_back(LockEvent::Released { waiter });
             }
-            (Some((_, Stage::Holds)), false) => {
+            (Some((_, WaiterStage::Holding)), false) => {
                 self.held -= 1;
                 self.waiters.remove(&waiter);
                 self.events.push_back(LockEvent::Lost { waiter });
             }
-            (Some((_, Stage::Waits | Stage::Holds)), true) | (None, false) => {}
+            (Some((_, WaiterStage::Waiting | WaiterStage::Holding)), true) | (None, false) => {}
         }
     }
 
     fn holds_waiter(&self, waiter: u64) -> bool {
-        self.waiters.get(&waiter).is_some_and(|(_, stage)| *stage == Stage::Holds)
+        self.waiters.get(&waiter).is_some_and(|(_, stage)| *stage == WaiterStage::Holding)
     }
 
+    /// Whether the applied log has this waiter.
     fn is_logged(&self, waiter: u64) -> bool {
         self.own_locks.presence.as_ref().is_some_and(|presence| presence.waiters.contains_key(&waiter))
     }
@@ -445,8 +484,8 @@ impl Holder {
 
     fn send(&mut self, now: Instant, waiter: Option<u64>, renews: bool, command: Command) {
         self.last_sent += 1;
-        self.sent.insert(self.last_sent, Sent { at: now, lasts: self.next_lasts, renews, waiter });
-        self.busy.extend(waiter);
+        self.sent.insert(self.last_sent, SentCommand { at: now, lasts: self.next_lasts, renews, waiter });
+        self.in_flight.extend(waiter);
         self.commands.push_back((self.last_sent, command));
     }
 }

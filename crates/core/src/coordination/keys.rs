@@ -1,4 +1,10 @@
-//! Keys with values, and their latest changes.
+//! The replicated key-value store: the keys with their values, and a bounded history of changes for watchers.
+//!
+//! Each write gets a *revision*: the index of its log entry, plus a base that rises after a recovery. A key may expire
+//! at a log time, or with the *presence* (the lease) of the process that wrote it.
+//!
+//! The maps are persistent (immutable trees), so that a snapshot can copy the store cheaply. Field names are part of
+//! the stored format.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
@@ -15,7 +21,7 @@ const CHANGES_BYTES_MAX: usize = 16 << 20;
 /// The most memory of all keys and values together.
 pub(super) const BYTES_MAX: usize = 256 << 20;
 /// The memory that a key takes beside its name and its value.
-const BYTES_OF_A_KEY: usize = 300;
+const KEY_OVERHEAD_BYTES: usize = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -63,6 +69,7 @@ pub enum KeyEvent {
 #[serde(deny_unknown_fields)]
 pub struct Keys {
     entries: RedBlackTreeMapSync<String, Entry>,
+    /// The keys that expire, the earliest first.
     by_end: RedBlackTreeSetSync<(LogTime, String)>,
     bytes: usize,
     changes: RedBlackTreeMapSync<Position, Change>,
@@ -116,7 +123,7 @@ impl Keys {
 
     /// The changes after `after` up to the entry `through`, or `None` if some are forgotten.
     pub fn changes(&self, after: Position, through: Index) -> Option<impl Iterator<Item = (&Position, &Change)>> {
-        (after >= self.forgotten).then(|| self.kept_changes(after, through))
+        if after >= self.forgotten { Some(self.kept_changes(after, through)) } else { None }
     }
 
     /// Like [`Keys::changes`], but returns the rest if some are forgotten.
@@ -134,7 +141,7 @@ impl Keys {
     }
 
     pub(super) fn bytes_of(key: &str, value: &Bytes) -> usize {
-        BYTES_OF_A_KEY + key.len() + value.len()
+        KEY_OVERHEAD_BYTES + key.len() + value.len()
     }
 
     /// Whether there is room for this many more bytes.
@@ -142,6 +149,7 @@ impl Keys {
         self.bytes + bytes <= BYTES_MAX
     }
 
+    /// When the next key expires.
     pub(super) fn first_end(&self) -> Option<LogTime> {
         self.by_end.first().map(|(end, _)| *end)
     }
@@ -160,7 +168,7 @@ impl Keys {
         if let Some(end) = entry.until {
             self.by_end.insert_mut((end, key.to_owned()));
         }
-        self.note(entry.revision, Change { key: key.to_owned(), event: KeyEvent::Put(entry.value.clone()) });
+        self.record_change(entry.revision, Change { key: key.to_owned(), event: KeyEvent::Put(entry.value.clone()) });
         self.entries.insert_mut(key.to_owned(), entry);
         before
     }
@@ -168,7 +176,7 @@ impl Keys {
     /// Returns the removed entry. A key that does not exist causes no change.
     pub(super) fn remove(&mut self, entry: Index, key: &str, event: KeyEvent) -> Option<Entry> {
         let before = self.take(key)?;
-        self.note(self.revision_at(entry), Change { key: key.to_owned(), event });
+        self.record_change(self.revision_at(entry), Change { key: key.to_owned(), event });
         Some(before)
     }
 
@@ -182,7 +190,8 @@ impl Keys {
         Some(before)
     }
 
-    fn note(&mut self, revision: Index, change: Change) {
+    /// Appends a change to the history.
+    fn record_change(&mut self, revision: Index, change: Change) {
         let last = self.position();
         let number = if last.revision == revision { last.number + 1 } else { 0 };
         self.changes_bytes += change.bytes();
@@ -196,8 +205,12 @@ impl Keys {
         self.changes.size() > CHANGES_MAX || self.changes_bytes > CHANGES_BYTES_MAX
     }
 
+    /// Forgets the oldest change, if the history is too large.
     pub(super) fn forget_change(&mut self) {
-        let first = self.changes.first().filter(|_| self.has_old_changes());
+        if !self.has_old_changes() {
+            return;
+        }
+        let first = self.changes.first();
         if let Some((position, bytes)) = first.map(|(position, change)| (*position, change.bytes())) {
             self.changes.remove_mut(&position);
             self.changes_bytes -= bytes;

@@ -1,4 +1,5 @@
-//! The numbers of a rate limit, and the budget that belongs to them.
+//! The parameters of a rate limit, and the name of its *budget*: the token bucket that the cluster keeps for it (see
+//! `rates.rs`).
 
 use std::time::Duration;
 
@@ -20,26 +21,27 @@ pub struct Limit {
 
 impl Limit {
     /// The same rate, with a period between [`PER_MIN`] and [`PER_MAX`].
-    pub(super) fn workable(self) -> Self {
+    pub(super) fn normalized(self) -> Self {
         let factor = u32::try_from(PER_MIN.as_nanos().div_ceil(self.per.as_nanos().max(1))).unwrap_or(u32::MAX);
         let per = self.per.saturating_mul(factor).clamp(PER_MIN, PER_MAX);
         Limit { permits: self.permits.saturating_mul(factor).max(1), per, ..self }
     }
 
-    /// The name of the budget. A budget is stored as a time, which has a meaning only together with the numbers. So the
-    /// name contains them.
+    /// The name of the budget. A budget is stored only as the time at which it will be full, and that time means
+    /// nothing under other parameters. So the name contains the parameters.
     pub fn budget(&self, name: &str) -> String {
         format!("{name}\0{}/{}/{}", self.permits, self.per.as_nanos(), self.burst.unwrap_or(0))
     }
 
-    /// Whether this limit continues the budget of release 0.1.1, whose name has no numbers.
+    /// Whether this limit should keep using a budget of release 0.1.1, whose name has no parameters.
     pub fn continues_plain_budget(&self, name: &str, state: &Coordination) -> bool {
         !name.contains('\0') && state.has_budget(name) && !state.has_budget(&self.budget(name))
     }
 
-    /// Whether `answer` fits the numbers of this limit. If not, a limit with other numbers has used the same budget.
+    /// Whether the wait in `answer` is possible under this limit. If not, a limit with other parameters has used the
+    /// same budget.
     pub fn explains(&self, answer: Permits) -> bool {
-        let Limit { permits, per, .. } = self.workable();
+        let Limit { permits, per, .. } = self.normalized();
         answer.wait <= per / permits + Duration::from_micros(2)
     }
 }

@@ -1,4 +1,11 @@
-//! The queue of each lock: its holders, and the waiters that come next.
+//! The replicated queue of one lock or semaphore: its holders, and the requests that wait for it, first come, first
+//! served.
+//!
+//! A *waiter* is one request of one process (its *owner*). It counts only while the owner's *presence*, its lease in
+//! the log, has not expired. A *share* is a lock for one of many tasks, and goes to the waiting owner with the fewest
+//! shares.
+//!
+//! The names of the types and fields are part of the stored format.
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -15,13 +22,14 @@ pub(super) struct Lock {
     waiting: RedBlackTreeMapSync<Index, Seat>,
 }
 
-/// A waiter as the queue knows it.
+/// The entry of one waiter in the queue.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Seat {
     pub(super) owner: Owner,
-    /// The entry that opened the presence of the waiter.
+    /// The log entry that opened the owner's presence. A later presence of the same owner does not revive this waiter.
     pub(super) opened: Index,
+    /// The number that the owner has given to this waiter.
     #[serde(rename = "place")]
     pub(super) waiter: u64,
     /// The waiter gets the lock only while it has fewer holders than this. During a deployment, the nodes of a service
@@ -42,6 +50,7 @@ impl Lock {
         self.waiting.is_empty() && self.holders.is_empty()
     }
 
+    /// Appends a waiter. `turn` is the index of the log entry that adds it.
     pub(super) fn join(&mut self, turn: Index, seat: Seat) {
         self.waiting.insert_mut(turn, seat);
     }

@@ -1,17 +1,17 @@
 //! Coordination between processes: locks, semaphores, keys with values, rate limits and schedules.
 //!
-//! One replicated state machine, [`Coordination`], has all locks, keys and budgets. So "write this key if I still hold
-//! that lock" is a single log entry. Each process has a [`Holder`], which knows the locks that the process wants or
-//! holds.
+//! One replicated state machine, [`Coordination`], has all locks, keys and budgets (the token buckets of rate limits).
+//! So "write this key if I still hold that lock" is a single log entry. Each process has a [`Holder`], which knows the
+//! locks that the process wants or holds.
 //!
 //! ```text
 //! application ─LockRequest─► Holder ─Command─► log ─► Coordination ─OwnLocks─► Holder ─LockEvent─► application
 //! ```
 //!
-//! **Presence.** All locks of a process depend on its presence: a record that ends at a certain log time. The process
-//! renews its presence after each quarter of its length. Without a renewal, the presence ends, and its locks end with
-//! it. A lock has no time limit of its own. Only a client lock has one, because an HTTP client is not a process of the
-//! cluster.
+//! **Presence.** All locks of a process depend on one lease, its *presence*: a record that expires at a certain log
+//! time. The process renews its presence after each quarter of its length. Without a renewal, the presence ends, and
+//! its locks end with it. A lock has no time limit of its own. Only a client lock has one, because an HTTP client is
+//! not a process of the cluster.
 //!
 //! **The holder gives up first.** A process counts its locks as lost when two thirds of that length have passed since
 //! it *sent* the last confirmed renewal. The presence in the log lasts for at least another third. So the next holder

@@ -1,4 +1,6 @@
-//! Passes each change of a key to all watchers on this node.
+//! Distributes the changes of the key-value store to the watchers on this node. The [`Notifier`] reads each change from
+//! the replicated state once, and groups the changes into batches. Each watcher takes the part of a batch that has its
+//! prefix.
 
 use std::sync::Arc;
 
@@ -32,6 +34,7 @@ pub enum Batch {
 /// Follows the changes of all keys, for the watchers of one node.
 #[derive(Debug, Default)]
 pub struct Notifier {
+    /// The last change that was passed to the watchers.
     told: Position,
 }
 
@@ -49,7 +52,7 @@ impl Batch {
         let Batch::Changes(changes) = self else { return Some(self.clone()) };
         let concerned: Arc<[Changed]> =
             changes.iter().filter(|change| change.key.starts_with(prefix)).cloned().collect();
-        (!concerned.is_empty()).then_some(Batch::Changes(concerned))
+        if concerned.is_empty() { None } else { Some(Batch::Changes(concerned)) }
     }
 }
 

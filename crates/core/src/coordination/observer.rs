@@ -1,4 +1,11 @@
-//! Finds out what the applied entries mean for one process.
+//! Detects changes of the built-in state machine that concern this process.
+//!
+//! After each step of the apply loop, the [`Observer`] reads the state. It reports the locks of this process
+//! ([`OwnLocks`]) if they have changed. It also notes the latest change of keys, client locks and shards, so that the
+//! node can wake their waiting callers.
+//!
+//! A *presence* is the lease of a process in the log, and a *waiter* is one request for one lock. A *share* is a lock
+//! for one of many tasks, which the cluster spreads evenly over the processes.
 
 use std::sync::Arc;
 
@@ -16,6 +23,7 @@ pub struct OwnLocks {
     pub has_predecessor: bool,
     /// The waiter of a share that should move to a process with fewer shares.
     pub surplus: Option<u64>,
+    /// The last entry that changed any share. `surplus` is computed again only when this changes.
     shares_changed: Index,
 }
 
@@ -24,8 +32,10 @@ pub struct Observer {
     machine: Typed<Coordination>,
     owner: Owner,
     last: OwnLocks,
+    /// The latest change of a key, and the log entry that made it.
     keys: (Position, Index),
     client_granted: Index,
+    /// The state replaces this allocation at each change of a shard's lock, so another address shows a change.
     shards_stamp: Arc<()>,
     shard_changes: u64,
     usage: [usize; 3],
@@ -110,7 +120,7 @@ impl Observer {
         (own_locks, self.keys, self.client_granted) = self.machine.read(read).ok()?;
         let is_new = !own_locks.is_same(&self.last);
         self.last.clone_from(&own_locks);
-        is_new.then_some(own_locks)
+        if is_new { Some(own_locks) } else { None }
     }
 }
 
@@ -125,7 +135,8 @@ impl OwnLocks {
         }
     }
 
-    /// Whether both are equal, apart from the time at which the presence ends.
+    /// Whether both are equal, apart from the time at which the presence ends. The persistent collections are compared
+    /// by address, which is cheap.
     fn is_same(&self, before: &OwnLocks) -> bool {
         let is_same = match (&self.presence, &before.presence) {
             (Some(now), Some(before)) => {

@@ -1,4 +1,8 @@
-//! Presences: the processes that have locks, waiters or keys, and until when each one counts as alive.
+//! Leases of processes. A *presence* is the record in the replicated state that a process is alive until a certain log
+//! time. The process renews it regularly. When it expires, the process loses all its locks, its places in the queues of
+//! locks, and the keys that are tied to it.
+//!
+//! The names of the fields are part of the stored format.
 
 use std::time::Duration;
 
@@ -16,17 +20,21 @@ pub struct Owner {
 }
 
 /// The record that a process is alive. It exists while the process has waiters or keys.
+#[doc(alias = "lease")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Presence {
     /// The entry that opened this presence. A process that comes back after the end gets a new presence.
     pub opened: Index,
+    /// When the presence expires, unless it is renewed.
     pub until: LogTime,
+    /// The lock requests of the process, by the numbers that it gave them.
     #[serde(rename = "places")]
     pub waiters: RedBlackTreeMapSync<u64, Waiter>,
     /// The fencing token and the number of each waiter that holds its lock.
     pub granted: RedBlackTreeSetSync<(Index, u64)>,
-    /// The numbers of the waiters in `granted` that hold a share.
+    /// The numbers of the waiters in `granted` that hold a share: a lock for one of many tasks, which are spread evenly
+    /// over the processes.
     #[serde(default)]
     pub shares: RedBlackTreeSetSync<u64>,
     /// The keys that live as long as the process.
@@ -77,6 +85,7 @@ impl Presence {
     }
 }
 
+/// All presences, by process and by time of expiry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Presences {
@@ -107,6 +116,7 @@ impl Presences {
         Some(presence)
     }
 
+    /// The presence that expires first.
     pub(super) fn first_end(&self) -> Option<(LogTime, Owner)> {
         self.by_end.first().copied()
     }

@@ -1,4 +1,12 @@
-//! The budgets of all rate limits. A budget gains permits as log time passes.
+//! The replicated token buckets of all rate limits. A bucket is called a *budget*, and gains permits as log time
+//! passes.
+//!
+//! A budget is stored as one value: the log time at which it will be full again. This is the generic cell rate
+//! algorithm (GCRA). Taking a permit moves that time forward by the interval between two permits. A full budget needs
+//! no record.
+//!
+//! A limit without a burst size *takes* permits for immediate use. A limit with a burst size *books turns*: it reserves
+//! a future time slot for each permit (see `turns.rs`).
 
 use std::time::Duration;
 
@@ -10,10 +18,10 @@ use crate::LogTime;
 /// The most budgets that are stored. A full budget is not stored.
 pub(super) const RATES_MAX: usize = 65_536;
 /// Each request removes up to this many budgets that are full again.
-const FORGOTTEN_AT_ONCE: usize = 2;
+const CLEANUP_BATCH: usize = 2;
 
 /// A process may spend its permits for this time after it has asked for them.
-pub(super) fn spent_within(per: Duration) -> Duration {
+pub(super) fn permit_lifetime(per: Duration) -> Duration {
     (per / 8).min(Duration::from_secs(1))
 }
 
@@ -26,6 +34,7 @@ pub(super) struct Rates {
 }
 
 /// A request for turns, in a limit with a burst.
+#[doc(alias = "reservation")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Booking {
@@ -60,20 +69,21 @@ impl Rates {
     ) -> Option<Permits> {
         self.forget_full(now);
         let permits = u128::from(permits.max(1));
-        let lapses = spent_within(per).as_micros();
+        let lifetime = permit_lifetime(per).as_micros();
         let per = per.as_micros();
         let time_of = |count: u128| (count * per).div_ceil(permits);
         // A process may spend permits shortly after it got them. A full budget is smaller by that amount, so that at
         // most twice the permits are spent in any `per`.
-        let late = permits * lapses / per.max(1);
+        let late = permits * lifetime / per.max(1);
         let room = time_of(permits - late);
+        // `room` and `used` are the capacity and the missing permits of the budget, both as microseconds of refilling.
         let used = self.full_at.get(name).map_or(0, |full| full.since(now).as_micros());
         let count = (room.saturating_sub(used) * permits / per.max(1)).min(u128::from(wanted));
         if count == 0 {
             let wait = (used + time_of(1)).saturating_sub(room);
             return Some(Permits { count: 0, wait: Duration::from_micros(u64::try_from(wait).unwrap_or(u64::MAX)) });
         }
-        self.keep(name, now + Duration::from_micros(u64::try_from(used + time_of(count)).unwrap_or(u64::MAX)))?;
+        self.set_full_at(name, now + Duration::from_micros(u64::try_from(used + time_of(count)).unwrap_or(u64::MAX)))?;
         Some(Permits { count: u32::try_from(count).unwrap_or(u32::MAX), wait: Duration::ZERO })
     }
 
@@ -85,7 +95,7 @@ impl Rates {
         let free = ahead_max.checked_sub(ahead).map_or(0, |free| free.as_micros() / interval.as_micros().max(1) + 1);
         let count = wanted.min(u32::try_from(free).unwrap_or(u32::MAX));
         if count > 0 {
-            self.keep(name, now + ahead + interval.saturating_mul(count) + pause)?;
+            self.set_full_at(name, now + ahead + interval.saturating_mul(count) + pause)?;
         }
         Some(Permits { count, wait: ahead })
     }
@@ -99,7 +109,7 @@ impl Rates {
     }
 
     /// Notes when a budget will be full. Returns `None` if there are too many budgets.
-    fn keep(&mut self, name: &str, full: LogTime) -> Option<()> {
+    fn set_full_at(&mut self, name: &str, full: LogTime) -> Option<()> {
         if self.full_at.size() >= RATES_MAX && !self.has(name) {
             return None;
         }
@@ -110,7 +120,7 @@ impl Rates {
     }
 
     fn forget_full(&mut self, now: LogTime) {
-        for _ in 0..FORGOTTEN_AT_ONCE {
+        for _ in 0..CLEANUP_BATCH {
             let Some((_, name)) = self.by_time.first().filter(|(full, _)| *full <= now).cloned() else { return };
             self.remove(&name);
         }

@@ -1,30 +1,37 @@
-//! Revisions never go back, although the log does when a cluster is recovered or restored from a backup.
+//! Keeps the revisions of keys rising, although the log goes back when a cluster is recovered or restored from a
+//! backup.
 //!
-//! A revision is the index of a log entry plus a base, which is usually that of [`crate::recovery`]. Release 0.1.2
-//! computes a base with 16 digits from the time in the cluster's uuid. A cluster that has such a base continues so.
+//! A revision is the index of a log entry plus an offset, the *base*. Each recovery raises the base above all revisions
+//! that may have been lost. There are two ways to compute it:
+//!
+//! * The usual base is that of [`crate::recovery`]. It stays below [`NUMBERS_END`].
+//! * Release 0.1.2 derived a larger base, with 16 digits, from the time that a recovery writes into the cluster's uuid.
+//!   A cluster that already has such a base must keep that method, or its revisions would go back.
 
 use crate::ClusterUuid;
 use crate::recovery::NUMBERS_END;
 
-/// A recovery adds this to the seconds in the uuid. A recovery by release 0.1.1 did not, so its base stays 0.
-const RAISES_REVISIONS: u64 = 1 << 36;
+/// A recovery adds this marker to the seconds in the uuid, to say that the revisions need a new base. A recovery by
+/// release 0.1.1 did not add it, so its base stays 0.
+const NEW_BASE_MARKER: u64 = 1 << 36;
 /// Each second between two recoveries leaves room for a million entries. Revisions stay below 2^53, where the whole
 /// numbers of JavaScript end.
 const ENTRIES_PER_SECOND: u64 = 1 << 20;
 
 /// The time for the uuid of a cluster that is recovered now.
 pub fn time_of_recovery(unix_seconds: u64) -> u64 {
-    RAISES_REVISIONS + unix_seconds
+    NEW_BASE_MARKER + unix_seconds
 }
 
-/// The base that the revisions need, if they have the `present` one.
+/// Chooses the base for revisions whose base is now `present`. `of_recovery` is the usual base, and `of_uuid` the
+/// result of [`revision_base`].
 pub fn needed_base(present: u64, of_recovery: u64, of_uuid: u64) -> u64 {
     if of_recovery > 0 && present < NUMBERS_END { of_recovery } else { of_uuid }
 }
 
 /// The base of release 0.1.2 in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
 pub fn revision_base(uuid: ClusterUuid, founding: ClusterUuid) -> u64 {
-    uuid.seconds_after(founding).saturating_sub(RAISES_REVISIONS) * ENTRIES_PER_SECOND
+    uuid.seconds_after(founding).saturating_sub(NEW_BASE_MARKER) * ENTRIES_PER_SECOND
 }
 
 #[cfg(test)]

@@ -1,4 +1,9 @@
-//! Decides what a schedule does next. The caller supplies the time and the due times.
+//! The logic of a cron schedule that runs on the leader, and survives a failover. It does no I/O: the caller supplies
+//! the time, and carries out each [`Step`].
+//!
+//! The progress is stored in the cluster as two texts, the [`Notes`]. Each run is recorded twice: as `begun` before the
+//! work, and as `done` after it. A new leader that finds `begun` runs that due time again, so the work happens at least
+//! once. Of several missed due times, only the last one runs.
 
 use std::time::Duration;
 
@@ -6,13 +11,13 @@ use crate::WallTime;
 use crate::mutants::mutant;
 
 /// A waiting schedule reads the clock this often, because the clock may be set.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// A note that is further in the future than this comes from a node with a wrong date.
 const AHEAD_MAX: Duration = Duration::from_secs(3_600);
 /// The dates of two nodes may differ by this time without a report.
 const SET_BACK_MIN: Duration = Duration::from_secs(5);
 /// A due time of a changed expression may pass while the leader changes. It still runs if it is no older than this.
-const CHANGE_OF_LEADER: Duration = Duration::from_secs(30);
+const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(30);
 const MICROS: u64 = 1_000_000;
 
 /// The due times of a schedule, in whole seconds.
@@ -33,8 +38,9 @@ pub trait DueTimes {
 /// A schedule on the node that runs it. The cluster keeps its [`Notes`], so that the next node can continue.
 #[derive(Clone, Debug)]
 pub struct Schedule {
+    /// The due time of the last run that has begun. Before the first run, it is the time at which the schedule started.
     due: WallTime,
-    stage: Stage,
+    stage: RunStage,
     /// `None` if only release 0.1.1 has run the schedule.
     plan: Option<Plan>,
     /// The date of the last step.
@@ -42,14 +48,16 @@ pub struct Schedule {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum RunStage {
     /// The schedule is new. Earlier due times do not count.
     New,
     /// The last run has begun on an earlier leader, and has not succeeded.
     Interrupted,
-    /// The beginning of the next run is noted.
-    Noted,
+    /// The next run is recorded as `begun`, and must run now.
+    Begun,
+    /// The run has ended, and must be recorded as `done`.
     Ran,
+    /// The schedule waits for the next due time.
     Done,
 }
 
@@ -64,6 +72,7 @@ struct Plan {
 }
 
 /// The two values that the cluster keeps for a schedule. Release 0.1.1 knows only the first.
+#[doc(alias = "progress")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notes {
     /// `DUE begun` or `DUE done`, in Unix seconds.
@@ -92,10 +101,10 @@ impl Schedule {
     /// Continues after the latest notes.
     pub fn new(progress: Option<&[u8]>, plan: Option<&[u8]>) -> Self {
         let Some((due, stage)) = progress.and_then(read_progress) else {
-            return Schedule { due: WallTime(0), stage: Stage::New, plan: None, date: WallTime(0) };
+            return Schedule { due: WallTime(0), stage: RunStage::New, plan: None, date: WallTime(0) };
         };
         let mut schedule = Schedule { due, stage, plan: plan.and_then(read_plan), date: due };
-        schedule.date = schedule.passed();
+        schedule.date = schedule.handled_through();
         schedule
     }
 
@@ -110,13 +119,13 @@ impl Schedule {
             Some(plan) if self.due <= plan.since => plan.last_run,
             Some(_) => Some(self.due),
             // The first note of a schedule has the time of its start instead of a due time.
-            None => Some(self.due).filter(|due| self.stage == Stage::Interrupted || self.was_due(times, *due)),
+            None => Some(self.due).filter(|due| self.stage == RunStage::Interrupted || self.was_due(times, *due)),
         }
     }
 
     /// The next due time that will run.
     pub fn next_run(&self, times: &impl DueTimes, now: WallTime) -> Option<WallTime> {
-        times.next(if self.passed() > now + AHEAD_MAX { now } else { now.max(self.passed()) })
+        times.next(if self.handled_through() > now + AHEAD_MAX { now } else { now.max(self.handled_through()) })
     }
 
     /// `is_requested`: an operator wants a run now.
@@ -127,61 +136,65 @@ impl Schedule {
         }
         let second = whole_second(now);
         match self.stage {
-            Stage::Noted => {
-                self.stage = Stage::Ran;
+            RunStage::Begun => {
+                self.stage = RunStage::Ran;
                 return Step::Run(self.due);
             }
-            Stage::Ran => return self.note(self.due, Stage::Done, false),
-            Stage::New | Stage::Interrupted | Stage::Done => {}
+            RunStage::Ran => return self.note(self.due, RunStage::Done, false),
+            RunStage::New | RunStage::Interrupted | RunStage::Done => {}
         }
         // If the notes come from a date far in the future, the schedule must not wait until then.
-        if self.stage == Stage::New || self.passed() > now + AHEAD_MAX {
+        if self.stage == RunStage::New || self.handled_through() > now + AHEAD_MAX {
             self.adopt(times, second);
-            return self.note(second, Stage::Done, false);
+            return self.note(second, RunStage::Done, false);
         }
+        // The cron expression has changed, or was never recorded. Due times from before the change must not run.
         if !self.follows(times) {
             // Release 0.1.1 did not note its expression. It counts as unchanged if the last run is one of its due
             // times.
             let is_same = self.plan.is_none() && self.was_due(times, self.due) || mutant!(ChangedScheduleCatchesUp);
-            let lately = WallTime(now.0.saturating_sub(CHANGE_OF_LEADER.as_secs() * MICROS));
+            let lately = WallTime(now.0.saturating_sub(FAILOVER_ALLOWANCE.as_secs() * MICROS));
             // Without a plan, the expression may also be unchanged, and wait for its first run.
             let changed = if self.plan.is_none() { lately } else { times.known_since().clamp(lately, now) };
             let since = if is_same { self.due } else { whole_second(changed) };
-            self.adopt(times, since.max(self.passed()));
+            self.adopt(times, since.max(self.handled_through()));
             return self.note(self.due, self.stage, false);
         }
         // Of several missed due times, only the last one runs.
-        let latest = times.last(now).filter(|latest| *latest > self.passed());
-        let interrupted = (self.stage == Stage::Interrupted && !mutant!(BegunCountsAsDone)).then_some(self.due);
+        let latest = times.last(now).filter(|latest| *latest > self.handled_through());
+        let is_interrupted = self.stage == RunStage::Interrupted && !mutant!(BegunCountsAsDone);
+        let interrupted = if is_interrupted { Some(self.due) } else { None };
         if let Some(due) = latest.or(interrupted.filter(|due| *due <= now)) {
-            return self.note(due, Stage::Noted, is_requested);
+            return self.note(due, RunStage::Begun, is_requested);
         }
         // Each run has a due time of its own, so a request may have to wait for the next second.
-        let requested = is_requested.then(|| second.max(self.passed() + Duration::from_secs(1)));
+        let requested = is_requested.then(|| second.max(self.handled_through() + Duration::from_secs(1)));
         if requested == Some(second) {
-            return self.note(second, Stage::Noted, true);
+            return self.note(second, RunStage::Begun, true);
         }
         let next = interrupted.or(requested).or_else(|| self.next_run(times, now));
-        Step::Wait(next.map_or(LOOK_EVERY, |next| next.since(now).min(LOOK_EVERY)))
+        Step::Wait(next.map_or(POLL_INTERVAL, |next| next.since(now).min(POLL_INTERVAL)))
     }
 
     /// The due times up to this one have run or were skipped.
-    fn passed(&self) -> WallTime {
+    fn handled_through(&self) -> WallTime {
         self.plan.as_ref().map_or(self.due, |plan| plan.since.max(self.due))
     }
 
     fn was_due(&self, times: &impl DueTimes, time: WallTime) -> bool {
-        self.stage != Stage::New && times.last(time) == Some(time)
+        self.stage != RunStage::New && times.last(time) == Some(time)
     }
 
+    /// Makes `times` the expression in force, for the due times after `since`.
     fn adopt(&mut self, times: &impl DueTimes, since: WallTime) {
         self.plan = Some(Plan { text: times.text().to_owned(), since, last_run: self.last_run(times) });
     }
 
-    fn note(&mut self, due: WallTime, stage: Stage, ends_request: bool) -> Step {
+    /// Moves to `stage`, and returns the step that stores the progress.
+    fn note(&mut self, due: WallTime, stage: RunStage, ends_request: bool) -> Step {
         self.due = due;
         self.stage = stage;
-        let progress = format!("{} {}", due.0 / MICROS, if stage == Stage::Done { "done" } else { "begun" });
+        let progress = format!("{} {}", due.0 / MICROS, if stage == RunStage::Done { "done" } else { "begun" });
         let plan = self.plan.as_ref().map(|Plan { text, since, last_run }| {
             let last_run = last_run.map_or("-".to_owned(), |last| (last.0 / MICROS).to_string());
             format!("{} {last_run} {text}", since.0 / MICROS)
@@ -190,9 +203,9 @@ impl Schedule {
     }
 }
 
-fn read_progress(note: &[u8]) -> Option<(WallTime, Stage)> {
+fn read_progress(note: &[u8]) -> Option<(WallTime, RunStage)> {
     let (due, stage) = std::str::from_utf8(note).ok()?.split_once(' ')?;
-    Some((read_time(due)?, if stage == "done" { Stage::Done } else { Stage::Interrupted }))
+    Some((read_time(due)?, if stage == "done" { RunStage::Done } else { RunStage::Interrupted }))
 }
 
 fn read_plan(note: &[u8]) -> Option<Plan> {
@@ -288,7 +301,7 @@ mod tests {
     fn a_run_is_noted_before_and_after() {
         let mut kept = Kept::default();
         assert_eq!(kept.lead(&HOURLY, at(3, 10)), [], "earlier due times do not count");
-        assert_eq!(kept.schedule().step(&HOURLY, at(3, 59), false), Step::Wait(LOOK_EVERY));
+        assert_eq!(kept.schedule().step(&HOURLY, at(3, 59), false), Step::Wait(POLL_INTERVAL));
         assert_eq!(kept.schedule().last_run(&HOURLY), None);
         assert_eq!(kept.lead(&HOURLY, at(4, 0)), [at(4, 0)]);
         assert_eq!(kept.progress, Some(note(at(4, 0), "done")));
@@ -322,7 +335,7 @@ mod tests {
         }
         let mut schedule = Schedule::new(None, None);
         let steps = [10, 50, 40, 40].map(|minute| schedule.step(&HOURLY, at(3, minute), false));
-        assert_eq!(steps[2..], [Step::SetBack(Duration::from_secs(600)), Step::Wait(LOOK_EVERY)]);
+        assert_eq!(steps[2..], [Step::SetBack(Duration::from_secs(600)), Step::Wait(POLL_INTERVAL)]);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Named secrets. They are no keys, so that no list, watch or page can show them.
+//! Named secrets in the built-in state machine. They are stored apart from the key-value store, so that no listing,
+//! watch or dashboard can show them.
 
 use std::fmt;
 

@@ -1,11 +1,12 @@
-//! Shards give each key an owner. Each shard is a lock, and its holder owns the shard's keys.
+//! Assigns shards to processes, without a coordinator. Each shard is a lock, and its holder owns the shard's keys.
 //!
-//! Each process that takes part holds a permit of one further lock. So the log knows all candidates, and each of them
-//! computes the same quotas. A process asks only for free shards, and gives up only those beyond its quota.
+//! Each process that wants shards, a *candidate*, holds a permit of one further semaphore. So the log lists all
+//! candidates, and each of them computes the same *quotas*: how many shards each one should own. A process asks only
+//! for free shards, and gives up only those beyond its quota.
 //!
-//! The names of all these locks contain the number of shards. So processes that disagree about the number hold
-//! different locks, and a second rule must keep them apart: a shard counts only if its token is lower than those of all
-//! shards of other numbers (rule 52).
+//! The names of all these locks contain the shard count. So processes that disagree about the count hold different
+//! locks, and could own the same key. A second rule prevents that: a shard is usable only if its fencing token is lower
+//! than those of all held shards of other counts (rule 52).
 
 use std::collections::BTreeSet;
 
@@ -39,13 +40,14 @@ pub enum Part {
     Reserves,
 }
 
-/// The state of a set on one replica, for the number in force. That is the number of the oldest shard.
+/// The owners of a set of shards, as one node's applied log has them. The shard count in force is that of the shard
+/// that was granted first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owners {
     /// The holder and the token of each shard.
     holders: Vec<Option<(Owner, Index)>>,
-    /// The lowest token among the shards of other numbers.
-    rival: Option<Index>,
+    /// The lowest fencing token among the held shards of other shard counts.
+    lowest_conflicting_token: Option<Index>,
     /// The processes that share the shards, the oldest first.
     candidates: Vec<Owner>,
 }
@@ -82,8 +84,8 @@ impl ShardSet {
         let mut shards = held.iter().filter(|(_, _, part, _)| matches!(part, Part::Shard(_)));
         let in_force = shards.next().or(held.first()).map_or(self.count, |(_, count, ..)| *count);
         let mut owners = Owners::none(in_force);
-        owners.rival = shards.find(|(_, count, ..)| *count != in_force).map(|(token, ..)| *token);
-        if owners.rival.is_some() {
+        owners.lowest_conflicting_token = shards.find(|(_, count, ..)| *count != in_force).map(|(token, ..)| *token);
+        if owners.lowest_conflicting_token.is_some() {
             sometimes(Situation::ShardsOfTwoNumbers);
         }
         let mut reserves = Vec::new();
@@ -112,17 +114,22 @@ impl ShardSet {
     /// The shards that `own` should hold or ask for now. `before` are those that it holds or has asked for.
     pub fn wanted(&self, owners: &Owners, own: Owner, before: &BTreeSet<u32>) -> BTreeSet<u32> {
         let rank = owners.candidates.iter().position(|candidate| *candidate == own);
-        let Some(rank) = rank.filter(|_| owners.count() == self.count) else { return BTreeSet::new() };
+        let Some(rank) = rank else { return BTreeSet::new() };
+        if owners.count() != self.count {
+            return BTreeSet::new();
+        }
         let held_by =
             |holder: Option<Owner>| move |shard: &u32| owners.holders[*shard as usize].map(|it| it.0) == holder;
         let held = before.iter().copied().filter(held_by(Some(own)));
         let asked = before.iter().copied().filter(held_by(None));
         // The older candidates take the first free shards, so two processes rarely ask for the same one.
-        let free = (0..self.count).filter(held_by(None)).skip((0..rank).map(|older| owners.lack(older)).sum());
+        let free =
+            (0..self.count).filter(held_by(None)).skip((0..rank).map(|older| owners.missing_shards(older)).sum());
         held.chain(asked).chain(free.filter(|shard| !before.contains(shard))).take(owners.quota(rank)).collect()
     }
 
-    /// Anybody can take a lock of any name, and the name of a set may have a slash.
+    /// The shard count and the meaning of a lock, or `None` if the lock is not of this set. The prefix alone does not
+    /// prove that: an application can take a lock of any name, and the name of another set may have a slash.
     fn parse(&self, lock: &str) -> Option<(u32, Part)> {
         let (count, part) = lock.strip_prefix(&self.prefix)?.split_once('/')?;
         let count = count.parse().ok().filter(|count| (1..=SHARDS_MAX).contains(count))?;
@@ -137,7 +144,7 @@ impl ShardSet {
 
 impl Owners {
     pub fn none(count: u32) -> Self {
-        Owners { holders: vec![None; count as usize], rival: None, candidates: Vec::new() }
+        Owners { holders: vec![None; count as usize], lowest_conflicting_token: None, candidates: Vec::new() }
     }
 
     /// The number of shards that is in force.
@@ -147,7 +154,10 @@ impl Owners {
 
     /// The owner of a shard, and its token.
     pub fn of(&self, shard: u32) -> Option<(Owner, Index)> {
-        let counts = |token: Index| self.rival.is_none_or(|rival| token < rival) || mutant!(RivalShardsIgnored);
+        let counts = |token: Index| {
+            self.lowest_conflicting_token.is_none_or(|lowest_conflicting_token| token < lowest_conflicting_token)
+                || mutant!(RivalShardsIgnored)
+        };
         self.holders.get(shard as usize)?.filter(|(_, token)| counts(*token))
     }
 
@@ -158,20 +168,24 @@ impl Owners {
     /// Whether each candidate owns its quota. Then each shard has an owner, and none is about to move.
     pub fn is_settled(&self) -> bool {
         let ranks = 0..self.candidates.len();
-        self.rival.is_none() && !ranks.is_empty() && ranks.into_iter().all(|rank| self.lack(rank) == 0)
+        self.lowest_conflicting_token.is_none()
+            && !ranks.is_empty()
+            && ranks.into_iter().all(|rank| self.missing_shards(rank) == 0)
     }
 
     pub fn is_candidate(&self, process: Owner) -> bool {
         self.candidates.contains(&process)
     }
 
+    /// How many shards the candidate at position `rank` should own. The oldest candidates take the remainder.
     fn quota(&self, rank: usize) -> usize {
         let shards = self.holders.len();
         let candidates = self.candidates.len();
         shards / candidates + usize::from(rank < shards % candidates)
     }
 
-    fn lack(&self, rank: usize) -> usize {
+    /// How many shards that candidate lacks for its quota.
+    fn missing_shards(&self, rank: usize) -> usize {
         let held = self.holders.iter().flatten().filter(|(holder, _)| *holder == self.candidates[rank]);
         self.quota(rank).saturating_sub(held.count())
     }

@@ -1,4 +1,14 @@
-//! The replicated state machine behind all coordination.
+//! The built-in replicated state machine, which holds all locks, keys, rate limits and secrets. This file applies its
+//! commands, and expires leases and keys.
+//!
+//! Each process (an *owner*) has one lease, its *presence*. A *waiter* is one request for one lock, and stays a waiter
+//! while it holds the lock. A *share* is a lock for one of many tasks, which are spread evenly over the owners. See
+//! `mod.rs` for the whole design.
+//!
+//! Apply runs on the node's own thread, so each call must be short. Large work, such as the end of a presence with
+//! thousands of locks, is queued in the state, and `on_deadline` does it in bounded steps.
+//!
+//! The names of the fields are part of the stored format.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,11 +32,11 @@ use crate::{Index, LogTime};
 
 /// The most waiters in all queues together. With the longest names, they take about 60 MiB.
 const WAITERS_MAX: usize = 65_536;
-/// One call of `on_deadline` ends at most this many presences, and removes at most this many of their waiters. That
-/// takes well under 1 ms.
-const END_AT_ONCE: usize = 64;
+/// One call of `on_deadline` ends at most this many presences, and removes at most this many of their waiters. One
+/// entry also grants at most this many permits of a lock. That takes well under 1 ms.
+const CLEANUP_BATCH: usize = 64;
 /// After each change of the shares, a process checks at most this many of its own for one to give away.
-const SHARES_LOOKED_AT: usize = 256;
+const SHARES_CHECKED_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -36,7 +46,7 @@ pub struct Coordination {
     /// The number of waiters in all queues.
     #[serde(rename = "places")]
     waiters: usize,
-    /// Locks that have both free permits and waiters. One entry grants only [`END_AT_ONCE`] permits, and `on_deadline`
+    /// Locks that have both free permits and waiters. One entry grants only [`CLEANUP_BATCH`] permits, and `on_deadline`
     /// grants the rest.
     unsettled: RedBlackTreeSetSync<String>,
     keys: Keys,
@@ -130,13 +140,14 @@ impl StateMachine for Coordination {
 
     fn deadline(&self, _: &ApplyContext) -> Option<LogTime> {
         if !self.ended.is_empty() || !self.unsettled.is_empty() || self.keys.has_old_changes() {
+            // Work is left over. A deadline in the past makes `on_deadline` run with the next entry.
             return Some(LogTime(0));
         }
         self.presences.first_end().map(|(end, _)| end).into_iter().chain(self.keys.first_end()).min()
     }
 
     fn on_deadline(&mut self, cx: &ApplyContext) {
-        for step in 0..END_AT_ONCE {
+        for step in 0..CLEANUP_BATCH {
             if let Some((_, owner)) = self.presences.first_end().filter(|(end, _)| *end <= cx.log_time()) {
                 sometimes(Situation::PresenceExpired);
                 self.end(&owner);
@@ -144,7 +155,9 @@ impl StateMachine for Coordination {
             self.keys.expire(cx.index(), cx.log_time());
             self.keys.forget_change();
             // One lock per call is enough, because `grant` may give many permits.
-            if let Some(lock) = self.unsettled.first().filter(|_| step == 0).cloned() {
+            if step == 0
+                && let Some(lock) = self.unsettled.first().cloned()
+            {
                 self.unsettled.remove_mut(&lock);
                 self.grant(cx, &lock);
             }
@@ -207,15 +220,19 @@ impl Coordination {
     /// Finds a share of `owner` for which a process with at least two shares fewer is waiting.
     pub(super) fn surplus(&self, owner: &Owner) -> Option<u64> {
         let load = self.load(owner);
-        let presence = self.presences.get(owner).filter(|_| load > 1)?;
+        if load <= 1 {
+            return None;
+        }
+        let presence = self.presences.get(owner)?;
         let is_light = |other: &Owner| self.load(other) + 2 <= load && self.presences.get(other).is_some();
         let is_wanted = |number: &&u64| {
             let lock = presence.waiters.get(number).and_then(|waiter| self.locks.get(&waiter.lock));
             lock.is_some_and(|lock| lock.candidates().any(is_light))
         };
-        presence.shares.iter().take(SHARES_LOOKED_AT).find(is_wanted).copied()
+        presence.shares.iter().take(SHARES_CHECKED_MAX).find(is_wanted).copied()
     }
 
+    /// The number of shares that `owner` holds.
     fn load(&self, owner: &Owner) -> usize {
         self.presences.get(owner).map_or(0, |presence| presence.shares.size())
     }
@@ -228,6 +245,8 @@ impl Coordination {
         }
     }
 
+    /// Queues the waiter `number` of `owner`, unless an earlier copy of the command has done so. Also opens the
+    /// presence, or renews it up to `until`.
     pub(super) fn acquire(
         &mut self,
         cx: &ApplyContext,
@@ -274,6 +293,7 @@ impl Coordination {
         self.leave(cx, &waiter);
     }
 
+    /// Ends a presence at once. `clean_up` later frees its locks and keys.
     fn end(&mut self, owner: &Owner) {
         if let Some(presence) = self.presences.remove(owner) {
             self.ended.push_front_mut(presence);
@@ -285,7 +305,7 @@ impl Coordination {
         let Some(mut presence) = self.ended.first().cloned() else { return };
         self.ended.drop_first_mut();
         let waiter = presence.waiters.first().map(|(number, waiter)| (*number, waiter.clone()));
-        let key = presence.keys.first().filter(|_| waiter.is_none()).cloned();
+        let key = if waiter.is_none() { presence.keys.first().cloned() } else { None };
         if let Some((number, waiter)) = waiter {
             presence.waiters.remove_mut(&number);
             self.leave(cx, &waiter);
@@ -317,6 +337,7 @@ impl Coordination {
     /// the queue until `clean_up` removes it.
     fn grant(&mut self, cx: &ApplyContext, name: &str) {
         if name.starts_with(shards::PREFIX) {
+            // A new allocation tells the `Observer` that the shards may have changed.
             self.shards_stamp = Arc::default();
         }
         let Coordination { presences, locks, unsettled, .. } = self;
@@ -329,12 +350,12 @@ impl Coordination {
         // Usually at most one waiter gets a permit. There are more if the nodes of a service disagree about the
         // permits.
         let mut granted = Vec::new();
-        while granted.len() < END_AT_ONCE
+        while granted.len() < CLEANUP_BATCH
             && let Some(seat) = lock.grant(is_present, load)
         {
             granted.push(seat);
         }
-        if granted.len() == END_AT_ONCE {
+        if granted.len() == CLEANUP_BATCH {
             unsettled.insert_mut(name.to_owned());
         }
         if lock.is_unused() {
@@ -364,19 +385,21 @@ impl Coordination {
 
 /// The keys.
 impl Coordination {
+    /// Applies all writes or none. The fence, the conditions and the memory limit are checked first.
     fn write(&mut self, cx: &ApplyContext, writes: Vec<KeyWrite>, fence: Option<Fence>) -> Reply {
         if fence.is_some_and(|fence| !self.holds(cx, &fence)) && !mutant!(FenceIgnored) {
             sometimes(Situation::WriteAfterTheHold);
             return Reply::Lost;
         }
+        // `on_deadline` may not have removed an expired key yet, and a condition must not see it.
         for KeyWrite { key, .. } in &writes {
             let until = self.keys.get(key).and_then(|entry| entry.until);
             if until.is_some_and(|until| until <= cx.log_time()) {
                 self.remove(cx, key, KeyEvent::Expire);
             }
         }
-        let mut more = 0;
-        let mut less = 0;
+        let mut added_bytes = 0;
+        let mut removed_bytes = 0;
         let mut keys = BTreeSet::new();
         for KeyWrite { key, value, condition, .. } in &writes {
             let before = self.keys.get(key);
@@ -386,13 +409,14 @@ impl Coordination {
                 Some(Condition::Absent) => None,
                 Some(Condition::Revision(wanted)) => Some(*wanted),
             };
+            // A key that appears twice in one command is a conflict, too.
             if wanted != revision || !keys.insert(key) {
                 return Reply::Conflict(key.clone(), revision);
             }
-            more += value.as_ref().map_or(0, |value| Keys::bytes_of(key, value));
-            less += before.map_or(0, |entry| Keys::bytes_of(key, &entry.value));
+            added_bytes += value.as_ref().map_or(0, |value| Keys::bytes_of(key, value));
+            removed_bytes += before.map_or(0, |entry| Keys::bytes_of(key, &entry.value));
         }
-        if more > less && !self.keys.has_room(more - less) {
+        if added_bytes > removed_bytes && !self.keys.has_room(added_bytes - removed_bytes) {
             return Reply::Full;
         }
         for KeyWrite { key, value, lifetime, .. } in writes {
@@ -406,7 +430,7 @@ impl Coordination {
 
     fn put(&mut self, cx: &ApplyContext, key: &str, value: Bytes, lifetime: Lifetime) {
         let mut until = None;
-        let mut with = None;
+        let mut tied_to = None;
         match lifetime {
             Lifetime::Unlimited => {}
             Lifetime::Time(time) => until = Some(cx.log_time() + time),
@@ -415,23 +439,23 @@ impl Coordination {
                 let mut presence = self.presences.get(&owner).cloned().unwrap_or_else(|| Presence::new(cx.index()));
                 presence.until = presence.until.max(cx.log_time() + lasts);
                 presence.keys.insert_mut(key.to_owned());
-                with = Some((owner, presence.opened));
+                tied_to = Some((owner, presence.opened));
                 self.presences.put(owner, presence);
             }
         }
         let revision = self.keys.revision_at(cx.index());
-        let before = self.keys.put(key, Entry { value, revision, until, presence: with });
-        let before = before.and_then(|entry| entry.presence).filter(|before| Some(*before) != with);
-        self.leave_key(before, key);
+        let before = self.keys.put(key, Entry { value, revision, until, presence: tied_to });
+        let before = before.and_then(|entry| entry.presence).filter(|before| Some(*before) != tied_to);
+        self.untie_key(before, key);
     }
 
     fn remove(&mut self, cx: &ApplyContext, key: &str, event: KeyEvent) {
         let before = self.keys.remove(cx.index(), key, event);
-        self.leave_key(before.and_then(|entry| entry.presence), key);
+        self.untie_key(before.and_then(|entry| entry.presence), key);
     }
 
     /// Removes the key from the presence that it belonged to.
-    fn leave_key(&mut self, presence: Option<(Owner, Index)>, key: &str) {
+    fn untie_key(&mut self, presence: Option<(Owner, Index)>, key: &str) {
         let Some((owner, opened)) = presence else { return };
         let Some(presence) = self.presences.get_mut(&owner).filter(|presence| presence.opened == opened) else {
             return;

@@ -1,8 +1,13 @@
-//! The permits of one process in a limit with a burst. Each permit is a turn: a short time in which it may be spent.
+//! The local side of a rate limit with a burst size. Each permit is a *turn*: a short time slot in which it may be
+//! spent.
 //!
-//! The log books the turns of all processes one after the other. A process knows only that its booking was made between
-//! its question and the answer. So it counts the beginning of a turn from the answer, and the end from the question.
-//! The interval between turns allows for their length, so no period gets an extra permit (rule 51).
+//! The log *books* (reserves) the turns of all processes one after the other, each as a delay from the moment of the
+//! booking. A process knows only that this moment lies between its request and the response. So it counts the beginning
+//! of a turn from the response, and the end from the request. With a request at 0 ms, a response at 10 ms, a delay of
+//! 100 ms and a turn of 60 ms, the permit is valid from 110 to 160 ms.
+//!
+//! A permit may be spent late in its turn. So N permits per period are spread over the period plus the length of one
+//! turn, and no period gets an extra permit (rule 51).
 
 use std::time::Duration;
 
@@ -20,6 +25,7 @@ const TIMER_MARGIN: Duration = Duration::from_millis(4);
 #[derive(Clone, Debug)]
 pub(super) struct Turns {
     permits: u32,
+    /// The time between the beginnings of two turns.
     interval: Duration,
     /// A turn that is booked at most this far ahead begins immediately.
     burst: Duration,
@@ -33,6 +39,7 @@ pub(super) struct Turns {
     empty_until: Instant,
 }
 
+/// The turns of the last booking that are not used yet.
 #[derive(Clone, Copy, Debug)]
 struct Booked {
     left: u32,
@@ -52,6 +59,7 @@ impl Turns {
         Turns { permits, interval, burst, usual_length: length, length, booked: None, empty_until: now }
     }
 
+    /// See [`Allowance::take`](super::Allowance::take). Turns that have ended unused are skipped.
     pub(super) fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
         while let Some(booked) = self.booked.as_mut().filter(|booked| booked.left > 0) {
             let delay = booked.ahead.saturating_sub(self.burst);
@@ -65,7 +73,7 @@ impl Turns {
             }
         }
         let wait = self.empty_until.since(now).saturating_sub(if waits { BOOKED_AHEAD } else { Duration::ZERO });
-        (!wait.is_zero()).then_some(Err(wait))
+        if wait.is_zero() { None } else { Some(Err(wait)) }
     }
 
     pub(super) fn booking(&self, callers: u32, waits: bool) -> Booking {
@@ -78,6 +86,7 @@ impl Turns {
         }
     }
 
+    /// Takes the reply to a booking that was requested at `asked`.
     pub(super) fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait: ahead }: Permits) {
         self.booked = Some(Booked { left: count, ahead, begins: now, ends: asked + self.length });
         if count == 0 {

@@ -1,10 +1,14 @@
-//! One watcher of keys.
+//! One watcher of the key-value store. It first lists the present keys with its prefix, and then reports each change
+//! once, in order.
 //!
 //! A watcher is only a position among the changes. The state keeps the latest changes, so a watcher that was cut off or
 //! too slow reads the missed ones there.
 //!
 //! A watcher reads one page at a time, each from the latest state, so it never holds a copy of all keys. Before each
 //! page of keys, it reads the changes of the keys that it has listed so far.
+//!
+//! Once it has caught up, the watcher no longer reads the state. It *hears* batches of new changes from the notifier,
+//! which serves all watchers of the node (`notifier.rs`).
 
 use std::collections::VecDeque;
 
@@ -22,28 +26,29 @@ const PAGE_BYTES: usize = 256 << 10;
 pub struct Watcher {
     prefix: String,
     page: usize,
-    stage: Stage,
+    stage: WatchStage,
     pending: VecDeque<Seen>,
     /// All changes up to this one are in `pending`, or were returned.
     seen: Position,
     /// All changes of all revisions up to this one are in `pending`, or were returned.
-    whole: Index,
+    complete_through: Index,
     /// The revision at which the list of the present keys was complete.
     listed: Index,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Stage {
+enum WatchStage {
     New,
     /// Changes are missing, so the application must discard its copy.
     Lost,
-    Lists {
+    /// The watcher lists the present keys, and has come up to the key `after`.
+    Listing {
         after: String,
     },
     /// The watcher reads its changes from the state.
-    CatchesUp,
+    CatchingUp,
     /// The watcher gets its changes from the notifier.
-    Hears,
+    Live,
 }
 
 /// An item of a watcher for the application.
@@ -60,13 +65,21 @@ impl Watcher {
         let prefix = prefix.to_owned();
         let pending = VecDeque::new();
         let seen = Position::default();
-        Watcher { prefix, page: PAGE, stage: Stage::New, pending, seen, whole: Index(0), listed: Index(0) }
+        Watcher {
+            prefix,
+            page: PAGE,
+            stage: WatchStage::New,
+            pending,
+            seen,
+            complete_through: Index(0),
+            listed: Index(0),
+        }
     }
 
     /// Continues after this revision, on any node.
     #[must_use]
     pub fn after(self, revision: Index) -> Self {
-        Watcher { stage: Stage::CatchesUp, seen: Position::end_of(revision), whole: revision, ..self }
+        Watcher { stage: WatchStage::CatchingUp, seen: Position::end_of(revision), complete_through: revision, ..self }
     }
 
     /// Reads fewer keys at a time, so that the simulator needs only a few.
@@ -77,7 +90,7 @@ impl Watcher {
 
     /// Begins anew with [`Seen::Compacted`], because the revision to continue from is not one of this cluster.
     pub fn lose(&mut self) {
-        self.stage = Stage::Lost;
+        self.stage = WatchStage::Lost;
     }
 
     pub fn prefix(&self) -> &str {
@@ -90,24 +103,25 @@ impl Watcher {
 
     /// Whether the watcher must [`read`](Watcher::read) another page. Until it is done, it must get no batches.
     pub fn must_read(&self) -> bool {
-        self.stage != Stage::Hears
+        self.stage != WatchStage::Live
     }
 
-    /// A revision to continue from: all changes up to it were returned. It is 0 while the list of the present keys is
-    /// incomplete. With `has_heard_all`, the watcher has got every batch up to the position `told`.
+    /// A revision from which a later watcher can continue: all changes up to it were returned. It is 0 while the list
+    /// of the present keys is incomplete. `told` is the position of the notifier. `has_heard_all` says that the watcher
+    /// has got every batch up to there.
     pub fn revision(&self, told: Position, has_heard_all: bool) -> Index {
-        let whole = match self.stage {
-            Stage::Hears if has_heard_all => self.whole.max(told.revision),
-            Stage::Hears | Stage::CatchesUp => self.whole,
-            Stage::Lists { .. } if mutant!(ListCountsAsWhole) => self.seen.revision,
-            Stage::New | Stage::Lost | Stage::Lists { .. } => Index(0),
+        let complete_through = match self.stage {
+            WatchStage::Live if has_heard_all => self.complete_through.max(told.revision),
+            WatchStage::Live | WatchStage::CatchingUp => self.complete_through,
+            WatchStage::Listing { .. } if mutant!(ListCountsAsWhole) => self.seen.revision,
+            WatchStage::New | WatchStage::Lost | WatchStage::Listing { .. } => Index(0),
         };
         let revision = match self.pending.front() {
             Some(Seen::Compacted) => Index(0),
-            Some(Seen::Change(next)) if mutant!(RevisionSeenEarly) => whole.min(next.position.revision),
+            Some(Seen::Change(next)) if mutant!(RevisionSeenEarly) => complete_through.min(next.position.revision),
             // A revision may have several changes.
-            Some(Seen::Change(next)) => whole.min(next.position.revision.prev()),
-            None => whole,
+            Some(Seen::Change(next)) => complete_through.min(next.position.revision.prev()),
+            None => complete_through,
         };
         if revision < self.listed { Index(0) } else { revision }
     }
@@ -117,7 +131,7 @@ impl Watcher {
     pub fn heard_all(&mut self, told: Position) {
         mutant!(QuietWatcherLeftBehind => return);
         self.seen = self.seen.max(told);
-        self.whole = self.whole.max(told.revision);
+        self.complete_through = self.complete_through.max(told.revision);
     }
 
     /// Takes a batch for the prefix of this watcher. Returns false if the watcher must read the state again.
@@ -128,7 +142,7 @@ impl Watcher {
                 self.pending.extend(new.cloned().map(Seen::Change));
                 if let Some(last) = changes.last() {
                     self.seen = self.seen.max(last.position);
-                    self.whole = self.whole.max(last.position.revision);
+                    self.complete_through = self.complete_through.max(last.position.revision);
                 }
                 true
             }
@@ -145,37 +159,40 @@ impl Watcher {
     /// The caller must already collect new batches, and this node must have applied every revision that its cluster has
     /// shown. `keys` has all entries up to `through`, and perhaps a part of a later one.
     pub fn read(&mut self, keys: &Keys, through: Index) {
+        // A revision from the future belongs to another cluster, or to a log that a recovery has lost.
         let is_unknown = self.seen.revision > keys.revision_at(through).max(keys.position().revision);
         let is_lost = match self.stage {
-            Stage::New => false,
-            Stage::Lost => true,
+            WatchStage::New => false,
+            WatchStage::Lost => true,
             _ => is_unknown || keys.changes(self.seen, through).is_none(),
         };
-        if is_lost || self.stage == Stage::New {
-            self.pending.extend(is_lost.then_some(Seen::Compacted));
-            self.stage = Stage::Lists { after: String::new() };
+        if is_lost || self.stage == WatchStage::New {
+            if is_lost {
+                self.pending.push_back(Seen::Compacted);
+            }
+            self.stage = WatchStage::Listing { after: String::new() };
             self.seen = keys.position();
-            self.whole = Index(0);
+            self.complete_through = Index(0);
         }
-        let listed = match std::mem::replace(&mut self.stage, Stage::CatchesUp) {
-            Stage::Lists { after } => Some(after),
+        let listed = match std::mem::replace(&mut self.stage, WatchStage::CatchingUp) {
+            WatchStage::Listing { after } => Some(after),
             _ => None,
         };
         self.stage = match (self.catch_up(keys, through, listed.as_deref()), listed) {
             (true, Some(after)) => self.list(keys, &after),
-            (true, None) => Stage::Hears,
-            (false, Some(after)) => Stage::Lists { after },
-            (false, None) => Stage::CatchesUp,
+            (true, None) => WatchStage::Live,
+            (false, Some(after)) => WatchStage::Listing { after },
+            (false, None) => WatchStage::CatchingUp,
         };
     }
 
-    /// Returns the next stage.
-    fn list(&mut self, keys: &Keys, after: &str) -> Stage {
+    /// Lists one page of the keys after `after`. Returns the next stage.
+    fn list(&mut self, keys: &Keys, after: &str) -> WatchStage {
         let mut last = after;
         let mut bytes = 0;
         for (count, (key, entry)) in keys.list_after(&self.prefix, after).enumerate() {
             if count == self.page || bytes >= PAGE_BYTES {
-                return Stage::Lists { after: last.to_owned() };
+                return WatchStage::Listing { after: last.to_owned() };
             }
             // A key of a later revision follows as a change, because that revision may be applied only in part.
             if entry.revision <= self.seen.revision {
@@ -188,7 +205,7 @@ impl Watcher {
             last = key;
         }
         self.listed = keys.position().revision;
-        Stage::Hears
+        WatchStage::Live
     }
 
     /// Reads a page of changes, without those of keys after `listed`. Returns false if more changes follow.
@@ -197,7 +214,7 @@ impl Watcher {
         for (count, (position, change)) in keys.kept_changes(self.seen, through).enumerate() {
             // A page never ends inside a revision.
             if (count >= self.page || bytes >= PAGE_BYTES) && position.revision > self.seen.revision {
-                self.whole = self.seen.revision;
+                self.complete_through = self.seen.revision;
                 return false;
             }
             self.seen = *position;
@@ -207,7 +224,7 @@ impl Watcher {
                 self.pending.push_back(Seen::Change(changed));
             }
         }
-        self.whole = self.whole.max(keys.position().revision.min(keys.revision_at(through)));
+        self.complete_through = self.complete_through.max(keys.position().revision.min(keys.revision_at(through)));
         true
     }
 }

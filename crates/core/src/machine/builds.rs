@@ -1,9 +1,16 @@
-//! The builds of all nodes, and which of them are *odd*: the cluster must not wait for these (rule 57).
+//! Tracks which build each node runs, and keeps a node with an incompatible build from blocking the others (rule 57).
 //!
-//! A command is refused while some node cannot read it. That is right during a deployment. But a node of another
-//! program never learns the command, and a node that went back too late cannot follow the log anyway. The leader gives
-//! such a node a *stand-in*: an announcement in its name that copies that of another node. Every release then admits
-//! the same commands, and only the odd node stops applying.
+//! Each node *announces* in the log which commands of a state machine it can read. A command is refused while some node
+//! cannot read it. That is right during a rolling upgrade, which ends. But two kinds of nodes would block commands
+//! forever: a node that runs a different program, and a node that was downgraded although the log already has commands
+//! that it cannot read. Such a node is called *odd*.
+//!
+//! The leader writes a *stand-in* for an odd node: an announcement on its behalf, copied from another node. The odd
+//! node then appears able to read the commands, so the nodes of every release accept them. Only the odd node stops
+//! applying.
+//!
+//! [`Builds`] also answers two related questions: whether the first command of a state machine must wait for a node,
+//! and whether all nodes can read a higher format version of the log.
 
 #[cfg(test)]
 mod tests;
@@ -11,8 +18,8 @@ mod tests;
 use super::codec::CODEC_HUMAN_READABLE;
 use super::entry::MachineEntry;
 use super::readable::{MARK_RAISED, ReadableCommands};
-use super::replicated::{BUILT_IN, Named, REGISTERS_WITHIN};
-use super::usage::Usage;
+use super::replicated::{BUILT_IN, MachineInfo, REGISTERS_WITHIN};
+use super::usage::CommandUsage;
 use super::versions::Versions;
 use crate::format::{Era, FORMAT_HUMAN_READABLE, FORMAT_SECRETS};
 use crate::sorted::VecMap;
@@ -21,22 +28,25 @@ use crate::{LogTime, MachineId, NodeId};
 /// The names of the library's own state machines begin with this.
 pub const LIBRARY: &str = "slimcluster/";
 
-/// The arrival of the nodes that have formed the cluster.
-pub(super) const FOUNDED: LogTime = LogTime(0);
+/// The join time of the nodes that formed the cluster.
+pub(super) const FOUNDERS_JOIN_TIME: LogTime = LogTime(0);
 
 /// The builds of all nodes, as the applied log states them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Builds {
+    /// The versions of the application's state machines on each node.
     pub versions: Vec<Versions>,
     /// The nodes that cannot apply fenced commands.
     pub without_fences: Vec<NodeId>,
     /// This node has a machine on disk, which must know how far the log is durable.
     pub has_disks: bool,
+    /// The format version and the recovery base of the log.
     pub era: Era,
     /// No node has announced anything since the founding or the last recovery.
     pub(crate) is_empty: bool,
     pub(super) nodes: Vec<KnownNode>,
-    pub(super) built_in: Named,
+    /// The built-in state machine, which every node has.
+    pub(super) built_in: MachineInfo,
     /// All other machines.
     pub(super) machines: Vec<MachineBuilds>,
 }
@@ -49,37 +59,40 @@ pub(super) struct KnownNode {
     pub(super) is_voter: bool,
     /// Its build counts when a command is admitted.
     pub(super) is_counted: bool,
-    /// When it has joined, if this process has applied that entry, and the node has taken no machine back since.
-    pub(super) arrival: Option<LogTime>,
+    /// The log time at which the node joined. It is `None` if this process has not applied that entry, or if the node
+    /// has since withdrawn the announcement of a machine.
+    pub(super) joined_at: Option<LogTime>,
 }
 
+/// One state machine, with the announcements of all nodes and the kinds of commands that it has recently applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MachineBuilds {
     pub(super) id: MachineId,
-    pub(super) named: Named,
-    pub(super) usage: Usage,
+    pub(super) info: MachineInfo,
+    pub(super) usage: CommandUsage,
     /// The application of this node has the machine.
     pub(super) is_registered: bool,
 }
 
-/// Stand-ins.
+/// Finding odd nodes, and writing their stand-ins.
 impl Builds {
-    /// The entries that give each odd node a current stand-in, and take it from all others.
+    /// The entries that the leader must write, so that each odd node has an up-to-date stand-in and no other node has
+    /// one.
     pub(crate) fn corrections(&self) -> Vec<MachineEntry> {
         let mut entries = Vec::new();
         for machine in &self.machines {
             for node in self.nodes.iter().filter(|node| node.is_counted).map(|node| node.id) {
-                let own = machine.named.build_of(node);
+                let own = machine.info.build_of(node);
                 let readable = self.stand_in(machine, node, own).or_else(|| own.cloned());
-                if readable.as_ref() != machine.named.readable_by.get(&node) {
-                    entries.push(MachineEntry { name: machine.named.name.clone(), node, readable, format: None });
+                if readable.as_ref() != machine.info.readable_by.get(&node) {
+                    entries.push(MachineEntry { name: machine.info.name.clone(), node, readable, format: None });
                 }
             }
         }
         entries
     }
 
-    /// The entry that must take the place of this announcement, if that would hold up the other nodes.
+    /// The stand-in that the leader writes instead of `entry`, if that announcement would block the other nodes.
     pub(crate) fn replacement(&self, entry: &MachineEntry) -> Option<MachineEntry> {
         let stand_in = self.stand_in(self.machine(&entry.name)?, entry.node, entry.readable.as_ref())?;
         Some(MachineEntry { readable: Some(stand_in), ..entry.clone() })
@@ -87,18 +100,19 @@ impl Builds {
 
     /// The announcement or stand-in that `entry` would replace.
     pub(crate) fn before(&self, entry: &MachineEntry) -> Option<&ReadableCommands> {
-        self.machine(&entry.name)?.named.readable_by.get(&entry.node)
+        self.machine(&entry.name)?.info.readable_by.get(&entry.node)
     }
 
     /// The name of each node with a stand-in, and that of the machine.
     pub(crate) fn stand_ins(&self) -> impl Iterator<Item = (&str, &str)> {
         self.nodes.iter().filter_map(|node| {
             let machine = self.machines.iter().find(|machine| machine.has_stand_in(node.id))?;
-            Some((node.name.as_str(), machine.named.name.as_str()))
+            Some((node.name.as_str(), machine.info.name.as_str()))
         })
     }
 
-    /// Returns `None` unless `node` is odd with this `build`.
+    /// The stand-in for `node`, whose own announcement for `machine` is `build`. Returns `None` if the node is not odd,
+    /// or if no other node has a suitable announcement to copy.
     fn stand_in(
         &self,
         machine: &MachineBuilds,
@@ -108,29 +122,38 @@ impl Builds {
         let is_odd = match build {
             Some(build) => !machine.usage.is_read_by(build),
             // If this node lacks the machine too, the program may have dropped it.
-            None if machine.named.is_used() => machine.is_registered || machine.has_stand_in(node),
-            None => self.is_stray(machine, node),
+            None if machine.info.is_used() => machine.is_registered || machine.has_stand_in(node),
+            None => self.lacks_unused_machine(machine, node),
         };
-        let others = self.nodes().filter(|other| is_odd && *other != node);
-        let models = others.filter_map(|other| machine.named.build_of(other));
-        let model = models.filter(|model| machine.usage.is_read_by(model)).max_by_key(|model| model.version)?;
+        if !is_odd {
+            return None;
+        }
+        // Copy the highest version that can read all recently applied commands.
+        let others = self.nodes().filter(|other| *other != node);
+        let candidates = others.filter_map(|other| machine.info.build_of(other));
+        let model = candidates.filter(|model| machine.usage.is_read_by(model)).max_by_key(|model| model.version)?;
         Some(model.to_stand_in())
     }
 
-    /// Whether `node` lacks a machine that is not used yet, and no deployment explains that.
-    fn is_stray(&self, machine: &MachineBuilds, node: NodeId) -> bool {
+    /// Whether `node` is odd because it lacks a machine that has had no command yet. Most voters must have the machine,
+    /// and a rolling upgrade must not explain the difference.
+    fn lacks_unused_machine(&self, machine: &MachineBuilds, node: NodeId) -> bool {
         let has_it = |other: NodeId| other != node && machine.is_on(other);
-        let arrival = self.nodes.iter().find(|known| known.id == node).and_then(|known| known.arrival);
-        let is_new = arrival.zip(machine.usage.known_since).is_some_and(|(at, since)| at + REGISTERS_WITHIN >= since);
-        // A cluster is formed with one build. Later, an old node may join while some voters are old, too.
-        let is_founder = arrival == Some(FOUNDED) && self.has_machines(node);
+        let joined_at = self.nodes.iter().find(|known| known.id == node).and_then(|known| known.joined_at);
+        // The node joined after the machine was first announced, or only shortly before.
+        let is_new = joined_at.zip(machine.usage.known_since).is_some_and(|(at, since)| at + REGISTERS_WITHIN >= since);
+        // The founders of a cluster all start with one build, so a founder without the machine is odd. A later node is
+        // odd only if all voters have the machine, because an old build may join during a rolling upgrade.
+        let is_founder = joined_at == Some(FOUNDERS_JOIN_TIME) && self.has_machines(node);
         let came_without_it = is_new && !machine.is_on(node) && (is_founder || self.voters().all(has_it));
         self.is_majority(has_it) && (machine.has_stand_in(node) || came_without_it || self.runs_another_program(node))
     }
 
-    /// Whether `node` has announced no build that fits the data. A new node is like that until it has caught up.
+    /// Whether `node` cannot apply the log, according to its announcements: it lacks a machine that is in use, cannot
+    /// read the format, or runs a different program. This is also true of a new node until it has caught up and
+    /// announced its build.
     pub(crate) fn cannot_follow(&self, node: NodeId) -> bool {
-        let is_needed = |machine: &&MachineBuilds| machine.is_registered && machine.named.is_used();
+        let is_needed = |machine: &&MachineBuilds| machine.is_registered && machine.info.is_used();
         self.machines.iter().filter(is_needed).any(|machine| !machine.is_on(node))
             || self.era.is_raised()
                 && !self.built_in.readable_by.is_empty()
@@ -156,7 +179,7 @@ impl Builds {
     }
 
     fn machine(&self, name: &str) -> Option<&MachineBuilds> {
-        self.machines.iter().find(|machine| machine.named.name == name)
+        self.machines.iter().find(|machine| machine.info.name == name)
     }
 
     fn is_majority(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
@@ -172,32 +195,35 @@ impl Builds {
     }
 }
 
-/// First uses.
+/// The first command of a machine, and the first use of a format version.
 impl Builds {
-    /// The unused machines whose first command `own` must not send, each with the nodes that would stop at it.
+    /// The machines whose first command the node `own` must hold back, each with the nodes that would halt at that
+    /// command.
     ///
-    /// Admission overlooks a node that is new or has no machine, because nodes attach their machines at different
-    /// times. So a machine of the application is held back only on a node that may be odd itself.
+    /// Admission ignores a node that has just started or has no machine, because nodes attach their machines at
+    /// different times. The first command of a machine could halt such a node. So it waits if the machine belongs to
+    /// the library, if no voter has the machine, or if `own` runs a different program.
     pub(crate) fn awaited_by(&self, own: NodeId) -> VecMap<MachineId, Vec<NodeId>> {
         let is_held_back = |machine: &&MachineBuilds| {
             let is_on_no_voter = !self.voters().any(|voter| machine.is_on(voter));
-            !machine.named.is_used()
-                && (machine.named.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
+            !machine.info.is_used()
+                && (machine.info.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
         };
         let awaited = |machine: &MachineBuilds| {
-            let would_stop =
-                |node: &NodeId| !machine.is_on(*node) && !self.is_stray(machine, *node) && !self.cannot_follow(*node);
+            let would_stop = |node: &NodeId| {
+                !machine.is_on(*node) && !self.lacks_unused_machine(machine, *node) && !self.cannot_follow(*node)
+            };
             (machine.id, self.nodes().filter(would_stop).collect())
         };
         self.machines.iter().filter(is_held_back).map(awaited).collect()
     }
 
-    /// Whether `node` is a voter that has worked. It may be down only for a restart.
+    /// Whether `node` is a voter that has announced its build. Such a node may be down only for a restart.
     pub(crate) fn is_known_voter(&self, node: NodeId) -> bool {
         self.voters().any(|voter| voter == node) && self.built_in.build_of(node).is_some()
     }
 
-    /// The nodes that this format version would stop.
+    /// The nodes that can apply the log now, but cannot read this format version.
     pub fn without_format(&self, version: u32) -> Vec<NodeId> {
         self.nodes().filter(|node| !self.reads_format(*node, version) && !self.cannot_follow(*node)).collect()
     }
@@ -222,11 +248,12 @@ impl Builds {
 }
 
 impl MachineBuilds {
+    /// Whether `node` has announced this machine itself. A stand-in does not count.
     fn is_on(&self, node: NodeId) -> bool {
-        self.named.build_of(node).is_some()
+        self.info.build_of(node).is_some()
     }
 
     fn has_stand_in(&self, node: NodeId) -> bool {
-        self.named.readable_by.get(&node).is_some_and(ReadableCommands::is_stand_in)
+        self.info.readable_by.get(&node).is_some_and(ReadableCommands::is_stand_in)
     }
 }

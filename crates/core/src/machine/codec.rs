@@ -1,4 +1,7 @@
 //! How commands are encoded. Each command in the log names its codec, so a cluster can switch codecs node by node.
+//!
+//! This file also has the round-trip checks. With attributes such as `#[serde(untagged)]`, serde may decode a value as
+//! something else than was encoded, without any error. [`check_command`] finds such a command before it enters the log.
 
 use std::io;
 
@@ -8,8 +11,8 @@ use rmp_serde::decode::ReadSlice;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::decode_monitor::DecodeFindings;
 use super::scan::Summary;
-use super::watched::Findings;
 use crate::mutants::mutant;
 
 pub const CODEC_MESSAGE_PACK: u8 = 1;
@@ -71,28 +74,30 @@ pub(crate) fn encode_message_pack<T: Serialize>(value: &T) -> Result<Bytes, Code
 pub(crate) fn write_message_pack<T: Serialize>(out: impl io::Write, value: &T) -> Result<(), CodecError> {
     // Without this mode, each element of a `Vec<u8>` would take up to two bytes.
     let serializer = rmp_serde::Serializer::new(out).with_struct_map();
-    value.serialize(&mut serializer.with_bytes(BytesMode::ForceIterables)).map_err(describe)
+    value.serialize(&mut serializer.with_bytes(BytesMode::ForceIterables)).map_err(codec_error)
 }
 
 pub(super) fn write_human_readable<T: Serialize>(out: impl io::Write, value: &T) -> Result<(), CodecError> {
-    value.serialize(&mut rmp_serde::Serializer::new(out).with_struct_map().with_human_readable()).map_err(describe)
+    value.serialize(&mut rmp_serde::Serializer::new(out).with_struct_map().with_human_readable()).map_err(codec_error)
 }
 
 /// Writes a value with one of the library's codecs.
 #[inline]
 pub(super) fn write<T: Serialize>(codec: u8, out: impl io::Write, value: &T) -> Result<(), CodecError> {
     match codec {
-        CODEC_JSON => serde_json::to_writer(out, value).map_err(describe),
+        CODEC_JSON => serde_json::to_writer(out, value).map_err(codec_error),
         CODEC_HUMAN_READABLE => write_human_readable(out, value),
         _ => write_message_pack(out, value),
     }
 }
 
+/// A decoded value, with hints about which round-trip checks it needs.
 pub(super) struct Decoded<T> {
     pub(super) value: T,
-    /// Byte strings may have become something else; see [`check_byte_strings`].
+    /// The decoder got a byte string where it had asked for no specific type, and may have read it as text. See
+    /// [`check_byte_strings`].
     pub(super) has_untyped_bytes: bool,
-    /// A compact form may have become something else; see [`check_compact_forms`].
+    /// The decoder asked for a value of any type, and may have chosen the wrong variant. See [`check_compact_forms`].
     pub(super) has_untyped_values: bool,
 }
 
@@ -103,8 +108,8 @@ pub(super) fn decode<T: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<Dec
         return read_message_pack(codec, || rmp_serde::Deserializer::from_read_ref(bytes));
     }
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let value = without_unknown_fields(&mut deserializer)?.map_err(describe)?;
-    deserializer.end().map_err(describe)?;
+    let value = without_unknown_fields(&mut deserializer)?.map_err(codec_error)?;
+    deserializer.end().map_err(codec_error)?;
     Ok(Decoded { value, has_untyped_bytes: false, has_untyped_values: false })
 }
 
@@ -114,14 +119,14 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     codec: u8,
     open: impl Fn() -> rmp_serde::Deserializer<R>,
 ) -> Result<Decoded<T>, CodecError> {
-    let findings = Findings::new(codec == CODEC_HUMAN_READABLE);
+    let findings = DecodeFindings::new(codec == CODEC_HUMAN_READABLE);
     let mut deserializer = open();
     let value = T::deserialize(findings.watch(&mut deserializer));
     if findings.has_skipped.get() {
         // This slow search names the field. It fails at a map whose keys are not text or numbers, such as tuples.
         let _ = without_unknown_fields::<_, T>(findings.watch(&mut open()))?;
     }
-    let value = value.map_err(describe)?;
+    let value = value.map_err(codec_error)?;
     check_end(&mut deserializer)?;
     Ok(Decoded {
         value,
@@ -130,8 +135,8 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     })
 }
 
-/// Compares the bytes of a value with those of the same value after it was decoded and written again. Other changes
-/// are legal, because `#[serde(skip)]` and a `deserialize_with` make them on purpose.
+/// Fails if a round trip has lost byte strings. `written` summarises the original encoding, and `again` the encoding of
+/// the decoded value. Other changes are legal, because `#[serde(skip)]` and `deserialize_with` make them on purpose.
 pub(super) fn check_byte_strings(written: Summary, again: Summary) -> Result<(), CodecError> {
     if again.byte_strings < written.byte_strings {
         return Err(CodecError("its bytes would be read as text, or as another variant".to_owned()));
@@ -156,9 +161,12 @@ fn decode_checked<T: Serialize + DeserializeOwned>(codec: u8, bytes: &[u8]) -> R
     Ok(decoded)
 }
 
-/// An untagged enum cannot read the compact form of an `IpAddr`, so a later variant such as a `serde_json::Value` takes
-/// it. Both values then have the same `bytes`, and only their human-readable forms differ. A change on purpose, as by a
-/// `deserialize_with`, also changes the bytes.
+/// Fails if a round trip has turned `written` into another enum variant, `read`.
+///
+/// Some types, such as `IpAddr`, have a compact form for binary formats and a human-readable form for JSON. An untagged
+/// enum cannot read the compact form, so a later variant such as a `serde_json::Value` takes it. Both values then have
+/// the same `bytes`, and only their human-readable forms differ. A deliberate change, as by `deserialize_with`, also
+/// changes the bytes, and so passes.
 fn check_compact_forms<T: Serialize>(written: &T, read: &T, bytes: &[u8]) -> Result<(), CodecError> {
     let digest = |codec: u8, value: &T| {
         let mut encoded = Vec::with_capacity(USUAL_BYTES);
@@ -199,7 +207,7 @@ pub fn check_command<C: Serialize + DeserializeOwned>(codec: u8, command: &C, by
 pub(crate) fn read_plain_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     mut deserializer: rmp_serde::Deserializer<R>,
 ) -> Result<T, CodecError> {
-    let value = T::deserialize(&mut deserializer).map_err(describe)?;
+    let value = T::deserialize(&mut deserializer).map_err(codec_error)?;
     check_end(&mut deserializer).map(|()| value)
 }
 
@@ -207,7 +215,7 @@ fn check_end<'de, R: ReadSlice<'de>>(deserializer: &mut rmp_serde::Deserializer<
     // Only the end of the bytes makes it impossible to read the marker of another value.
     match <()>::deserialize(deserializer) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(()),
-        _ => Err(CodecError("bytes are left over".to_owned())),
+        _ => Err(CodecError("the value is followed by unexpected bytes".to_owned())),
     }
 }
 
@@ -228,7 +236,7 @@ fn without_unknown_fields<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     }
 }
 
-pub(super) fn describe(error: impl std::fmt::Display) -> CodecError {
+pub(super) fn codec_error(error: impl std::fmt::Display) -> CodecError {
     CodecError(error.to_string())
 }
 
@@ -242,7 +250,7 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for Json {
     }
 
     fn encode(&self, command: &C) -> Result<Bytes, CodecError> {
-        serde_json::to_vec(command).map(Bytes::from).map_err(describe)
+        serde_json::to_vec(command).map(Bytes::from).map_err(codec_error)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<C, CodecError> {
@@ -250,16 +258,16 @@ impl<C: Serialize + DeserializeOwned> Codec<C> for Json {
     }
 }
 
-/// Decodes a command of release 0.1.0 with one of the library's codecs. That release wrote Postcard where later ones
-/// write MessagePack, and it ignored unknown fields of JSON.
-pub(super) fn decode_postcard_era<C: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<C, CodecError> {
+/// Decodes a command that release 0.1.0 wrote with one of the library's codecs. That release wrote Postcard where later
+/// ones write MessagePack, and it ignored unknown fields of JSON.
+pub(super) fn decode_release_0_1_0<C: DeserializeOwned>(codec: u8, bytes: &[u8]) -> Result<C, CodecError> {
     if codec == CODEC_JSON {
         // The search for unknown fields fails at some keys that this release read, such as fractions.
-        return serde_json::from_slice(bytes).map_err(describe);
+        return serde_json::from_slice(bytes).map_err(codec_error);
     }
-    match postcard::take_from_bytes(bytes).map_err(describe)? {
+    match postcard::take_from_bytes(bytes).map_err(codec_error)? {
         (command, []) => Ok(command),
-        _ => Err(CodecError("bytes are left over".to_owned())),
+        _ => Err(CodecError("the value is followed by unexpected bytes".to_owned())),
     }
 }
 
@@ -304,12 +312,12 @@ mod tests {
         #[derive(Debug, Serialize, Deserialize)]
         enum Nested<T> {
             Pair(u8, T),
-            Named { inner: T },
+            MachineInfo { inner: T },
         }
         type Deep<T> = Vec<Option<Wrapped<Result<std::collections::BTreeMap<u8, Nested<Nested<T>>>, ()>>>>;
         let decode = |by: Option<&str>| {
             let inner = New::Set { by: by.map(str::to_owned), flag: String::new() };
-            let deep: Deep<New> = vec![Some(Wrapped(Ok([(1, Nested::Pair(2, Nested::Named { inner }))].into())))];
+            let deep: Deep<New> = vec![Some(Wrapped(Ok([(1, Nested::Pair(2, Nested::MachineInfo { inner }))].into())))];
             Codec::<Deep<Old>>::decode(&MessagePack, &MessagePack.encode(&deep).unwrap())
         };
         assert!(decode(None).is_ok());

@@ -1,7 +1,8 @@
-//! Compares the [samples](super::sample) of this node with those of its peers.
+//! Detects diverged state machines. It compares the [samples](super::sample) of this node with those of its peers. A
+//! sample has a digest (a hash) of each state at one log index.
 //!
-//! A node sends each new sample to its peers, which answer with their own samples of the same place. So the node that
-//! comes last starts the comparison, and both learn the result. No node keeps the samples of another one.
+//! A node sends each new sample to its peers, which answer with their own samples of the same log index. So the node
+//! that comes last starts the comparison, and both learn the result. No node keeps the samples of another one.
 
 use std::collections::VecDeque;
 
@@ -14,13 +15,22 @@ const SAMPLES_KEPT: usize = 16;
 
 #[derive(Debug, Default)]
 pub struct StateComparison {
-    /// The newest is last.
+    /// The latest samples of this node. The newest is last.
     own: VecDeque<Sample>,
+    /// The number of samples that were ever added.
     added: u64,
-    /// By machine and peer: the result of the latest comparison, and the entry at which the own state last changed.
-    verdicts: VecMap<String, VecMap<NodeId, (Verdict, Index)>>,
+    /// The latest comparison, by the name of the machine and by peer.
+    verdicts: VecMap<String, VecMap<NodeId, LatestVerdict>>,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct LatestVerdict {
+    verdict: Verdict,
+    /// The entry at which the compared state of this node had last changed.
+    at: Index,
+}
+
+/// The result of comparing one state machine with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Equal,
@@ -60,15 +70,16 @@ impl StateComparison {
         self.own.range(old..).cloned().collect()
     }
 
-    /// No sampled state has changed after the entry `changed_at`, up to `applied`. So an idle node needs no new sample
-    /// for a peer that has restarted from a later snapshot.
+    /// Extends the latest samples up to `applied`, because no sampled state has changed after the entry `changed_at`.
+    /// So an idle node needs no new sample for a peer that has restarted from a later snapshot.
     pub fn extend(&mut self, changed_at: Index, applied: Index) {
         for sample in self.own.iter_mut().filter(|sample| sample.first == changed_at) {
             sample.last = sample.last.max(applied);
         }
     }
 
-    /// Returns the own samples that share an entry with `theirs`.
+    /// Compares `theirs` with each sample of this node that covers a common entry, and records the verdicts. Returns
+    /// those samples, as the answer to the peer.
     pub fn compare(&mut self, peer: NodeId, theirs: &Sample) -> Vec<Sample> {
         let shares_an_entry = |own: &&Sample| own.first.max(theirs.first) <= own.last.min(theirs.last);
         let matching: Vec<Sample> = self.own.iter().filter(shares_an_entry).cloned().collect();
@@ -76,20 +87,21 @@ impl StateComparison {
             let Some(other) = theirs.states.iter().find(|other| other.machine == own.machine) else { continue };
             let verdicts = self.verdicts.get_or_default(own.machine.clone());
             let verdict = match verdicts.get(&peer) {
-                Some((_, newer)) if *newer > at => continue,
+                // A late sample must not replace the verdict on a newer state.
+                Some(latest) if latest.at > at => continue,
                 _ if other.digest == own.digest => Verdict::Equal,
                 _ if other.build != own.build => Verdict::OtherBuild,
-                Some((differs @ Verdict::Differs { .. }, _)) => *differs,
+                Some(LatestVerdict { verdict: differs @ Verdict::Differs { .. }, .. }) => *differs,
                 _ => Verdict::Differs { since: at },
             };
-            verdicts.insert(peer, (verdict, at));
+            verdicts.insert(peer, LatestVerdict { verdict, at });
         }
         matching
     }
 
     /// The verdict on a peer, if it concerns a state from the entry `since` on.
     pub fn verdict(&self, machine: &str, peer: NodeId, since: Index) -> Option<Verdict> {
-        let (verdict, at) = self.verdicts.get(machine)?.get(&peer)?;
+        let LatestVerdict { verdict, at } = self.verdicts.get(machine)?.get(&peer)?;
         if *at >= since { Some(*verdict) } else { None }
     }
 
@@ -97,14 +109,14 @@ impl StateComparison {
         self.verdicts.values_mut().for_each(|verdicts| verdicts.retain(|peer, _| is_kept(*peer)));
     }
 
-    /// A peer that was equal only before the difference is on neither side. It would make a wrong state look like that
-    /// of the majority.
+    /// The machines whose state differs from that of some peer. A peer that was equal only before the difference began
+    /// is on neither side. Counting it as equal could make a wrong state look like that of the majority.
     pub fn differences(&self) -> impl Iterator<Item = Difference<'_>> {
         self.verdicts.iter().filter_map(|(machine, verdicts)| {
             let since = |verdict: Verdict| if let Verdict::Differs { since } = verdict { Some(since) } else { None };
-            let latest = verdicts.values().filter_map(|(verdict, _)| since(*verdict)).max()?;
+            let latest = verdicts.values().filter_map(|latest| since(latest.verdict)).max()?;
             let mut difference = Difference { machine, differing: Vec::new(), equal: Vec::new() };
-            for (peer, (verdict, at)) in verdicts.iter() {
+            for (peer, LatestVerdict { verdict, at }) in verdicts.iter() {
                 match verdict {
                     Verdict::Differs { .. } => difference.differing.push(*peer),
                     Verdict::Equal if *at >= latest => difference.equal.push(*peer),

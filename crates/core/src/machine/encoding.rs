@@ -1,4 +1,5 @@
-//! All uses of serde for one state machine, as a table of functions.
+//! A table of function pointers that holds all serde code of one state machine: for its commands, its replies and its
+//! state. The table exists to keep compile times short.
 //!
 //! The compiler generates serde's code again for each format, each reader and each crate that uses it. With this table,
 //! it does so once for each state machine, and only for the formats that the machine needs.
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 use super::codec::{
     self, CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, Decoded, check_byte_strings, check_command,
-    decode_postcard_era, describe, read_message_pack, write_human_readable, write_message_pack,
+    codec_error, decode_release_0_1_0, read_message_pack, write_human_readable, write_message_pack,
 };
 use super::reply::{decode_reply, encode_reply};
 use super::scan::Scanner;
@@ -50,7 +51,7 @@ impl<S: StateMachine> Encoding<S> {
         write_command: |codec, command, out| codec::write(codec, out, command),
         check_command,
         decode_command: |format, codec, bytes| match format {
-            LogFormat::Postcard => decode_postcard_era(codec, bytes),
+            LogFormat::Postcard => decode_release_0_1_0(codec, bytes),
             _ => codec::decode(codec, bytes).map(|decoded| decoded.value),
         },
         encode_reply,
@@ -75,7 +76,7 @@ fn write_state<S: StateMachine>(codec: u8, state: &S, out: &mut dyn Write) -> Re
     if codec != CODEC_HUMAN_READABLE {
         return write_message_pack(out, state);
     }
-    out.write_all(&HUMAN_READABLE_STATE).map_err(describe)?;
+    out.write_all(&HUMAN_READABLE_STATE).map_err(codec_error)?;
     write_human_readable(out, state)
 }
 
@@ -97,7 +98,7 @@ fn check_state<S: StateMachine>(state: &dyn EncodedState) -> Result<(), CodecErr
         return Ok(());
     }
     let [mut written, mut again] = [SCANNED_BYTES; 2].map(Scanner::new);
-    io::copy(&mut state.open(), &mut written).map_err(describe)?;
+    io::copy(&mut state.open(), &mut written).map_err(codec_error)?;
     write_state(codec_of_state(state), &value, &mut again)?;
     check_byte_strings(written.finish().0, again.finish().0)
 }
@@ -115,6 +116,6 @@ pub(crate) fn open_state(
 }
 
 /// Whether the table of a machine handles this codec.
-pub(super) fn is_of_the_library(codec: u8) -> bool {
+pub(super) fn is_library_codec(codec: u8) -> bool {
     matches!(codec, CODEC_MESSAGE_PACK | CODEC_JSON | CODEC_HUMAN_READABLE)
 }

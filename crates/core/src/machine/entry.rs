@@ -1,4 +1,8 @@
-//! The payloads of session and machine entries. Logs keep them forever, so only additive changes are allowed.
+//! The payloads of two kinds of log entries. A *session entry* opens the deduplication session of a process. A *machine
+//! entry* announces which commands of a state machine a node can read.
+//!
+//! Logs keep these payloads forever, so only additive changes are allowed. The `Record` structs are their Protobuf
+//! form.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,7 +14,8 @@ use crate::{Generation, NodeId, SessionId};
 /// The payload of a `RunKind::Session` entry. A session tracks the commands of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEntry {
-    /// Opens the session of one process start of one node. Its id is the index of this entry plus the base.
+    /// Opens the session of one process start of one node. Its id is the index of this entry plus the base of
+    /// [`crate::recovery`].
     Open {
         /// The owner of the session.
         node: NodeId,
@@ -57,14 +62,14 @@ impl SessionEntry {
         let record = SessionRecord::decode(bytes).map_err(|_| EntryError("not a session entry"))?;
         match (record.open, record.close) {
             (Some(open), None) => {
-                let node = open.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
+                let node = open.node.try_into().map_err(|_| EntryError("its node id does not have 16 bytes"))?;
                 if open.generation > COUNTER_MAX {
-                    return Err(EntryError("a generation out of range"));
+                    return Err(EntryError("its generation (the node's start counter) is out of range"));
                 }
                 Ok(SessionEntry::Open { node: NodeId::from_bytes(node), generation: Generation(open.generation) })
             }
             (None, Some(close)) => Ok(SessionEntry::Close { session: SessionId(close.session) }),
-            _ => Err(EntryError("neither opened nor closed, or both")),
+            _ => Err(EntryError("a session entry must either open or close a session")),
         }
     }
 }
@@ -84,9 +89,9 @@ impl MachineEntry {
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
         let record = MachineRecord::decode(bytes).map_err(|_| EntryError("not a machine entry"))?;
         if record.name.is_empty() {
-            return Err(EntryError("a machine without a name"));
+            return Err(EntryError("its state machine has no name"));
         }
-        let node = record.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
+        let node = record.node.try_into().map_err(|_| EntryError("its node id does not have 16 bytes"))?;
         let node = NodeId::from_bytes(node);
         let readable = record.readable.map(ReadableCommands::from);
         Ok(MachineEntry { name: record.name, node, readable, format: record.format })

@@ -1,4 +1,5 @@
-//! Fenced commands: a command that is applied only if its sender still has a lock or the leadership.
+//! Fenced commands: a command that is applied only if its sender still has a lock or the leadership. The *fence* is the
+//! encoded description of that lock or leadership.
 //!
 //! Such a command has the codec [`CODEC_FENCED`], and wraps an ordinary one:
 //!
@@ -16,7 +17,8 @@ use crate::storage::Reply;
 /// Earlier releases halt at this codec. So a node that reads it says so in its announcements.
 pub const CODEC_FENCED: u8 = 3;
 
-/// The judge of fences. The host does not know their encoding.
+/// Decides whether the sender of a fenced command still has its lock or leadership. The host does not know how fences
+/// are encoded.
 pub trait Fences: Send + Sync {
     /// Must depend only on the replicated state and on the arguments.
     fn holds(&self, cx: &ApplyContext, fence: &[u8]) -> bool;
@@ -35,7 +37,8 @@ pub(crate) fn unwrap(bytes: &[u8]) -> Option<(&[u8], Command<'_>)> {
     Some((fence, Command { codec: *codec, bytes }))
 }
 
-/// No reply of a machine looks like this, because each one begins with another codec.
+/// The reply to a command whose fence no longer holds. No reply of a machine looks like this, because each one begins
+/// with another codec.
 pub(super) fn refusal() -> Reply {
     Reply::from_slice(&[CODEC_FENCED])
 }

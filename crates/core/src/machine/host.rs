@@ -1,13 +1,21 @@
-//! The host runs the state machines of one Raft group. It applies committed runs in slices, each command at most once.
+//! The apply loop. The [`Host`] runs the state machines of one Raft group: it applies the committed log entries in
+//! order, and each command at most once.
+//!
+//! Entries arrive in *runs*: consecutive entries of one term, kind and state machine. Each call of [`Host::step`]
+//! applies one *slice*, which is a bounded amount of work, so that the thread stays responsive. For each entry, the
+//! host first runs the deadlines (timers of state machines) that are due, and then applies the entry.
+//!
+//! The host never skips an entry, because replicas would then differ. It *waits* at a command whose machine is not
+//! registered yet. It *halts* at an entry that it cannot decode or that causes a panic.
 //!
 //! `host/announcements.rs` applies the entries in which nodes announce the commands that they can read.
-//! `host/snapshots.rs` writes, receives and restores snapshots, and `host/spacing.rs` decides when a snapshot is due.
-//! `host/sampling.rs` decides when the states are sampled for a comparison with the other nodes.
+//! `host/snapshots.rs` writes, receives and restores snapshots, and `host/snapshot_schedule.rs` decides when a snapshot
+//! is due. `host/sampling.rs` decides when the states are sampled for a comparison with the other nodes.
 
 mod announcements;
 mod sampling;
+mod snapshot_schedule;
 mod snapshots;
-mod spacing;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::sampling::Sampling;
-use self::spacing::{Rank, Spacing};
+use self::snapshot_schedule::{Rank, SnapshotSchedule};
 use super::codec::CODEC_HUMAN_READABLE;
-use super::disk::{Disks, Needs};
+use super::disk::{DiskBacklogs, RequiredCommands};
 use super::entry::SessionEntry;
 use super::fenced::{CODEC_FENCED, Fences};
 use super::outcome::{Applied, CommandStatus, Waiting};
@@ -26,9 +34,9 @@ use super::replicated::{BUILT_IN, Replicated};
 use super::slice::{Budget, Slice};
 use super::snapshot::{EncodedState, StoredState};
 use super::state_machine::ApplyContext;
-use super::to_apply::{Progress, ToApply};
+use super::to_apply::{LastChange, Progress, ToApply};
 use super::typed::{Machine, MachineError};
-use super::usage::Usage;
+use super::usage::CommandUsage;
 use crate::format::LogFormat;
 use crate::mutants::mutant;
 use crate::run::{Cursor, EntryRef};
@@ -39,49 +47,55 @@ use crate::storage::Baseline;
 use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, Run, RunHeader, RunKind, SessionId};
 
 pub struct Host {
+    /// The id of this node.
     owner: NodeId,
     generation: Generation,
     /// The last session of this process. Kept after the session is closed, so that its late commands get an answer.
     own_session: Option<SessionId>,
+    /// The machines of this process by name, each with the commands that it can read.
     registered: VecMap<String, (Arc<dyn Machine>, ReadableCommands)>,
-    disks: Disks,
-    /// Without a judge, no fence holds.
+    disks: DiskBacklogs,
+    /// Checks the fences of fenced commands. Without it, all such commands are refused.
     fences: Option<Box<dyn Fences>>,
     replicated: Replicated,
-    usage: VecMap<MachineId, Usage>,
+    /// The kinds of commands that each machine has recently applied.
+    usage: VecMap<MachineId, CommandUsage>,
     /// When each node has joined, if this process has applied that entry.
-    arrivals: VecMap<NodeId, LogTime>,
+    join_times: VecMap<NodeId, LogTime>,
     /// The states in the snapshot that belong to machines which are not registered yet.
-    unclaimed: VecMap<String, StoredState>,
-    /// The last entry that these states cover.
+    unregistered_states: VecMap<String, StoredState>,
+    /// The last entry that the states in `unregistered_states` cover.
     restored_at: Index,
     snapshots: Arc<dyn SnapshotStore>,
-    spacing: Spacing,
+    snapshot_schedule: SnapshotSchedule,
     sampling: Sampling,
     /// The last entry that a snapshot covers. 0 if that snapshot is damaged.
     snapshot_at: Index,
-    snapshot_stage: snapshots::Stage,
-    /// The commands that the machines on disk need for a complete snapshot from another node.
-    unfetched: Needs,
+    snapshot_stage: snapshots::SnapshotStage,
+    /// The commands that the machines on disk must have before a snapshot from another node can be used.
+    commands_to_fetch: RequiredCommands,
     /// The machines of the last snapshot that was received or restored, until the driver takes them.
     pub in_snapshot: Option<Vec<super::Versions>>,
     /// A snapshot from another node: its index, and the pieces that have arrived.
     receiving: Option<(Index, Received)>,
     /// The node needs a snapshot to free its log, or to replace a damaged one.
-    is_demanded: bool,
-    /// Describes the last restore, snapshot or change of the configuration.
+    is_snapshot_demanded: bool,
+    /// The log position and the configuration at the last restore, snapshot or configuration change.
     baseline: Baseline,
     /// The last run that was applied as a whole since then.
-    newest: Option<Run>,
+    last_applied_run: Option<Run>,
     // The node limits this queue: it hands over no more runs while too many bytes are not applied yet.
     queue: VecDeque<Run>,
     /// How far the first run of the queue is applied.
     cursor: Cursor,
-    /// The deadlines that come before this entry have passed. The entry itself may still wait for its machine.
-    passed: Index,
+    /// The deadlines that are due before this entry have run. The entry itself may still wait for its machine.
+    deadlines_run_through: Index,
+    /// The last entry that was queued.
     queued_through: Index,
+    /// The values of `waiting` and `has_disk_trouble` that the last step has reported.
     waiting: Option<Waiting>,
     has_disk_trouble: bool,
+    /// The reason why apply has halted. Only a restore clears it.
     halted: Option<String>,
     /// Whether this build, or what the log says about builds, has changed since the last step.
     readable_changed: bool,
@@ -102,27 +116,27 @@ impl Host {
             generation,
             own_session: None,
             registered: VecMap::new(),
-            disks: Disks::default(),
+            disks: DiskBacklogs::default(),
             fences: None,
             replicated: Replicated::default(),
             usage: VecMap::new(),
-            arrivals: VecMap::new(),
-            unclaimed: VecMap::new(),
+            join_times: VecMap::new(),
+            unregistered_states: VecMap::new(),
             restored_at: Index(0),
             snapshots,
-            spacing: Spacing::new(snapshot_after),
+            snapshot_schedule: SnapshotSchedule::new(snapshot_after),
             sampling: Sampling::default(),
             snapshot_at: Index(0),
-            snapshot_stage: snapshots::Stage::Idle,
-            unfetched: Needs::new(),
+            snapshot_stage: snapshots::SnapshotStage::Idle,
+            commands_to_fetch: RequiredCommands::new(),
             in_snapshot: None,
             receiving: None,
-            is_demanded: false,
+            is_snapshot_demanded: false,
             baseline: Baseline::default(),
-            newest: None,
+            last_applied_run: None,
             queue: VecDeque::new(),
             cursor: Cursor::default(),
-            passed: Index(0),
+            deadlines_run_through: Index(0),
             queued_through: Index(0),
             waiting: None,
             has_disk_trouble: false,
@@ -156,31 +170,32 @@ impl Host {
         if self.registered.contains_key(&name) {
             return Err(MachineError::AlreadyRegistered(name));
         }
-        if let Some(state) = self.unclaimed.get(&name) {
-            if let Err(error) = guarded(|| machine.restore(Some(state as &dyn EncodedState))) {
+        if let Some(state) = self.unregistered_states.get(&name) {
+            if let Err(error) = catch_panic(|| machine.restore(Some(state as &dyn EncodedState))) {
                 self.halted = Some(format!("the state of {name:?} cannot be restored: {error}"));
                 return Err(error);
             }
             machine.continue_after(self.restored_at);
-            self.unclaimed.remove(&name);
+            self.unregistered_states.remove(&name);
             self.sampling.plan(self.log_time());
         }
         self.disks.add(&name, machine.backlog());
         let last_on_disk =
-            self.replicated.machines.values().find(|named| named.name == name).and_then(|it| it.last_on_disk);
+            self.replicated.machines.values().find(|info| info.name == name).and_then(|it| it.last_on_disk);
         if let Some(Err(error)) = last_on_disk.map(|last| self.disks.continue_after(&name, last)) {
             self.halted = Some(format!("the state of {name:?} cannot be restored: {error}"));
             return Err(error);
         }
         // This asks the user's `Deserialize` for the variants of the command.
-        let mut readable = match guarded(|| Ok(machine.readable())) {
+        let mut readable = match catch_panic(|| Ok(machine.readable())) {
             Ok(readable) => readable,
             Err(error) => {
-                self.halted = Some(format!("the commands of {name:?} cannot be described: {error}"));
+                self.halted = Some(format!("the variants of the `Command` type of {name:?} cannot be listed: {error}"));
                 return Err(error);
             }
         };
         readable.codecs.extend(self.fences.is_some().then_some(CODEC_FENCED));
+        // The announcement of the built-in machine also says which format versions this build reads.
         if name == BUILT_IN {
             readable.codecs.extend([MARK_RAISED, CODEC_HUMAN_READABLE]);
         }
@@ -194,7 +209,11 @@ impl Host {
     pub fn apply(&mut self, runs: Vec<Run>) {
         for run in runs {
             if run.first() > self.queued_through.next() {
-                let reason = format!("entries are missing between {} and {}", self.queued_through, run.first());
+                let reason = format!(
+                    "the committed entries between {} and {} never reached the state machines: restart the node, and report this as a bug",
+                    self.queued_through,
+                    run.first()
+                );
                 self.halted.get_or_insert(reason);
                 return;
             }
@@ -210,14 +229,16 @@ impl Host {
         let before = self.replicated.applied;
         let mut applied =
             Applied { has_lost_session: std::mem::take(&mut self.has_lost_session), ..Applied::default() };
-        if let Some(session) = self.own_session.filter(|_| std::mem::take(&mut self.is_restored)) {
+        if let Some(session) = self.own_session
+            && std::mem::take(&mut self.is_restored)
+        {
             // The entries that the snapshot covers are not applied here, but the node waits for their outcomes.
             match self.replicated.sessions.outcomes(session, before) {
                 Some(outcomes) => (applied.session, applied.outcomes) = (Some(session), outcomes),
                 None => applied.has_lost_session = true,
             }
         }
-        let waiting = self.work_off(budget, &mut applied).err();
+        let waiting = self.apply_queued(budget, &mut applied).err();
         applied.has_disk_trouble = self.disks.has_trouble();
         let is_as_before = self.waiting == waiting && self.has_disk_trouble == applied.has_disk_trouble;
         if self.replicated.applied == before && is_as_before && !self.readable_changed {
@@ -245,7 +266,7 @@ impl Host {
 
     /// The log time of the last run that was applied as a whole.
     fn log_time(&self) -> LogTime {
-        self.newest.as_ref().map_or(self.baseline.log_time, |run| run.header().log_time)
+        self.last_applied_run.as_ref().map_or(self.baseline.log_time, |run| run.header().log_time)
     }
 
     /// The earliest deadline of the machines.
@@ -265,7 +286,9 @@ impl Host {
             && self.registered.values().all(|(machine, _)| machine.inline())
     }
 
-    fn work_off(&mut self, budget: Budget, applied: &mut Applied) -> Result<(), Waiting> {
+    /// Applies queued entries until the budget is used up, or until a sample or a snapshot is due. Fails with the
+    /// reason why the next entry cannot be applied.
+    fn apply_queued(&mut self, budget: Budget, applied: &mut Applied) -> Result<(), Waiting> {
         if self.halted.is_none() {
             self.halted = self.disks.failure();
         }
@@ -281,10 +304,11 @@ impl Host {
                     if !slice.has_room_for(entry.payload) || is_sample_due || self.waits_for_backlog(&run) {
                         return Ok(());
                     }
-                    self.pass_deadlines(run.header(), entry.index)?;
+                    self.run_deadlines(run.header(), entry.index)?;
                     match run.kind() {
                         RunKind::Command => {
                             self.on_commands(&run, &entry, &mut slice, applied)?;
+                            // The machine has applied several commands in one call, and the cursor has moved past them.
                             rest = run.entries_from(self.cursor);
                             continue;
                         }
@@ -315,43 +339,46 @@ impl Host {
         is_full
     }
 
+    /// Updates the configuration and the snapshot schedule after a whole run was applied.
     fn note_applied(&mut self, run: Run, applied: &mut Applied) -> Result<(), Waiting> {
         if run.kind() == RunKind::Configuration {
             let before = self.baseline.clone();
             self.baseline.advance(&run).map_err(|error| self.halt(run.last(), error.to_string()))?;
-            self.note_arrivals(&before, run.header().log_time);
+            self.record_join_times(&before, run.header().log_time);
             // Forget the nodes that were removed. Their commands can no longer be applied.
             let configuration = &self.baseline.configuration;
             self.replicated.keep_nodes(|node| configuration.contains(node) || mutant!(RemovedNodeRemembered));
             applied.closed = self.own_session.filter(|own| !self.replicated.sessions.is_open(*own));
             self.readable_changed = true;
         }
-        self.spacing.add(run.last(), run.count(), run.encoded_len() as u64, || {
+        self.snapshot_schedule.add(run.last(), run.count(), run.encoded_len() as u64, || {
             let others = self.baseline.configuration.nodes().iter().filter(|node| node.id != self.owner);
             let position = others.clone().filter(|node| node.id < self.owner).count() as u64;
             Rank { position, nodes: others.count() as u64 + 1 }
         });
-        self.newest = Some(run);
+        self.last_applied_run = Some(run);
         Ok(())
     }
 
-    /// Calls the machines whose deadlines come before this entry.
-    fn pass_deadlines(&mut self, header: &RunHeader, index: Index) -> Result<(), Waiting> {
-        if self.passed >= index {
+    /// Calls `on_deadline` of each machine whose deadline is due before the entry `index`.
+    fn run_deadlines(&mut self, header: &RunHeader, index: Index) -> Result<(), Waiting> {
+        if self.deadlines_run_through >= index {
             return Ok(());
         }
+        // Find all machines first. If one is not registered, no deadline may run, or the retry would run it twice.
         let due: Vec<_> = self
             .replicated
             .due_at(header.log_time)
-            .map(|(id, named)| match self.registered.get(&named.name) {
-                Some((machine, _)) => Ok((id, named.version, Arc::clone(machine))),
-                None => Err(Waiting::Unregistered(named.name.clone())),
+            .map(|(id, info)| match self.registered.get(&info.name) {
+                Some((machine, _)) => Ok((id, info.version, Arc::clone(machine))),
+                None => Err(Waiting::Unregistered(info.name.clone())),
             })
             .collect::<Result<_, _>>()?;
         for (id, version, machine) in due {
             let cx = ApplyContext::without_command(&RunHeader { machine: id, ..*header }, index, version);
             let cx = ApplyContext { era: self.replicated.era, ..cx };
-            let deadline = guarded(|| {
+            let deadline = catch_panic(|| {
+                // Ask again, because another version may have come into force since the deadline was recorded.
                 if machine.deadline(&cx)?.is_some_and(|deadline| deadline <= cx.log_time()) {
                     sometimes(Situation::DeadlineCame);
                     machine.on_deadline(&cx)?;
@@ -359,12 +386,12 @@ impl Host {
                 machine.deadline(&cx)
             });
             let deadline = deadline.map_err(|error| self.halt_for(id, index, &error))?;
-            if let Some(named) = self.replicated.machines.get_mut(&id) {
-                named.note_change(version, deadline);
-                self.sampling.on_change(&named.name, index, header.log_time);
+            if let Some(info) = self.replicated.machines.get_mut(&id) {
+                info.note_change(version, deadline);
+                self.sampling.on_change(&info.name, index, header.log_time);
             }
         }
-        self.passed = index;
+        self.deadlines_run_through = index;
         Ok(())
     }
 
@@ -377,52 +404,66 @@ impl Host {
         applied: &mut Applied,
     ) -> Result<(), Waiting> {
         if first.command.is_none() {
-            return Err(self.halt(first.index, "a command without a session".to_owned()));
+            return Err(
+                self.halt(first.index, "it is a command without a session id, which no correct node writes".to_owned())
+            );
         }
         let id = run.header().machine;
         // The builds of release 0.1.0 announced nothing, so its commands say nothing about later ones.
         let is_announced = self.replicated.format != LogFormat::Postcard;
-        let registered = self.replicated.machines.get(&id).and_then(|named| self.registered.get(&named.name));
+        let registered = self.replicated.machines.get(&id).and_then(|info| self.registered.get(&info.name));
         let rest = run.entries_from(self.cursor);
         let own_version = registered.map(|(_, readable)| readable.version);
         let outcomes = &mut applied.outcomes;
         let fences = self.fences.as_deref();
         let mut commands =
             ToApply::new(rest, &mut self.replicated, slice, self.own_session, outcomes, own_version, fences);
+        // The error `None` means that the machine is not registered.
         let result = match registered {
-            Some((machine, _)) => guarded(|| machine.apply_run(&mut commands)).map_err(Some),
-            // Copies and refused commands need no machine.
+            Some((machine, _)) => catch_panic(|| machine.apply_run(&mut commands)).map_err(Some),
+            // Duplicates and refused commands need no machine.
             None => commands.apply_each(|_, _| Err(None)),
         };
         let admission = commands.admission();
-        for &(codec, variant) in admission.admitted.iter().filter(|_| is_announced) {
-            self.usage_changed |= self.usage.get_or_default(id).note(first.index, codec, admission.version(), variant);
+        if is_announced {
+            for &(codec, variant) in &admission.admitted {
+                self.usage_changed |=
+                    self.usage.get_or_default(id).note(first.index, codec, admission.version(), variant);
+            }
         }
         let has_engine_free = admission.has_engine_free;
-        let Progress { applied: last, cursor, asked } = commands.progress();
+        let Progress { applied: last, cursor, last_change } = commands.progress();
         self.replicated.applied = last;
         self.cursor = cursor;
         self.replicated.has_engine_free |= has_engine_free;
-        if let (Some(named), Some((version, deadline))) = (self.replicated.machines.get_mut(&id), asked) {
-            self.usage_changed |= !named.is_used();
-            match self.disks.last(&named.name) {
+        if let (Some(info), Some(LastChange { version, deadline })) =
+            (self.replicated.machines.get_mut(&id), last_change)
+        {
+            self.usage_changed |= !info.is_used();
+            match self.disks.last(&info.name) {
                 None => {
-                    named.note_change(version, deadline);
-                    self.sampling.on_change(&named.name, last, run.header().log_time);
+                    info.note_change(version, deadline);
+                    self.sampling.on_change(&info.name, last, run.header().log_time);
                 }
-                last => named.last_on_disk = last,
+                last => info.last_on_disk = last,
             }
         }
-        // No deadline comes before the entry that has failed, or else the commands would have ended there.
-        self.passed = if result.is_ok() { last } else { last.next() };
+        // No deadline is due before an entry that has failed, because `apply_each` stops at a due deadline. So the
+        // deadlines count as run for that entry, too.
+        self.deadlines_run_through = if result.is_ok() { last } else { last.next() };
         match result {
-            Ok(()) if last < first.index => Err(self.halt(first.index, "its machine has ignored it".to_owned())),
+            Ok(()) if last < first.index => {
+                Err(self.halt(first.index, "its state machine returned without applying it".to_owned()))
+            }
             Ok(()) => Ok(()),
             Err(Some(error)) => Err(self.halt_for(id, last.next(), &error)),
             Err(None) => Err(Waiting::Unregistered(self.name_of(id).to_owned())),
         }
     }
 
+    /// The first entry of a leader states the length of its *tenure*: how long it may run leader tasks after its last
+    /// contact with a majority. This records the longest tenure that may still be running, because a new leader must
+    /// wait for its end.
     fn on_noop(&mut self, entry: &EntryRef<'_>, applied: &mut Applied) {
         let Some(Opening { tenure, is_handed_over }) = Opening::decode(entry.payload) else { return };
         let before = if is_handed_over { Duration::ZERO } else { self.replicated.tenure };
@@ -440,6 +481,7 @@ impl Host {
                     applied.session = opened;
                 }
             }
+            // The node was removed from the cluster; see `is_configured`.
             Ok(SessionEntry::Open { .. }) => {}
             Ok(SessionEntry::Close { session }) => self.replicated.sessions.close(session),
             Err(error) => return Err(self.halt(entry.index, error.to_string())),
@@ -447,15 +489,15 @@ impl Host {
         Ok(())
     }
 
-    /// A node may have sent an entry about itself just before it was removed. This entry must not bring the node back,
-    /// because all commands would wait for its build.
+    /// Whether entries about `node` count. A node may have sent such an entry just before it was removed. The entry
+    /// must not bring the node back, because its build would then block commands forever.
     fn is_configured(&self, node: NodeId) -> bool {
         let configuration = &self.baseline.configuration;
         configuration.is_empty() || configuration.contains(node)
     }
 
     fn name_of(&self, machine: MachineId) -> &str {
-        self.replicated.machines.get(&machine).map_or("", |named| &named.name)
+        self.replicated.machines.get(&machine).map_or("", |info| &info.name)
     }
 
     fn halt_for(&mut self, machine: MachineId, index: Index, error: &MachineError) -> Waiting {
@@ -468,8 +510,8 @@ impl Host {
     }
 }
 
-/// Runs the user's code. Panics end only here.
-pub(super) fn guarded<T>(user_code: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
+/// Runs the user's code, and turns a panic into an error.
+pub(super) fn catch_panic<T>(user_code: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
     // A panic may leave a state half changed. It also poisons the lock, so nobody reads that state any more.
     catch_unwind(AssertUnwindSafe(user_code)).unwrap_or_else(|panic| Err(MachineError::panicked(panic)))
 }

@@ -1,4 +1,5 @@
-//! The latest events of one state machine, in memory.
+//! The journal: a bounded buffer in memory with the latest events that one state machine has emitted. Subscribers read
+//! it, and each remembers its own position (a [`Place`]).
 //!
 //! Every replica emits the same events at the same entries, so a [`Place`] means the same on all of them. Events are in
 //! neither log nor snapshot: a replica that replays the log emits them again.
@@ -23,8 +24,8 @@ const BYTES_MAX: usize = 16 << 20;
 /// A subscriber gets the same value, and nothing is decoded. `Serialize` only tells how much memory an event takes.
 pub trait StateEvent: Serialize + Send + Sync + 'static {}
 
-/// Stands in the place of an event that this build cannot reconstruct, and has its [`event_name`]. The subscribers of a
-/// type with this name have missed an event. All others pass it.
+/// A placeholder for an event that this build cannot reconstruct. It holds the [`event_name`] of that event.
+/// Subscribers of that type get [`Missed`], and all others skip the placeholder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct LostEvent(pub String);
 
@@ -49,6 +50,7 @@ pub fn event_name<E: ?Sized>() -> String {
 }
 
 /// An event's entry, and its number among the events of that entry.
+#[doc(alias = "cursor")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     pub index: Index,
@@ -63,17 +65,17 @@ impl Place {
 }
 
 /// An event without its type.
-pub(super) struct Untyped {
+pub(super) struct UntypedEvent {
     event: Arc<dyn Any + Send + Sync>,
     bytes: usize,
 }
 
-impl Untyped {
+impl UntypedEvent {
     pub(super) fn new<E: StateEvent>(event: E) -> Self {
-        let mut counted = Counted(size_of::<E>());
+        let mut counted = ByteCounter(size_of::<E>());
         // An event that cannot be encoded counts with the bytes up to the error.
         let _ = write_message_pack(&mut counted, &event);
-        Untyped { event: Arc::new(event), bytes: counted.0 }
+        UntypedEvent { event: Arc::new(event), bytes: counted.0 }
     }
 
     pub(super) fn typed<E: StateEvent>(&self) -> Option<Arc<E>> {
@@ -81,15 +83,16 @@ impl Untyped {
     }
 }
 
-impl fmt::Debug for Untyped {
+impl fmt::Debug for UntypedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Event").field("bytes", &self.bytes).finish_non_exhaustive()
     }
 }
 
-struct Counted(usize);
+/// A writer that only counts bytes.
+struct ByteCounter(usize);
 
-impl io::Write for Counted {
+impl io::Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len();
         Ok(bytes.len())
@@ -105,10 +108,11 @@ impl io::Write for Counted {
 pub struct Missed;
 
 // Invariant: `events` has all events after `begin` that this replica has emitted, in order.
+#[doc(alias = "event buffer")]
 #[derive(Debug, Default)]
 pub struct Journal {
     begin: Place,
-    events: VecDeque<(Place, Untyped)>,
+    events: VecDeque<(Place, UntypedEvent)>,
     bytes: usize,
 }
 
@@ -137,7 +141,7 @@ impl Journal {
     }
 
     /// A deadline and the command after it have the same index, so the numbers continue.
-    pub(super) fn push(&mut self, index: Index, event: Untyped) {
+    pub(super) fn push(&mut self, index: Index, event: UntypedEvent) {
         let end = self.end();
         let number = if end.index == index { end.number.saturating_add(1) } else { 0 };
         self.bytes += event.bytes;
@@ -176,9 +180,9 @@ mod tests {
     #[test]
     fn a_subscriber_gets_only_its_type_and_passes_the_others() {
         let (mut journal, mut seen) = (Journal::default(), Place::default());
-        journal.push(Index(4), Untyped::new(Text("a".to_owned())));
-        journal.push(Index(4), Untyped::new(Number(1)));
-        journal.push(Index(7), Untyped::new(Text("b".to_owned())));
+        journal.push(Index(4), UntypedEvent::new(Text("a".to_owned())));
+        journal.push(Index(4), UntypedEvent::new(Number(1)));
+        journal.push(Index(7), UntypedEvent::new(Text("b".to_owned())));
         assert_eq!((journal.next(&mut seen), seen), (Ok(Some(Arc::new(Number(1)))), place(4, 1)));
         assert_eq!((journal.next::<Number>(&mut seen), seen), (Ok(None), place(7, 0)));
         let mut ahead = place(9, 0);
@@ -188,10 +192,10 @@ mod tests {
     #[test]
     fn a_lost_event_stops_only_the_subscribers_of_its_type() {
         let (mut journal, mut seen) = (Journal::default(), Place::default());
-        journal.push(Index(2), Untyped::new(Number(1)));
-        journal.push(Index(3), Untyped::new(LostEvent("Number".to_owned())));
-        journal.push(Index(3), Untyped::new(Number(3)));
-        journal.push(Index(4), Untyped::new(Text("a".to_owned())));
+        journal.push(Index(2), UntypedEvent::new(Number(1)));
+        journal.push(Index(3), UntypedEvent::new(LostEvent("Number".to_owned())));
+        journal.push(Index(3), UntypedEvent::new(Number(3)));
+        journal.push(Index(4), UntypedEvent::new(Text("a".to_owned())));
         let numbers = [(); 3].map(|()| journal.next(&mut seen));
         assert_eq!(numbers, [Ok(Some(Arc::new(Number(1)))), Err(Missed), Err(Missed)]);
         assert_eq!(journal.next(&mut Place::default()), Ok(Some(Arc::new(Text("a".to_owned())))));
@@ -216,7 +220,7 @@ mod tests {
     #[test]
     fn only_a_subscriber_before_a_forgotten_event_has_missed_one() {
         let mut journal = Journal::default();
-        (0..=EVENTS_MAX).for_each(|number| journal.push(Index(2), Untyped::new(Number(number))));
+        (0..=EVENTS_MAX).for_each(|number| journal.push(Index(2), UntypedEvent::new(Number(number))));
         assert_eq!(journal.next::<Number>(&mut Place::end_of(Index(1))), Err(Missed));
         assert_eq!(journal.next(&mut place(2, 0)), Ok(Some(Arc::new(Number(1)))));
     }
@@ -224,9 +228,9 @@ mod tests {
     #[test]
     fn large_events_count_by_their_bytes_and_the_newest_one_stays() {
         let mut journal = Journal::default();
-        (1..=3).for_each(|index| journal.push(Index(index), Untyped::new(Text("x".repeat(6 << 20)))));
+        (1..=3).for_each(|index| journal.push(Index(index), UntypedEvent::new(Text("x".repeat(6 << 20)))));
         assert_eq!((journal.begin, journal.events.len()), (place(1, 0), 2));
-        journal.push(Index(4), Untyped::new(Text("x".repeat(BYTES_MAX))));
+        journal.push(Index(4), UntypedEvent::new(Text("x".repeat(BYTES_MAX))));
         assert_eq!((journal.begin, journal.events.len()), (place(3, 0), 1));
     }
 }

@@ -1,7 +1,13 @@
-//! The lock of a state: it is fair, and a reader may take it again.
+//! The reader-writer lock of a state machine's state. It is fair to readers, and reentrant for reads.
 //!
-//! A plain `RwLock` has two faults here. A busy writer takes it again before the waiting readers have woken up. And a
-//! reader that calls a helper which reads, too, waits for a writer that waits for the first read.
+//! A plain `RwLock` has two faults here. A busy writer starves the readers: it takes the lock again before they have
+//! woken up. And a nested read deadlocks: it waits for a queued writer, which waits for the outer read.
+//!
+//! So [`StateLock`] consists of three locks, which are taken in this order:
+//!
+//! 1. `waiting` prevents starvation. A blocked reader holds it, and a writer must pass it before it takes the gate.
+//! 2. `gate` excludes readers and the writer from each other. Only the outermost read of a thread takes it.
+//! 3. `value` holds the state, and is poisoned by a panic of the writer.
 
 use std::cell::RefCell;
 use std::sync::{LockResult, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
@@ -22,7 +28,7 @@ pub(super) struct WriteGuard<'a, S> {
     /// An error after a panic under an earlier guard.
     value: LockResult<RwLockWriteGuard<'a, S>>,
     _gate: RwLockWriteGuard<'a, ()>,
-    _held: Held,
+    _held: HeldGate,
 }
 
 impl<S> StateLock<S> {
@@ -31,23 +37,25 @@ impl<S> StateLock<S> {
     }
 
     pub(super) fn read<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, MachineError> {
-        let (_held, outer) = Held::enter(&self.gate, Access::Read);
+        let (_held, outer) = HeldGate::enter(&self.gate, Access::Read);
         let _gate = match outer {
-            None => Some(pass(&self.gate, &self.waiting)),
+            None => Some(lock_gate_for_read(&self.gate, &self.waiting)),
             Some(Access::Read) => None,
+            // The caller runs within `apply`, and would wait for itself.
             Some(Access::Write) => return Err(MachineError::ReadInApply),
         };
-        let value = self.value.read().map_err(|_| half_changed())?;
+        let value = self.value.read().map_err(|_| poisoned_error())?;
         Ok(read(&value))
     }
 
     pub(super) fn write(&self) -> WriteGuard<'_, S> {
+        // Wait until the readers that are blocked now have got the gate.
         drop(self.waiting.write());
         let gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-        WriteGuard { value: self.value.write(), _gate: gate, _held: Held::enter(&self.gate, Access::Write).0 }
+        WriteGuard { value: self.value.write(), _gate: gate, _held: HeldGate::enter(&self.gate, Access::Write).0 }
     }
 
-    /// The state is then valid again, even after a panic.
+    /// Replaces the state. It is then valid again, even after a panic.
     pub(super) fn replace(&self, value: S) {
         let mut locked = self.write();
         **locked.value.as_mut().unwrap_or_else(PoisonError::get_mut) = value;
@@ -58,11 +66,13 @@ impl<S> StateLock<S> {
 impl<S> WriteGuard<'_, S> {
     #[inline]
     pub(super) fn state(&mut self) -> Result<&mut S, MachineError> {
-        self.value.as_deref_mut().map_err(|_| half_changed())
+        self.value.as_deref_mut().map_err(|_| poisoned_error())
     }
 }
 
-fn pass<'a>(gate: &'a RwLock<()>, waiting: &RwLock<()>) -> RwLockReadGuard<'a, ()> {
+/// Takes the gate for reading. A reader that must wait holds `waiting` meanwhile, so that the next writer lets it go
+/// first.
+fn lock_gate_for_read<'a>(gate: &'a RwLock<()>, waiting: &RwLock<()>) -> RwLockReadGuard<'a, ()> {
     match gate.try_read() {
         Ok(passed) => passed,
         // This error holds the lock. Asking for it again could wait for a writer that waits for this reader.
@@ -74,8 +84,11 @@ fn pass<'a>(gate: &'a RwLock<()>, waiting: &RwLock<()>) -> RwLockReadGuard<'a, (
     }
 }
 
-fn half_changed() -> MachineError {
-    MachineError::Panicked("an earlier command left the state half changed".to_owned())
+fn poisoned_error() -> MachineError {
+    MachineError::Panicked(
+        "an earlier command panicked and may have left the state half changed: correct `apply`, and restart the node"
+            .to_owned(),
+    )
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,12 +102,13 @@ thread_local! {
     static HELD: RefCell<Vec<(usize, Access)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An entry in [`HELD`]. A thread that ends may have lost that list already, and then notes nothing.
-struct Held;
+/// Removes the last entry of [`HELD`] when it is dropped. While a thread ends, that list may already be destroyed, and
+/// nothing is recorded.
+struct HeldGate;
 
-impl Held {
-    /// Also returns how this thread holds the gate already.
-    fn enter(gate: &RwLock<()>, access: Access) -> (Held, Option<Access>) {
+impl HeldGate {
+    /// Records that this thread takes `gate`. Also returns how the thread holds the gate already, if it does.
+    fn enter(gate: &RwLock<()>, access: Access) -> (HeldGate, Option<Access>) {
         let address = std::ptr::from_ref(gate).addr();
         let outer = HELD.try_with(|held| {
             let mut held = held.borrow_mut();
@@ -102,11 +116,11 @@ impl Held {
             held.push((address, access));
             outer
         });
-        (Held, outer.ok().flatten())
+        (HeldGate, outer.ok().flatten())
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldGate {
     fn drop(&mut self) {
         let _ = HELD.try_with(|held| held.borrow_mut().pop());
     }
@@ -146,7 +160,7 @@ mod tests {
         // A reader that waited here would hold the state meanwhile.
         let waiting = lock.waiting.write();
         let reader = Arc::clone(&lock);
-        assert_eq!(without_a_hang(move || reader.read(|_| ())), Err(half_changed()));
+        assert_eq!(without_a_hang(move || reader.read(|_| ())), Err(poisoned_error()));
         drop(waiting);
         lock.replace(2);
         assert_eq!(lock.read(|value| *value), Ok(2));

@@ -1,5 +1,17 @@
 //! The user's state machines, and the host that applies every committed command to them at most once.
 //!
+//! # Terms
+//!
+//! * The *host* is the type [`Host`], which runs the state machines of one node. It is not a computer.
+//! * A *machine* is a state machine. A *machine on disk* keeps its state in files instead of memory.
+//! * A *run* is a sequence of consecutive log entries of one term, kind and machine.
+//! * A *session* deduplicates the commands of one process, so that a retry is not applied twice.
+//! * An *announcement* is a log entry in which a node says which commands of a machine its build can read.
+//! * *Admission* is the check that all nodes have announced that they can read a command.
+//! * Apply *halts* if it must not continue. The node reports the reason, and skips no entry.
+//!
+//! # How entries are applied
+//!
 //! A user writes a [`StateMachine`]: plain serde types and one method. [`Typed`] puts it behind a lock that apply and
 //! readers share, and hides its types behind the trait [`Machine`]. The [`Host`] of a group gets the committed log
 //! entries and applies them in slices. A machine gets the commands of a run in one call ([`ToApply`]), and locks once
@@ -34,12 +46,14 @@
 //!
 //! Reading order: `state_machine`, `typed`, `host`, `session`, `to_apply`, `fenced` (commands submitted through a
 //! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/incompatible_nodes.rs`),
-//! `sample` and `comparison`. The bytes are in `encoding`, `codec` and `reply`, which `watched` and `scan` check.
+//! `sample` and `comparison`. The bytes are in `encoding`, `codec` and `reply`, which `decode_monitor` and `scan`
+//! check.
 
 mod admission;
 mod builds;
 mod codec;
 mod comparison;
+mod decode_monitor;
 pub mod disk;
 mod encoding;
 mod entry;
@@ -61,7 +75,6 @@ mod to_apply;
 mod typed;
 mod usage;
 mod versions;
-mod watched;
 
 #[cfg(test)]
 mod tests;

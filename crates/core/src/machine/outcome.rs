@@ -1,4 +1,8 @@
-//! The results of applied log entries, as data for the node.
+//! The results that the host (the apply loop) reports to the node after each step: outcomes of commands, changes of
+//! builds, and the reason why apply waits.
+//!
+//! A *slice* is the part of the log that one step applies. A *session* deduplicates the commands of one process.
+//! A *machine* is a state machine.
 
 use std::time::Duration;
 
@@ -23,15 +27,17 @@ pub struct Applied {
     /// This node's session was closed in a part of the log that a snapshot covers, so the outcomes of its commands are
     /// lost.
     pub has_lost_session: bool,
-    /// The ids of this node's machines, once the log says what this build can read of them.
+    /// The names and ids of this node's machines whose announcements in the log are up to date. An announcement says
+    /// which commands a build can read.
     pub machines: Vec<(String, MachineId)>,
-    /// The entries about this build that the log still lacks; `None` if nothing has changed.
+    /// The announcements that this node must still write to the log; `None` if nothing has changed.
     pub unannounced: Option<Vec<MachineEntry>>,
-    /// `None` if nothing has changed.
+    /// The builds of all nodes; `None` if nothing has changed.
     pub builds: Option<Box<Builds>>,
     /// The earliest deadline of the machines.
     pub deadline: Option<LogTime>,
-    /// The last entry that states the length of a tenure, and how long a tenure from before it may last.
+    /// The last entry in which a leader stated its *tenure*: how long it may run leader tasks without contact to a
+    /// majority. The duration is how long the tenure of an earlier leader may still last.
     pub opened: Option<(Index, Duration)>,
     /// The format of the log at `through`.
     pub format: LogFormat,
@@ -45,7 +51,8 @@ pub struct Applied {
 pub enum CommandOutcome {
     /// The command was applied, now or earlier. For a fenced command, the reply may also be a refusal.
     Applied(Reply),
-    /// The command was settled earlier, or its owner gave it up. No reply is kept.
+    /// The command is a duplicate whose reply is no longer kept, or its sender has stopped waiting for it. It was not
+    /// applied now.
     Evicted,
     /// The command was not applied, because these nodes cannot read it.
     Unreadable(Vec<NodeId>),
@@ -65,6 +72,7 @@ pub enum CommandStatus {
     Forgotten,
 }
 
+/// Why the next entry is not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Waiting {
     /// The next entry is for this machine, which the application has not registered yet.
@@ -76,8 +84,8 @@ pub enum Waiting {
 /// A snapshot that has waited for the machines on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unblocked {
-    /// One of this node.
+    /// A snapshot of this node has ended, with its baseline or with the reason of its failure.
     Taken(Result<Baseline, String>),
-    /// One from the leader.
+    /// The snapshot from the leader at this index can be used now.
     Received(Index, Received),
 }

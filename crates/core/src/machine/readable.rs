@@ -1,7 +1,11 @@
-//! Old and new builds share one log during a deployment.
+//! Describes which commands a build can read, so that old and new builds can share one log during a rolling upgrade.
 //!
 //! Every node announces in the log which commands of a state machine its build can read. A command is applied only if
 //! all nodes can read it at this point of the log. Otherwise every replica refuses it, without decoding it.
+//!
+//! The announcement has only three fields, and earlier releases would drop further ones from their snapshots. So later
+//! facts are encoded as special variant names and codec ids. One is the *engine*: the version of a library that
+//! executes the commands of an on-disk state machine, such as SQLite (rule 56).
 
 use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor, value::Error};
 use serde::forward_to_deserialize_any;
@@ -14,15 +18,15 @@ use super::disk::CODEC_DISK;
 const VARIANTS_MAX: usize = 1_000;
 /// The most bytes of the name of a variant.
 const VARIANT_BYTES_MAX: usize = 255;
-/// An announced variant that begins with this character is the engine. It sorts first. A field of its own would be lost
-/// in the snapshots of earlier releases.
+/// An announced "variant" that begins with this character names the engine. It sorts before all real variants.
 const ENGINE: char = '\0';
 /// A variant that begins with this byte has the same effect with every engine.
 const ENGINE_FREE: u8 = 1;
 
-/// No command has these two codecs. They are marks in an announcement, which earlier releases keep in their snapshots.
-/// The first one says that a build reads format 6, and the second one that the leader wrote the announcement.
+/// A codec id that no command has. In an announcement, it says that the build reads format version 6.
 pub(super) const MARK_RAISED: u8 = 5;
+/// A codec id that no command has. It marks a *stand-in*: an announcement that the leader wrote on behalf of a node
+/// with an incompatible build (see `builds.rs`).
 const MARK_STAND_IN: u8 = 6;
 
 /// The commands that one build can read.
@@ -43,7 +47,7 @@ impl ReadableCommands {
     pub fn of<C: DeserializeOwned>(version: u32) -> Self {
         let mut names: &[&str] = &[];
         // This always fails, because there is no value. Only the question matters.
-        let _ = C::deserialize(Asked(&mut names));
+        let _ = C::deserialize(VariantRecorder(&mut names));
         let mut variants: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         variants.sort_unstable();
         variants.dedup();
@@ -78,7 +82,8 @@ impl ReadableCommands {
         self.variants.first()?.strip_prefix(ENGINE).filter(|_| self.codecs.contains(&CODEC_DISK))
     }
 
-    /// A copy for a node that must not hold up the others. It admits the same commands as the original.
+    /// A copy that the leader writes on behalf of a node with an incompatible build. It admits the same commands as the
+    /// original.
     pub(super) fn to_stand_in(&self) -> Self {
         ReadableCommands { codecs: [&self.codecs[..], &[MARK_STAND_IN]].concat(), ..self.clone() }
     }
@@ -87,14 +92,17 @@ impl ReadableCommands {
         self.codecs.contains(&MARK_STAND_IN)
     }
 
+    /// Whether the announcement lists real variants, besides the engine.
     pub(super) fn names_variants(&self) -> bool {
         self.variants.len() > usize::from(self.engine().is_some())
     }
 
+    /// Whether this build can read a command with this codec, version and variant.
     pub(super) fn reads(&self, codec: u8, version: u32, variant: Option<&str>) -> bool {
         let knows = |name: &str| self.variants.binary_search_by(|known| known.as_str().cmp(name)).is_ok();
         version <= self.version
             && (codec < CODEC_USER_MIN || self.codecs.contains(&codec))
+            // The build must agree on whether the machine is on disk or in memory.
             && (codec == CODEC_DISK) == self.codecs.contains(&CODEC_DISK)
             && (!self.names_variants() || variant.is_none_or(knows))
     }
@@ -110,6 +118,7 @@ pub(super) fn variant_of(codec: u8, bytes: &[u8]) -> Option<&str> {
     name_of_variant(variant_bytes_of(codec, bytes)?)
 }
 
+/// Returns `None` for a name with an escape sequence of JSON, which would not equal the announced name.
 pub(super) fn name_of_variant(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|name| !name.contains('\\'))
 }
@@ -117,6 +126,7 @@ pub(super) fn name_of_variant(bytes: &[u8]) -> Option<&str> {
 /// The bytes that alone decide what [`variant_of`] returns.
 #[inline]
 pub(super) fn variant_bytes_of(codec: u8, bytes: &[u8]) -> Option<&[u8]> {
+    // In MessagePack, 0xd9 begins a text whose length is in the next byte.
     let name = match codec {
         CODEC_MESSAGE_PACK | CODEC_HUMAN_READABLE | CODEC_DISK => {
             // A variant with data is a map with one entry. 0x81 begins such a map, and 0xa0 to 0xbf a short text.
@@ -136,9 +146,9 @@ pub(super) fn variant_bytes_of(codec: u8, bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// A deserializer without a value. It notes the names of the variants if it is asked for an enum.
-struct Asked<'a>(&'a mut &'static [&'static str]);
+struct VariantRecorder<'a>(&'a mut &'static [&'static str]);
 
-impl<'de> Deserializer<'de> for Asked<'_> {
+impl<'de> Deserializer<'de> for VariantRecorder<'_> {
     type Error = Error;
 
     fn deserialize_enum<V: Visitor<'de>>(

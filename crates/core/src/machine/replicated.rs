@@ -1,8 +1,15 @@
-//! The state that the log gives every replica: sessions, the names of machines, and what each build can read.
+//! The host's own replicated state: the sessions that deduplicate commands, the ids of the state machines, and
+//! the *announcements* in which each node says which commands its build can read.
+//!
+//! Only log entries change this state, so it is equal on all nodes, and snapshots store it. The states of the machines
+//! themselves are elsewhere.
+//!
+//! A log that release 0.1.0 began has Postcard commands and no announcements, until a later build *converts* it. See
+//! [`crate::format`].
 
 use std::time::Duration;
 
-use super::disk::Needs;
+use super::disk::RequiredCommands;
 use super::entry::MachineEntry;
 use super::fenced::CODEC_FENCED;
 use super::readable::ReadableCommands;
@@ -25,63 +32,69 @@ pub const BUILT_IN: &str = "slimcluster/coordination";
 pub(super) struct Replicated {
     pub(super) applied: Index,
     pub(super) sessions: Sessions,
-    pub(super) machines: VecMap<MachineId, Named>,
+    pub(super) machines: VecMap<MachineId, MachineInfo>,
     /// When each node announced the first state machine of its application.
     pub(super) nodes: VecMap<NodeId, LogTime>,
-    /// The longest tenure of the leaders since the last one that ended its tenure in order.
+    /// How long an earlier leader may still run its leader tasks after losing contact. It is the maximum over the
+    /// leaders since the last orderly leadership transfer.
     pub(super) tenure: Duration,
     pub(super) format: LogFormat,
+    /// The format version and the recovery base of the log.
     pub(super) era: Era,
-    /// An engine-free command was admitted, so release 0.1.2 cannot use the states on disk any more.
+    /// An engine-free command (rule 56) was admitted, so release 0.1.2 cannot use the states on disk any more.
     pub(super) has_engine_free: bool,
 }
 
 impl Replicated {
-    /// The entry at `index` gives the machine its id, unless it has one.
-    fn name(&mut self, name: String, index: Index) -> &mut Named {
-        let known = self.machines.iter().find(|(_, named)| named.name == name).map(|(id, _)| *id);
-        self.machines.get_or_insert_with(known.unwrap_or(MachineId(index.0)), || Named { name, ..Named::default() })
+    /// Returns the machine with this name. A new machine gets `index` as its id.
+    fn find_or_add_machine(&mut self, name: String, index: Index) -> &mut MachineInfo {
+        let known = self.machines.iter().find(|(_, info)| info.name == name).map(|(id, _)| *id);
+        self.machines
+            .get_or_insert_with(known.unwrap_or(MachineId(index.0)), || MachineInfo { name, ..MachineInfo::default() })
     }
 
     /// Applies a machine entry of release 0.1.0. Commands are Postcard until a later build converts the log.
     pub(super) fn name_postcard_machine(&mut self, name: String, index: Index) {
-        self.name(name, index);
+        self.find_or_add_machine(name, index);
         self.format = LogFormat::Postcard;
         // Each node must announce its build again, because only such an entry converts the log.
         self.nodes.clear();
-        self.machines.values_mut().for_each(|named| named.readable_by.clear());
+        self.machines.values_mut().for_each(|info| info.readable_by.clear());
         self.compare_builds();
     }
 
+    /// Applies the announcement at `index`.
     pub(super) fn announce(&mut self, entry: MachineEntry, index: Index, log_time: LogTime) {
         let MachineEntry { name, node, readable, format } = entry;
         if self.format == LogFormat::Postcard {
             if format != Some(FORMAT_CONVERTED) {
                 // Release 0.1.1 wrote this while it was halted, and 0.1.0 may have continued after it. That
                 // release reads only the name.
-                self.name(name, index);
+                self.find_or_add_machine(name, index);
                 return;
             }
             self.format = LogFormat::Converted { at: index };
         }
-        // A process may crash before it attaches the state machines of its application. It must not stop the others.
+        // A node counts for admission only once it announces a machine of its application. A process that crashes
+        // before it attaches one must not block the commands of the others.
         if name != BUILT_IN {
             self.nodes.get_or_insert_with(node, || log_time);
         }
-        let named = self.name(name, index);
+        let info = self.find_or_add_machine(name, index);
         match readable {
-            Some(readable) => named.readable_by.insert(node, readable),
-            None => named.readable_by.remove(&node),
+            Some(readable) => info.readable_by.insert(node, readable),
+            None => info.readable_by.remove(&node),
         };
         self.compare_builds();
     }
 
     /// Whether the log knows no build. That is so at first, and after a recovery, which replaces all nodes.
     pub(super) fn has_no_builds(&self) -> bool {
-        self.machines.values().all(|named| named.readable_by.is_empty())
+        self.machines.values().all(|info| info.readable_by.is_empty())
     }
 
-    /// Call this before the announcement that asks for `version`. The first one after a recovery also sets the base.
+    /// Raises the format version of the log. Call this before applying the announcement that asks for `version`. The
+    /// first such entry after a recovery also sets the base of [`crate::recovery`].
     pub(super) fn raise_format(&mut self, version: u32, now: WallTime) {
         self.era.raised_to = self.era.raised_to.max(version);
         if self.has_no_builds() && !mutant!(NumbersRepeated) {
@@ -92,24 +105,25 @@ impl Replicated {
     pub(super) fn keep_nodes(&mut self, is_kept: impl Fn(NodeId) -> bool) {
         self.sessions.keep_nodes(&is_kept);
         self.nodes.retain(|node, _| is_kept(*node));
-        self.machines.values_mut().for_each(|named| named.readable_by.retain(|node, _| is_kept(*node)));
+        self.machines.values_mut().for_each(|info| info.readable_by.retain(|node, _| is_kept(*node)));
         self.compare_builds();
     }
 
-    /// Finds out what all nodes have in common. Call this after each announcement, and each change of `nodes`.
+    /// Computes the version in force of each machine, and whether all nodes have it. Call this after each announcement,
+    /// and each change of `nodes`.
     pub(super) fn compare_builds(&mut self) {
-        for named in self.machines.values_mut() {
-            named.version = named.readable_by.values().map(|readable| readable.version).min().unwrap_or_default();
-            let has_all = self.nodes.keys().all(|node| named.readable_by.contains_key(node));
-            named.is_everywhere = has_all && !named.readable_by.is_empty();
+        for info in self.machines.values_mut() {
+            info.version = info.readable_by.values().map(|readable| readable.version).min().unwrap_or_default();
+            let has_all = self.nodes.keys().all(|node| info.readable_by.contains_key(node));
+            info.is_on_all_nodes = has_all && !info.readable_by.is_empty();
         }
     }
 
     /// The nodes whose builds do not apply fenced commands. A node renews the announcement of the built-in machine at
     /// each start, so that one decides. The others may be left over from a later build.
     pub(super) fn nodes_without_fences(&self) -> Vec<NodeId> {
-        let (built_in, others): (Vec<_>, Vec<_>) = self.machines.values().partition(|named| named.name == BUILT_IN);
-        let builds = others.into_iter().chain(built_in).flat_map(|named| named.readable_by.iter());
+        let (built_in, others): (Vec<_>, Vec<_>) = self.machines.values().partition(|info| info.name == BUILT_IN);
+        let builds = others.into_iter().chain(built_in).flat_map(|info| info.readable_by.iter());
         let mut is_able = VecMap::new();
         for (node, readable) in builds {
             is_able.insert(*node, readable.codecs.contains(&CODEC_FENCED));
@@ -123,52 +137,55 @@ impl Replicated {
             self.era.raised_to
         } else if self.has_engine_free {
             FORMAT_ENGINE_FREE
-        } else if self.needs_on_disk().is_empty() {
+        } else if self.last_on_disk_by_name().is_empty() {
             self.format.version()
         } else {
             FORMAT_DISK
         }
     }
 
-    pub(super) fn needs_on_disk(&self) -> Needs {
-        self.machines.values().filter_map(|named| Some((named.name.clone(), named.last_on_disk?))).collect()
+    /// The last command of each machine on disk.
+    pub(super) fn last_on_disk_by_name(&self) -> RequiredCommands {
+        self.machines.values().filter_map(|info| Some((info.name.clone(), info.last_on_disk?))).collect()
     }
 
-    /// The machines with a deadline. It does not pass while a node has not announced the machine, because that node
-    /// could not follow.
-    pub(super) fn with_deadline(&self) -> impl Iterator<Item = (MachineId, &Named, LogTime)> {
-        let machines = self.machines.iter().filter(|(_, named)| named.is_everywhere);
-        machines.filter_map(|(id, named)| Some((*id, named, named.deadline()?)))
+    /// The machines with a deadline (a timer in log time). A machine is left out until all nodes have announced it,
+    /// because a node without the machine could not run the deadline.
+    pub(super) fn with_deadline(&self) -> impl Iterator<Item = (MachineId, &MachineInfo, LogTime)> {
+        let machines = self.machines.iter().filter(|(_, info)| info.is_on_all_nodes);
+        machines.filter_map(|(id, info)| Some((*id, info, info.deadline()?)))
     }
 
     /// The machines whose deadlines come before an entry of this time.
-    pub(super) fn due_at(&self, log_time: LogTime) -> impl Iterator<Item = (MachineId, &Named)> {
-        self.with_deadline().filter(move |(.., deadline)| *deadline <= log_time).map(|(id, named, _)| (id, named))
+    pub(super) fn due_at(&self, log_time: LogTime) -> impl Iterator<Item = (MachineId, &MachineInfo)> {
+        self.with_deadline().filter(move |(.., deadline)| *deadline <= log_time).map(|(id, info, _)| (id, info))
     }
 }
 
+/// The replicated facts about one state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Named {
+pub(super) struct MachineInfo {
     pub(super) name: String,
     /// Whether a command was applied to this machine. Until then, snapshots omit the machine's state, because a node
     /// that has not registered the machine cannot write this state.
-    pub(super) touched: bool,
+    pub(super) has_state: bool,
     /// The last command of a machine on disk. Snapshots hold this instead of the state.
     pub(super) last_on_disk: Option<LogId>,
     /// The commands that each node can read.
     pub(super) readable_by: VecMap<NodeId, ReadableCommands>,
-    /// The machine's deadline after its last entry, and the version that was then in force.
+    /// The machine's deadline after its last command or `on_deadline`.
     pub(super) deadline: Option<LogTime>,
-    pub(super) asked_by: u32,
-    /// The version that is in force: all nodes know it.
+    /// The version that was in force when the machine returned `deadline`.
+    pub(super) deadline_version: u32,
+    /// The version in force: the lowest one that a node has announced.
     pub(super) version: u32,
     /// Every node with an application has announced this machine.
-    pub(super) is_everywhere: bool,
+    pub(super) is_on_all_nodes: bool,
 }
 
-impl Named {
+impl MachineInfo {
     pub(super) fn is_used(&self) -> bool {
-        self.touched || self.last_on_disk.is_some()
+        self.has_state || self.last_on_disk.is_some()
     }
 
     /// The announcement that `node` has made itself.
@@ -178,14 +195,15 @@ impl Named {
 
     /// Notes that the machine has changed under `version`, and has this deadline now.
     pub(super) fn note_change(&mut self, version: u32, deadline: Option<LogTime>) {
-        self.touched = true;
+        self.has_state = true;
         self.deadline = deadline;
-        self.asked_by = version;
+        self.deadline_version = version;
     }
 
-    /// Another version may have another deadline, so the machine must be asked again immediately.
+    /// The deadline to wait for. After a change of the version it is due at once, so that the host asks the machine
+    /// again: the new version may have another deadline.
     fn deadline(&self) -> Option<LogTime> {
-        if self.touched && self.asked_by != self.version { Some(LogTime(0)) } else { self.deadline }
+        if self.has_state && self.deadline_version != self.version { Some(LogTime(0)) } else { self.deadline }
     }
 }
 

@@ -6,10 +6,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{
-    CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, USUAL_BYTES, check_floats, decode_unchanged,
-    describe, write, write_message_pack,
+    CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, USUAL_BYTES, check_floats, codec_error,
+    decode_unchanged, write, write_message_pack,
 };
-use super::host::guarded;
+use super::host::catch_panic;
 use crate::storage::Reply;
 
 /// The first byte of a reply that could not be encoded. The reason follows. Earlier releases call it an unknown codec.
@@ -38,7 +38,7 @@ pub(crate) fn encode_message_pack_reply<R: Serialize>(reply: &R) -> Result<Reply
 /// on all nodes alike, so the mistake concerns only its caller.
 #[inline]
 pub fn reply_or_failure(encode: impl FnOnce() -> Result<Reply, CodecError>) -> Reply {
-    guarded(|| Ok(encode())).map_err(describe).flatten().unwrap_or_else(failure)
+    catch_panic(|| Ok(encode())).map_err(codec_error).flatten().unwrap_or_else(failure)
 }
 
 #[cold]
@@ -59,10 +59,10 @@ pub fn decode_reply<R: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<R, 
         [codec @ (CODEC_MESSAGE_PACK | CODEC_JSON | CODEC_HUMAN_READABLE), ref rest @ ..] => {
             decode_unchanged(codec, rest)
         }
-        [codec, ..] => {
-            Err(failure_of_reply(bytes).unwrap_or_else(|| CodecError(format!("reply codec {codec} is not known"))))
-        }
-        [] => Err(CodecError("an empty reply".to_owned())),
+        [codec, ..] => Err(failure_of_reply(bytes).unwrap_or_else(|| {
+            CodecError(format!("the reply uses codec {codec}, which this build does not know: upgrade this node"))
+        })),
+        [] => Err(CodecError("the reply is empty".to_owned())),
     }
 }
 
@@ -78,8 +78,8 @@ fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecE
     Ok(Reply::from_vec(writer.long))
 }
 
-/// Gathers a reply, without an allocation if it is short. The writer of [`Reply`] itself calls `memmove` and `memcpy`
-/// even for one byte.
+/// Collects a reply, without an allocation if it is short. Writing to a [`Reply`] directly is slower, because it calls
+/// `memmove` and `memcpy` even for one byte.
 struct ReplyWriter {
     short: [u8; 24],
     length: usize,

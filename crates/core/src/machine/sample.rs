@@ -1,5 +1,8 @@
-//! A *sample* has the digests of the application's states at one place of the log. Nodes compare their samples. Taking
-//! one also shows early whether a state can be loaded again, long before its first snapshot.
+//! A *sample* has a digest (a hash) of each of the application's states at one log index. Nodes compare their samples
+//! to detect a state machine that is not deterministic.
+//!
+//! Taking a sample also decodes each small state again. That shows a state which cannot be loaded, long before its
+//! first snapshot.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::codec::{encode_message_pack, read_plain_message_pack};
-use super::host::guarded;
+use super::host::catch_panic;
 use super::scan::Scanner;
 use super::typed::{Machine, MachineError};
 use crate::Index;
@@ -29,7 +32,8 @@ pub struct Sample {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateDigest {
     pub machine: String,
-    /// Another build may encode the same state differently, for example with a new field.
+    /// A hash of the program and of the machine's type. Another build may encode the same state differently, for
+    /// example with a new field.
     pub build: u64,
     pub digest: u64,
 }
@@ -48,14 +52,17 @@ impl Sample {
 /// A sample whose states no longer change. Any thread may finish it.
 pub struct NewSample {
     sample: Sample,
+    /// Tells this build of the application from others.
     program: u64,
     bytes_max: usize,
     states: Vec<(String, Arc<dyn Machine>, Captured)>,
 }
 
+/// How a state was kept from changing until the sample is finished.
 enum Captured {
     /// The machine is a copy that never changes.
     Frozen,
+    /// The machine offers no copy, so it was encoded at once.
     Encoded(Encoded),
 }
 
@@ -81,7 +88,7 @@ impl NewSample {
     }
 
     pub(super) fn add(&mut self, name: &str, machine: Arc<dyn Machine>) {
-        let (machine, captured) = match guarded(|| machine.frozen()) {
+        let (machine, captured) = match catch_panic(|| machine.frozen()) {
             Ok(Some(copy)) => (copy, Captured::Frozen),
             Ok(None) => (Arc::clone(&machine), Captured::Encoded(encode(&*machine, self.bytes_max))),
             Err(error) => (machine, Captured::Encoded(Encoded::Failed(error))),
@@ -102,7 +109,7 @@ impl NewSample {
             match encoded {
                 Encoded::Scanned(scanner) => {
                     let (summary, bytes) = scanner.finish();
-                    let check = |bytes| (name.clone(), guarded(|| machine.check_state(&Bytes::from(bytes))));
+                    let check = |bytes| (name.clone(), catch_panic(|| machine.check_state(&Bytes::from(bytes))));
                     sampled.checks.extend(bytes.map(check));
                     let build = xxh3_64_with_seed(machine.type_name().as_bytes(), program);
                     sampled.sample.states.push(StateDigest { machine: name, build, digest: summary.digest });
@@ -116,8 +123,8 @@ impl NewSample {
 }
 
 fn encode(machine: &dyn Machine, bytes_max: usize) -> Encoded {
-    let mut out = Limited { scanner: Scanner::new(SMALL_BYTES_MAX), room: Some(bytes_max) };
-    let written = guarded(|| machine.write_state(&mut out));
+    let mut out = LimitedWriter { scanner: Scanner::new(SMALL_BYTES_MAX), room: Some(bytes_max) };
+    let written = catch_panic(|| machine.write_state(&mut out));
     match (out.room, written) {
         (None, _) => Encoded::TooLarge,
         (_, Ok(())) => Encoded::Scanned(out.scanner),
@@ -125,14 +132,14 @@ fn encode(machine: &dyn Machine, bytes_max: usize) -> Encoded {
     }
 }
 
-/// Ends the encoding of a state that is too large.
-struct Limited {
+/// A writer that fails at a size limit, and so ends the encoding of a state that is too large.
+struct LimitedWriter {
     scanner: Scanner,
     /// `None` once a write did not fit.
     room: Option<usize>,
 }
 
-impl io::Write for Limited {
+impl io::Write for LimitedWriter {
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.room = self.room.and_then(|room| room.checked_sub(bytes.len()));
         if self.room.is_some() { self.scanner.write_all(bytes) } else { Err(io::ErrorKind::FileTooLarge.into()) }

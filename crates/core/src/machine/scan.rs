@@ -1,4 +1,5 @@
-//! Summarises MessagePack without knowing its type: a digest, and the values that an encoding may have changed.
+//! Scans MessagePack bytes without knowing their Rust type. The [`Summary`] has a digest, by which nodes compare their
+//! states. It also counts the values that may not survive a round trip, for the checks in `codec.rs`.
 //!
 //! The digest ignores the order of maps and of sequences. The order of a `HashMap` differs between processes, and serde
 //! shows a `HashSet` as a sequence. So each container adds up the hashes of its items.
@@ -23,11 +24,13 @@ impl Summary {
     }
 }
 
-/// Takes MessagePack in pieces of any size. It does no work until it has more than `kept_max` bytes.
+/// A writer that summarises a stream of MessagePack. It only buffers until it has more than `kept_max` bytes, so that a
+/// small state can be returned whole.
 pub(super) struct Scanner {
     parser: Parser,
     unparsed: Vec<u8>,
     kept_max: usize,
+    /// `unparsed` still has all bytes that were written.
     is_whole: bool,
 }
 
@@ -75,6 +78,7 @@ struct Container {
     is_map: bool,
     /// The values that are still missing. A key counts as one.
     left: u64,
+    /// The sum of the hashes of the header and of the finished items.
     sum: u64,
     /// The hash of the last key.
     key: u64,
@@ -112,6 +116,7 @@ impl Parser {
         bytes.len() - rest.len()
     }
 
+    /// Notes byte strings (markers 0xc4 to 0xc6) and floats (0xca and 0xcb) that are not finite.
     fn count(&mut self, token: &[u8]) {
         match *token {
             [0xc4..=0xc6, ..] => self.summary.byte_strings += 1,
@@ -146,7 +151,8 @@ fn mix(first: u64, second: u64) -> u64 {
     xxh3_64_with_seed(&second.to_le_bytes(), first)
 }
 
-/// The length of the head, and its meaning. `None` if the bytes end within the head.
+/// Parses the header of the next value, by the table of markers in the MessagePack specification. Returns the length of
+/// the header and its meaning, or `None` if the bytes end within the header.
 #[inline]
 fn head_of(bytes: &[u8]) -> Option<(usize, Head)> {
     let (&marker, rest) = bytes.split_first()?;

@@ -1,5 +1,11 @@
-//! A session remembers the applied commands of one process, so that each command is applied at most once (thesis 6.3).
-//! Copies of a command may arrive at any time and in any order.
+//! Client sessions, which deduplicate commands (Raft thesis, section 6.3).
+//!
+//! A process that gets no answer submits its command again, so the log may have several copies, at any time and in any
+//! order. Each process has one session, and numbers its commands. The session remembers the numbers that were applied,
+//! with their replies. So a copy is not applied again, and gets the same reply.
+//!
+//! Each command also carries `acked_below`: the session's *owner* (the process) no longer waits for lower numbers. The
+//! session forgets these, and never applies them.
 //!
 //! Everything here depends only on the log, so every replica forgets the same reply at the same entry.
 
@@ -33,15 +39,17 @@ pub(super) struct Sessions {
 pub(super) struct Session {
     pub(super) node: NodeId,
     pub(super) generation: Generation,
+    /// The start of the window. Commands with lower numbers are forgotten, and never applied.
     pub(super) acked_below: u64,
     pub(super) replies: Replies,
-    /// Settled numbers without a reply, which must not be applied again: where the command was applied, or `None` if it
-    /// was refused.
+    /// The commands that are *settled* (decided), but have no reply here. The value is the index at which the command
+    /// was applied, or `None` if it was refused. These must not be applied again either.
     pub(super) settled: BTreeMap<u64, Option<Index>>,
     reply_bytes: usize,
 }
 
-/// The replies by number, in order. New numbers are nearly always the highest, so this is quicker than a tree.
+/// The number, the log index and the reply of each command, sorted by number. New numbers are nearly always the
+/// highest, so this is quicker than a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replies(VecDeque<(u64, (Index, Reply))>);
 
@@ -52,6 +60,7 @@ impl Replies {
         at.map(|at| &self.0[at].1)
     }
 
+    /// Whether all stored numbers are below `number`.
     #[inline]
     fn is_below(&self, number: u64) -> bool {
         self.0.back().is_none_or(|(last, _)| *last < number)
@@ -83,8 +92,9 @@ impl Replies {
     }
 }
 
+/// The result of looking up a command in its session.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum Lookup {
     /// Apply the command, then `record` it.
     New,
     /// Do not apply the command. The index is where it was applied, if still known.
@@ -155,8 +165,8 @@ impl Sessions {
         let settled = numbers.into_iter().filter_map(|number| {
             let command = CommandId { session: id, number };
             match session.look_up(number, 0) {
-                Known::Settled(index, outcome) => Some((command, index.unwrap_or(applied), outcome)),
-                Known::New => None,
+                Lookup::Settled(index, outcome) => Some((command, index.unwrap_or(applied), outcome)),
+                Lookup::New => None,
             }
         });
         Some(settled.collect())
@@ -201,23 +211,24 @@ impl Session {
             && self.settled.last_key_value().is_none_or(|(last, _)| *last < number)
     }
 
-    pub(super) fn look_up(&self, number: u64, acked_below: u64) -> Known {
+    /// Whether the command `number` is new or a duplicate.
+    pub(super) fn look_up(&self, number: u64, acked_below: u64) -> Lookup {
         if mutant!(HighestNumberOnly)
             && let Some((highest, (index, reply))) = self.replies.0.back()
             && *highest >= number
         {
-            return Known::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
+            return Lookup::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
         }
         if let Some((index, reply)) = self.replies.get(number) {
-            return Known::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
+            return Lookup::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
         }
         if let Some(index) = self.settled.get(&number) {
-            return Known::Settled(*index, CommandOutcome::Evicted);
+            return Lookup::Settled(*index, CommandOutcome::Evicted);
         }
         if number < self.acked_below.max(acked_below) {
-            return Known::Settled(None, CommandOutcome::Evicted);
+            return Lookup::Settled(None, CommandOutcome::Evicted);
         }
-        Known::New
+        Lookup::New
     }
 
     #[inline]
@@ -247,6 +258,7 @@ impl Session {
         self.settled.insert(number, None);
     }
 
+    /// Remembers that the command `number` was applied at `index`.
     #[inline]
     pub(super) fn record(&mut self, number: u64, acked_below: u64, index: Index, reply: Reply) {
         self.make_room_for(number, acked_below);
@@ -282,12 +294,12 @@ mod tests {
         sessions
     }
 
-    fn applied(index: u64, reply: &'static str) -> Known {
-        Known::Settled(Some(Index(index)), CommandOutcome::Applied(Reply::from_slice(reply.as_bytes())))
+    fn applied(index: u64, reply: &'static str) -> Lookup {
+        Lookup::Settled(Some(Index(index)), CommandOutcome::Applied(Reply::from_slice(reply.as_bytes())))
     }
 
-    fn evicted(index: Option<u64>) -> Known {
-        Known::Settled(index.map(Index), CommandOutcome::Evicted)
+    fn evicted(index: Option<u64>) -> Lookup {
+        Lookup::Settled(index.map(Index), CommandOutcome::Evicted)
     }
 
     #[test]
@@ -309,7 +321,7 @@ mod tests {
     fn numbers_apply_in_any_order_each_once() {
         let mut session = Session::new(NODE, Generation(3));
         for (number, index) in [(5, 20), (3, 21), (4, 22)] {
-            assert_eq!(session.look_up(number, 3), Known::New);
+            assert_eq!(session.look_up(number, 3), Lookup::New);
             session.record(number, 3, Index(index), Reply::from_slice(b"r"));
         }
         assert_eq!(session.look_up(3, 3), applied(21, "r"));
@@ -319,7 +331,7 @@ mod tests {
         session.forget_below(3);
         assert_eq!(session.look_up(4, 3), evicted(None));
         assert_eq!(session.look_up(5, 3), applied(20, "r"));
-        assert_eq!(session.look_up(6, 3), Known::New);
+        assert_eq!(session.look_up(6, 3), Lookup::New);
     }
 
     #[test]
@@ -330,7 +342,7 @@ mod tests {
         assert_eq!(session.look_up(0, 0), applied(20, "a"));
         session.record(WINDOW_NUMBERS, 0, Index(22), Reply::from_slice(b"c"));
         assert_eq!(session.look_up(0, 0), evicted(None));
-        assert_eq!(session.look_up(1, 0), Known::New);
+        assert_eq!(session.look_up(1, 0), Lookup::New);
     }
 
     #[test]
@@ -340,14 +352,14 @@ mod tests {
         for number in [2, 1] {
             session.record(number, 1, Index(20 + number), big.clone());
         }
-        assert!(matches!(session.look_up(1, 1), Known::Settled(Some(Index(21)), CommandOutcome::Applied(_))));
+        assert!(matches!(session.look_up(1, 1), Lookup::Settled(Some(Index(21)), CommandOutcome::Applied(_))));
         session.record(3, 1, Index(23), Reply::from_slice(b"x"));
         assert_eq!(session.look_up(1, 1), evicted(Some(21)));
-        assert!(matches!(session.look_up(2, 1), Known::Settled(_, CommandOutcome::Applied(_))));
+        assert!(matches!(session.look_up(2, 1), Lookup::Settled(_, CommandOutcome::Applied(_))));
         // A reply that exceeds the limit by itself is not kept at all.
         session.record(4, 1, Index(24), Reply::from(vec![7; REPLIES_BYTES_MAX + 1]));
         assert_eq!(session.look_up(4, 1), evicted(Some(24)));
-        assert_eq!(session.look_up(5, 1), Known::New);
+        assert_eq!(session.look_up(5, 1), Lookup::New);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A slice is the part of the log that one step of the host applies.
+//! Limits the work of one step of the host (the apply loop), so that its thread stays responsive. A *slice* is the part
+//! of the log that one step applies.
 
 /// The most work of one step. A step applies at least one entry if it can.
 #[derive(Clone, Copy, Debug)]

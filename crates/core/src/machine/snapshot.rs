@@ -1,7 +1,10 @@
-//! The contents of a snapshot: a head, the sessions, then the state of each machine. Only additive changes are allowed.
+//! The format of a snapshot's contents, with the code that writes and reads it. Only additive changes are allowed.
 //!
-//! Each record follows its length. Nobody knows the length of a state before it is written. So a state is written in
-//! chunks, each after its length, and a length of 0 ends the state.
+//! A snapshot has a head record (the state machines, and which commands each node can read), a record for each session,
+//! and then the state of each machine. The `Record` structs at the end of this file are Protobuf.
+//!
+//! Each record is prefixed with its length. The length of a state is not known before it is written. So a state is
+//! written in chunks, each after its length, and a length of 0 ends the state.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -12,11 +15,11 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::codec::CodecError;
-use super::disk::Needs;
+use super::disk::RequiredCommands;
 use super::entry::ReadableRecord;
-use super::host::guarded;
+use super::host::catch_panic;
 use super::readable::ReadableCommands;
-use super::replicated::{Named, Replicated};
+use super::replicated::{MachineInfo, Replicated};
 use super::session::{Session, Sessions, WINDOW_NUMBERS};
 use super::typed::{Machine, MachineError};
 use crate::format::{self, Era, FORMAT_DISK, FORMAT_ENGINE_FREE, FORMAT_FIRST, FORMAT_RAISED, LogFormat};
@@ -41,7 +44,7 @@ impl EncodedState for Bytes {
     }
 }
 
-/// The state of a machine in a snapshot.
+/// The location of a machine's state within a stored snapshot.
 #[derive(Clone)]
 pub(super) struct StoredState {
     begin: PieceReader,
@@ -54,6 +57,7 @@ impl EncodedState for StoredState {
     }
 }
 
+/// Joins the chunks of one state.
 struct StateReader {
     snapshot: PieceReader,
     /// The unread bytes of the current chunk.
@@ -78,6 +82,7 @@ impl Read for StateReader {
     }
 }
 
+/// Cuts one state into chunks.
 pub(super) struct StateWriter<'a> {
     snapshot: &'a mut dyn Write,
     chunk: Vec<u8>,
@@ -92,6 +97,7 @@ impl<'a> StateWriter<'a> {
         if !self.chunk.is_empty() {
             self.write_chunk()?;
         }
+        // The empty chunk ends the state.
         self.write_chunk()
     }
 
@@ -137,7 +143,7 @@ fn read_record<M: Message + Default>(snapshot: &mut PieceReader) -> Result<M, Ma
     if bytes.len() < length {
         return Err(unreadable(io::ErrorKind::UnexpectedEof.into()));
     }
-    M::decode(&bytes[..]).map_err(|_| MachineError::Malformed("a record that cannot be read"))
+    M::decode(&bytes[..]).map_err(|_| MachineError::Malformed("one of its records cannot be decoded"))
 }
 
 pub(super) fn unwritable(error: io::Error) -> MachineError {
@@ -169,7 +175,8 @@ pub struct Written {
     pub(super) baseline: Baseline,
     /// The size of the snapshot.
     pub(super) bytes: Result<u64, MachineError>,
-    pub(super) needs: Needs,
+    /// The commands that the machines on disk must have synced before this snapshot counts.
+    pub(super) needs: RequiredCommands,
     store: Arc<dyn SnapshotStore>,
     /// The machines whose states are in the snapshot, and not read back yet.
     unchecked: Vec<(MachineId, Arc<dyn Machine>)>,
@@ -206,7 +213,7 @@ impl NewSnapshot {
             writer.failure.take().map_or(written, |failure| Err(unwritable(io::Error::other(failure))))?;
             writer.finish().map_err(unwritable)
         });
-        Written { baseline, bytes, needs: replicated.needs_on_disk(), store, unchecked }
+        Written { baseline, bytes, needs: replicated.last_on_disk_by_name(), store, unchecked }
     }
 }
 
@@ -227,9 +234,9 @@ impl Written {
         };
         let mut results = Vec::new();
         for (id, machine) in machines {
-            let (Some(state), Some(named)) = (states.get(&id), replicated.machines.get(&id)) else { continue };
+            let (Some(state), Some(info)) = (states.get(&id), replicated.machines.get(&id)) else { continue };
             let result = if has_room(state.bytes) {
-                let check = guarded(|| machine.check_state(state));
+                let check = catch_panic(|| machine.check_state(state));
                 // A failure of the storage says nothing about the type of the state.
                 if check.is_err()
                     && let Err(error) = io::copy(&mut state.open(), &mut io::sink())
@@ -241,7 +248,7 @@ impl Written {
             } else {
                 ReadBack::Skipped { bytes: state.bytes }
             };
-            results.push((named.name.clone(), result));
+            results.push((info.name.clone(), result));
         }
         results
     }
@@ -270,7 +277,7 @@ pub(super) fn write(
     for source in sources.values() {
         let mut state = StateWriter::new(out);
         match source {
-            Source::Machine(machine) => guarded(|| machine.write_state(&mut state))?,
+            Source::Machine(machine) => catch_panic(|| machine.write_state(&mut state))?,
             Source::Snapshot(stored) => drop(io::copy(&mut stored.open(), &mut state).map_err(unwritable)?),
         }
         state.finish().map_err(unwritable)?;
@@ -280,14 +287,14 @@ pub(super) fn write(
 
 /// Writes everything but the states.
 fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(MachineId) -> bool) -> io::Result<()> {
-    let machines = replicated.machines.iter().map(|(id, named)| MachineRecord {
+    let machines = replicated.machines.iter().map(|(id, info)| MachineRecord {
         id: id.0,
-        name: named.name.clone(),
+        name: info.name.clone(),
         has_state: has_state(*id),
-        deadline: named.deadline.map(|deadline| deadline.0),
-        asked_by: named.asked_by,
-        last_on_disk: named.last_on_disk.map(|last| LogIdRecord { term: last.term.0, index: last.index.0 }),
-        readable_by: named
+        deadline: info.deadline.map(|deadline| deadline.0),
+        deadline_version: info.deadline_version,
+        last_on_disk: info.last_on_disk.map(|last| LogIdRecord { term: last.term.0, index: last.index.0 }),
+        readable_by: info
             .readable_by
             .iter()
             .map(|(node, readable)| BuildRecord {
@@ -348,6 +355,7 @@ pub fn last_commands_on_disk(snapshot: Arc<dyn Snapshot>) -> Result<Vec<(String,
 pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents, MachineError> {
     let head: HeadRecord = read_record(&mut snapshot)?;
     format::check(head.version).map_err(MachineError::Format)?;
+    // Only a log that release 0.1.0 began has Postcard commands; see `format.rs`.
     let format = match (head.version, head.converted_at) {
         (FORMAT_FIRST, _) | (FORMAT_DISK.., None) => LogFormat::MessagePack,
         (_, None) => LogFormat::Postcard,
@@ -356,39 +364,42 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let mut machines = VecMap::new();
     let mut states = VecMap::new();
     let mut with_state = Vec::new();
-    for MachineRecord { id, name, has_state, readable_by, deadline, asked_by, last_on_disk } in head.machines {
-        if machines.values().any(|named: &Named| named.name == name) {
-            return Err(MachineError::Malformed("a machine name that stands there twice"));
+    for MachineRecord { id, name, has_state, readable_by, deadline, deadline_version, last_on_disk } in head.machines {
+        if machines.values().any(|info: &MachineInfo| info.name == name) {
+            return Err(MachineError::Malformed("it lists the name of a state machine twice"));
         }
         let readable_by = readable_by.into_iter().map(|BuildRecord { node, readable }| {
             Ok((decode_node(node)?, ReadableCommands::from(readable.unwrap_or_default())))
         });
         let readable_by = readable_by.collect::<Result<_, _>>()?;
-        let deadline = deadline.map(LogTime).filter(|_| !mutant!(DeadlineForgotten));
+        let deadline = if mutant!(DeadlineForgotten) { None } else { deadline.map(LogTime) };
         let last_on_disk = last_on_disk.map(LogId::from);
-        let named = Named {
+        let info = MachineInfo {
             name,
-            touched: has_state,
+            has_state,
             last_on_disk,
             readable_by,
             deadline,
-            asked_by,
+            deadline_version,
             version: Default::default(),
-            is_everywhere: Default::default(),
+            is_on_all_nodes: Default::default(),
         };
-        if machines.insert(MachineId(id), named).is_some() {
-            return Err(MachineError::Malformed("a machine id that stands there twice"));
+        if machines.insert(MachineId(id), info).is_some() {
+            return Err(MachineError::Malformed("it lists the id of a state machine twice"));
         }
-        with_state.extend(has_state.then_some(MachineId(id)));
+        if has_state {
+            with_state.push(MachineId(id));
+        }
     }
     let mut sessions = Sessions::default();
     for _ in 0..head.sessions {
         let record: SessionRecord = read_record(&mut snapshot)?;
         let id = SessionId(record.id);
         if !sessions.restore(id, decode_session(record)?) {
-            return Err(MachineError::Malformed("a session that stands there twice"));
+            return Err(MachineError::Malformed("it lists a client session twice"));
         }
     }
+    // Skip over the chunks of each state, and note only where it begins. A machine reads its state when it is restored.
     for id in with_state {
         let begin = snapshot.clone();
         loop {
@@ -405,7 +416,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let tenure = Duration::from_millis(head.tenure);
     let has_engine_free = head.version >= FORMAT_ENGINE_FREE;
     if head.base > COUNTER_MAX {
-        return Err(MachineError::Malformed("a base out of range"));
+        return Err(MachineError::Malformed("its recovery base is out of range"));
     }
     let era = Era { raised_to: if head.version >= FORMAT_RAISED { head.version } else { 0 }, base: head.base };
     let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, era, has_engine_free };
@@ -414,7 +425,9 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
 }
 
 fn decode_node(node: Vec<u8>) -> Result<NodeId, MachineError> {
-    node.try_into().map(NodeId::from_bytes).map_err(|_| MachineError::Malformed("a node id of another length"))
+    node.try_into()
+        .map(NodeId::from_bytes)
+        .map_err(|_| MachineError::Malformed("a node id in it does not have 16 bytes"))
 }
 
 fn decode_session(record: SessionRecord) -> Result<Session, MachineError> {
@@ -425,12 +438,12 @@ fn decode_session(record: SessionRecord) -> Result<Session, MachineError> {
     let in_window = |number: u64| (record.acked_below..end).contains(&number);
     for ReplyRecord { number, index, reply } in record.replies {
         if !in_window(number) || replies.insert(number, (Index(index), reply[..].into())).is_some() {
-            return Err(MachineError::Malformed("a reply outside its session's window, or twice"));
+            return Err(MachineError::Malformed("a stored reply has a duplicate or out-of-range command number"));
         }
     }
     for SettledRecord { number, index } in record.settled {
         if !in_window(number) || replies.contains_key(&number) || settled.insert(number, index.map(Index)).is_some() {
-            return Err(MachineError::Malformed("a number outside its session's window, or twice"));
+            return Err(MachineError::Malformed("a client session has a duplicate or out-of-range command number"));
         }
     }
     let generation = Generation(record.generation);
@@ -448,13 +461,13 @@ struct HeadRecord {
     /// How many session records follow.
     #[prost(uint32, tag = "4")]
     sessions: u32,
-    /// Milliseconds.
+    /// How long an earlier leader may still run its leader tasks, in milliseconds.
     #[prost(uint64, tag = "5")]
     tenure: u64,
     /// In version 2, the log continues with Postcard commands if this is missing.
     #[prost(uint64, optional, tag = "6")]
     converted_at: Option<u64>,
-    /// Needs version 6.
+    /// The base of [`crate::recovery`]. Needs version 6.
     #[prost(uint64, tag = "7")]
     base: u64,
 }
@@ -463,6 +476,7 @@ struct HeadRecord {
 struct NodeRecord {
     #[prost(bytes = "vec", tag = "1")]
     node: Vec<u8>,
+    /// The log time at which the node announced the first state machine of its application.
     #[prost(uint64, tag = "2")]
     since: u64,
 }
@@ -479,8 +493,9 @@ struct MachineRecord {
     readable_by: Vec<BuildRecord>,
     #[prost(uint64, optional, tag = "5")]
     deadline: Option<u64>,
+    /// The version of the machine that was in force when it returned `deadline`.
     #[prost(uint32, tag = "6")]
-    asked_by: u32,
+    deadline_version: u32,
     /// Needs version 4.
     #[prost(message, optional, tag = "7")]
     last_on_disk: Option<LogIdRecord>,
@@ -534,6 +549,7 @@ struct ReplyRecord {
     reply: Bytes,
 }
 
+/// A command whose reply is not kept. Without an index, it was refused.
 #[derive(Clone, PartialEq, prost::Message)]
 struct SettledRecord {
     #[prost(uint64, tag = "1")]

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::encoding::Encoding;
-use super::journal::{LostEvent, StateEvent, Untyped};
+use super::journal::{LostEvent, StateEvent, UntypedEvent};
 use crate::format::{Era, FORMAT_RAISED, LogFormat};
 use crate::random::Random;
 use crate::{CommandId, Index, LogTime, MachineId, RunHeader, Term, WallTime};
@@ -190,12 +190,14 @@ pub struct ApplyContext {
     pub(super) command: CommandId,
     pub(super) version: u32,
     pub(super) format: LogFormat,
+    /// The format version and the recovery base of the log.
     pub(super) era: Era,
     /// This process has submitted the command. Machines never see this, because it differs between the nodes.
     pub(super) is_own: bool,
+    /// How often `rng` was called for this command. Each call gets another seed.
     pub(super) draws: Cell<u64>,
     /// The events of the present call. After a panic, nobody reads them.
-    pub(super) emitted: AssertUnwindSafe<RefCell<Vec<Untyped>>>,
+    pub(super) emitted: AssertUnwindSafe<RefCell<Vec<UntypedEvent>>>,
 }
 
 impl ApplyContext {
@@ -277,7 +279,7 @@ impl ApplyContext {
 
     /// The events of the type `E` that were [emitted](ApplyContext::emit) through this context, for a test.
     pub fn emitted<E: StateEvent>(&self) -> Vec<Arc<E>> {
-        self.emitted.borrow().iter().filter_map(Untyped::typed).collect()
+        self.emitted.borrow().iter().filter_map(UntypedEvent::typed).collect()
     }
 
     /// The context for the golden scripts of our own state machines. A log with a base has format 6.
@@ -371,7 +373,7 @@ impl ApplyContext {
     /// Events must be as deterministic as the state. A new build must emit the same events as the old one, until its
     /// [`version`](ApplyContext::version) is in force.
     pub fn emit<E: StateEvent>(&self, event: E) {
-        let event = Untyped::new(event);
+        let event = UntypedEvent::new(event);
         self.emitted.borrow_mut().push(event);
     }
 

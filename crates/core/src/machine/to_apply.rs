@@ -1,4 +1,7 @@
-//! The commands of one run, as a machine gets them in one call. The machine sees only those that it must apply.
+//! Passes the commands of one run (consecutive log entries for one state machine) to that machine in a single call. The
+//! machine sees only the commands that it must apply. A command is left out if its session is unknown, if it is a
+//! duplicate, if some node cannot read it, or if its sender has lost the lock or leadership that it requires
+//! (its *fence*).
 //!
 //! Each entry is finished before the next one begins. So the state does not depend on how the log is cut, and after an
 //! error or a panic, all earlier commands count as applied.
@@ -7,7 +10,7 @@ use super::admission::Admission;
 use super::fenced::{self, CODEC_FENCED, Fences};
 use super::outcome::CommandOutcome;
 use super::replicated::Replicated;
-use super::session::{Known, Session, Sessions};
+use super::session::{Lookup, Session, Sessions};
 use super::slice::Slice;
 use super::state_machine::ApplyContext;
 use super::typed::Command;
@@ -29,7 +32,7 @@ pub struct ToApply<'a> {
     slice: &'a mut Slice,
     own_session: Option<SessionId>,
     outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
-    /// All nodes have the machine, so its deadlines pass.
+    /// All nodes have the machine, so its deadlines (timers in log time) can run.
     has_deadlines: bool,
     /// Some machine has a deadline that comes before the next entry.
     is_deadline_due: bool,
@@ -42,8 +45,15 @@ pub(super) struct Progress {
     /// The last entry that is finished, and the position after it.
     pub(super) applied: Index,
     pub(super) cursor: Cursor,
-    /// The version in force and the deadline after the last command that the machine has applied, if there is one.
-    pub(super) asked: Option<(u32, Option<LogTime>)>,
+    /// `None` if the machine has applied no command.
+    pub(super) last_change: Option<LastChange>,
+}
+
+/// The version in force, and the machine's deadline, after the last command that the machine has applied.
+#[derive(Clone, Copy)]
+pub(super) struct LastChange {
+    pub(super) version: u32,
+    pub(super) deadline: Option<LogTime>,
 }
 
 impl<'a> ToApply<'a> {
@@ -61,9 +71,12 @@ impl<'a> ToApply<'a> {
         // A machine may do only a part of its work and leave its deadline in the past.
         let is_deadline_due = replicated.due_at(header.log_time).next().is_some();
         let Replicated { applied, sessions, machines, nodes, format, era, .. } = replicated;
-        let named = machines.get(&header.machine);
-        let admission = Admission::new(header, named, nodes, *format);
-        let version = own_version.filter(|_| mutant!(VersionOfTheBuild)).unwrap_or(admission.version());
+        let info = machines.get(&header.machine);
+        let admission = Admission::new(header, info, nodes, *format);
+        let version = match own_version {
+            Some(own) if mutant!(VersionOfTheBuild) => own,
+            _ => admission.version(),
+        };
         ToApply {
             codec: header.codec,
             cx: ApplyContext {
@@ -77,9 +90,9 @@ impl<'a> ToApply<'a> {
             slice,
             own_session,
             outcomes,
-            has_deadlines: named.is_some_and(|named| named.is_everywhere),
+            has_deadlines: info.is_some_and(|info| info.is_on_all_nodes),
             is_deadline_due,
-            progress: Progress { applied: *applied, cursor: rest.cursor(), asked: None },
+            progress: Progress { applied: *applied, cursor: rest.cursor(), last_change: None },
             rest,
         }
     }
@@ -99,17 +112,21 @@ impl<'a> ToApply<'a> {
             && self.slice.has_room_for(entry.payload)
         {
             let Some(id) = entry.command else { break };
+            // A block is a sequence of commands of one session with consecutive numbers. So the session is looked up
+            // once for each block.
             if block != entry.block {
                 block = entry.block;
                 session = self.sessions.get_mut(id.session);
                 is_own = self.own_session == Some(id.session);
                 self.cx.is_own = is_own;
-                // The numbers of a block rise. If the first one is fresh, all are.
+                // If the first number of a block is above all that the session knows, the block has no duplicate, and
+                // its commands need no lookup.
                 is_fresh = session.as_ref().is_some_and(|session| session.is_fresh(id.number, entry.acked_below));
                 if is_own {
                     self.outcomes.reserve(self.slice.entries_left().min(rest.left() + 1));
                 }
             }
+            // Only the outcomes of this process's own commands have a caller who waits for them.
             let mut report = |index, outcome| {
                 if is_own {
                     self.outcomes.push((id, index, outcome));
@@ -133,9 +150,11 @@ impl<'a> ToApply<'a> {
                         report(entry.index, CommandOutcome::Applied(Reply::from_slice(&reply)));
                     }
                     session.record(id.number, entry.acked_below, entry.index, reply);
-                    self.progress.asked = Some((self.cx.version, deadline));
+                    self.progress.last_change = Some(LastChange { version: self.cx.version, deadline });
                     self.is_deadline_due |= self.has_deadlines && deadline.is_some_and(|at| at <= self.cx.log_time);
                 } else {
+                    // The fence no longer holds. Store the refusal like a reply, so that a duplicate gets the same
+                    // answer.
                     sometimes(Situation::CommandAfterTheHold);
                     report(entry.index, CommandOutcome::Applied(fenced::refusal()));
                     session.record(id.number, entry.acked_below, entry.index, fenced::refusal());
@@ -146,6 +165,7 @@ impl<'a> ToApply<'a> {
             self.slice.add(entry.payload);
             self.progress.applied = entry.index;
             self.progress.cursor = rest.cursor();
+            // The host must run the deadline before the next command.
             if self.is_deadline_due {
                 break;
             }
@@ -171,7 +191,7 @@ fn within_fence<'a>(fences: Option<&dyn Fences>, cx: &ApplyContext, payload: &'a
 /// The outcome of a command that must not be applied again, with its index if that is known. `None` if it is new.
 fn settled(session: &mut Session, number: u64, acked_below: u64) -> Option<(Option<Index>, CommandOutcome)> {
     mutant!(SessionDedupSkipped => return None);
-    let Known::Settled(index, outcome) = session.look_up(number, acked_below) else { return None };
+    let Lookup::Settled(index, outcome) = session.look_up(number, acked_below) else { return None };
     session.forget_below(acked_below);
     Some((index, outcome))
 }

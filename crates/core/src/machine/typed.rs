@@ -1,4 +1,6 @@
-//! The user's state machine behind one lock, and the type-erased interface that the host uses.
+//! The bridge between the user's types and the host, which sees only bytes. [`Machine`] is the type-erased interface
+//! that the host calls. [`Typed`] implements it for a [`StateMachine`]: it decodes commands, encodes replies and
+//! states, and keeps the state behind one lock.
 
 use std::any::Any;
 use std::io;
@@ -10,7 +12,7 @@ use bytes::Bytes;
 
 use super::codec::{CODEC_HUMAN_READABLE, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError};
 use super::disk::Backlog;
-use super::encoding::{Encoding, is_of_the_library};
+use super::encoding::{Encoding, is_library_codec};
 use super::journal::Journal;
 use super::lock::StateLock;
 use super::readable::ReadableCommands;
@@ -38,7 +40,9 @@ pub enum MachineError {
         /// The highest known version.
         known: u32,
     },
-    #[error("the command is written with codec {0}, which this node was not given")]
+    #[error(
+        "the command is written with codec {0}, which this node does not have: attach the state machine with that codec, or upgrade this node"
+    )]
     UnknownCodec(u8),
     #[error("the {what} cannot be {done}: {error}")]
     Codec {
@@ -67,7 +71,7 @@ pub enum MachineError {
     )]
     OtherKind { is_on_disk: bool },
     /// The first machine of this name stays registered.
-    #[error("a machine named {0:?} is registered already")]
+    #[error("a machine named {0:?} is registered already: attach each state machine once, under a name of its own")]
     AlreadyRegistered(String),
 }
 
@@ -92,7 +96,7 @@ pub trait Machine: Send + Sync {
         ""
     }
 
-    /// The log has this era from now on. It decides which encodings the machine may write.
+    /// Tells the machine the format version of the log (in the [`Era`]), which decides the encodings that it may write.
     fn follow_era(&self, _era: Era) {}
 
     /// The backlog of a machine on disk.
@@ -118,7 +122,7 @@ pub trait Machine: Send + Sync {
         Ok(None)
     }
 
-    /// Passes a deadline. Errors and panics are treated like those of [`Machine::apply`].
+    /// Runs the work of a deadline that is due. Errors and panics are treated like those of [`Machine::apply`].
     fn on_deadline(&self, _cx: &ApplyContext) -> Result<(), MachineError> {
         Ok(())
     }
@@ -161,7 +165,8 @@ pub struct Typed<S: StateMachine> {
     /// Events are added under the lock of the state. Subscribers take only this lock, so they never delay a run.
     journal: Arc<RwLock<Journal>>,
     codecs: Arc<Vec<Box<dyn Codec<S::Command>>>>,
-    /// Some node may be unable to read [`CODEC_HUMAN_READABLE`].
+    /// The log does not have the format version for [`CODEC_HUMAN_READABLE`] yet, so some node may be unable to read
+    /// that codec.
     is_log_too_old: Arc<AtomicBool>,
 }
 
@@ -227,7 +232,7 @@ impl<S: StateMachine> Typed<S> {
     /// Runs `apply` or `on_deadline`, and keeps the events that it emits. The caller must hold the lock of the state.
     #[inline]
     fn emitting<R>(&self, cx: &ApplyContext, change: impl FnOnce() -> R) -> R {
-        // Replicas ask for the deadline at different times, so its events must not count.
+        // Discard the events that `deadline` has emitted. Replicas call it at different times, so they would differ.
         cx.emitted.borrow_mut().clear();
         let result = change();
         if !cx.emitted.borrow().is_empty() {
@@ -273,7 +278,7 @@ impl<S: StateMachine> Typed<S> {
         Self::check_version(cx)?;
         let Command { codec, bytes } = command;
         let format = cx.format;
-        let decoded = if is_of_the_library(codec) {
+        let decoded = if is_library_codec(codec) {
             (S::ENCODING.decode_command)(format, codec, bytes)
         } else {
             self.codecs.iter().find(|own| own.id() == codec).ok_or(MachineError::UnknownCodec(codec))?.decode(bytes)

@@ -1,4 +1,6 @@
-//! The kinds of commands that one state machine has lately applied.
+//! Remembers which kinds of commands (codec, version and enum variant) one state machine has applied in the part of the
+//! log that this node still keeps. A build that cannot read one of them cannot replay the log, and `builds.rs` keeps
+//! such a node from blocking the others.
 //!
 //! No snapshot holds this, so the nodes may differ in it. Only the leader acts on it, by writing log entries.
 
@@ -6,37 +8,39 @@ use super::admission::Variant;
 use super::readable::{ReadableCommands, name_of_variant};
 use crate::{Index, LogTime};
 
-/// The limit keeps the search short.
+/// The most kinds that are remembered. The limit keeps the search short.
 const KINDS_MAX: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Usage {
-    /// The log has named the machine at this time, or before the snapshot with which this process began.
+pub(super) struct CommandUsage {
+    /// The log time at which this process first saw the machine. It may have been announced earlier, before the
+    /// snapshot from which the process started.
     pub(super) known_since: Option<LogTime>,
-    kinds: Vec<Kind>,
+    kinds: Vec<UsedKind>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Kind {
+struct UsedKind {
     codec: u8,
     /// The version in force.
     version: u32,
     variant: Option<Box<[u8]>>,
+    /// Where this kind was last seen in the log.
     last: Index,
 }
 
-impl Usage {
+impl CommandUsage {
     /// Returns true if the kind is new.
     pub(super) fn note(&mut self, index: Index, codec: u8, version: u32, variant: Variant<'_>) -> bool {
         let is_same =
-            |kind: &&mut Kind| (kind.codec, kind.version, kind.variant.as_deref()) == (codec, version, variant);
+            |kind: &&mut UsedKind| (kind.codec, kind.version, kind.variant.as_deref()) == (codec, version, variant);
         if let Some(known) = self.kinds.iter_mut().find(is_same) {
             known.last = index;
             return false;
         }
         let has_room = self.kinds.len() < KINDS_MAX;
         if has_room {
-            self.kinds.push(Kind { codec, version, variant: variant.map(Box::from), last: index });
+            self.kinds.push(UsedKind { codec, version, variant: variant.map(Box::from), last: index });
         }
         has_room
     }
@@ -48,9 +52,10 @@ impl Usage {
         self.kinds.len() < before
     }
 
+    /// Whether `build` can read all remembered kinds.
     pub(super) fn is_read_by(&self, build: &ReadableCommands) -> bool {
         let reads =
-            |kind: &Kind| build.reads(kind.codec, kind.version, kind.variant.as_deref().and_then(name_of_variant));
+            |kind: &UsedKind| build.reads(kind.codec, kind.version, kind.variant.as_deref().and_then(name_of_variant));
         self.kinds.iter().all(reads)
     }
 }

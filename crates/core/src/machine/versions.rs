@@ -1,6 +1,6 @@
 //! The versions of the application's state machines, for operators who watch a deployment.
 
-use super::replicated::{BUILT_IN, Named, Replicated};
+use super::replicated::{BUILT_IN, MachineInfo, Replicated};
 use crate::NodeId;
 use crate::sorted::VecSet;
 
@@ -14,7 +14,8 @@ pub struct Versions {
     pub is_used: bool,
     /// The version of each node with an application. `None` if its build lacks the machine, or is too old for it.
     pub nodes: Vec<(NodeId, Option<u32>)>,
-    /// The variants that count for each node with the machine or with a stand-in.
+    /// The variants of the command enum that each node has announced as readable. For a node with an incompatible
+    /// build, the leader may have announced them on its behalf.
     pub variants: Vec<(NodeId, Vec<String>)>,
 }
 
@@ -29,15 +30,15 @@ impl Versions {
 impl Replicated {
     /// Leaves out the built-in machine, and those that no node has any more.
     pub(super) fn versions(&self) -> Vec<Versions> {
-        let versions = |named: &Named| {
-            let nodes: VecSet<NodeId> = self.nodes.keys().chain(named.readable_by.keys()).copied().collect();
-            let version = |node: &NodeId| (*node, named.build_of(*node).map(|readable| readable.version));
+        let versions = |info: &MachineInfo| {
+            let nodes: VecSet<NodeId> = self.nodes.keys().chain(info.readable_by.keys()).copied().collect();
+            let version = |node: &NodeId| (*node, info.build_of(*node).map(|readable| readable.version));
             let nodes = nodes.iter().map(version).collect();
-            let is_used = named.is_used();
-            let variants = named.readable_by.iter().map(|(node, build)| (*node, build.variants.clone())).collect();
-            Versions { name: named.name.clone(), in_force: named.version, is_used, nodes, variants }
+            let is_used = info.is_used();
+            let variants = info.readable_by.iter().map(|(node, build)| (*node, build.variants.clone())).collect();
+            Versions { name: info.name.clone(), in_force: info.version, is_used, nodes, variants }
         };
-        let is_shown = |named: &&Named| named.name != BUILT_IN && !named.readable_by.is_empty();
+        let is_shown = |info: &&MachineInfo| info.name != BUILT_IN && !info.readable_by.is_empty();
         self.machines.values().filter(is_shown).map(versions).collect()
     }
 }

@@ -20,15 +20,15 @@ fn cluster(programs: &[&str]) -> Builds {
         name: format!("n{}", id.0),
         is_voter: id.0 <= 3,
         is_counted: !program.is_empty(),
-        arrival: Some(LONG_AGO),
+        joined_at: Some(LONG_AGO),
     });
     let machines = (0..).zip(["a", "b", "slimcluster/q"]).map(|(id, name)| {
         let holders = nodes().filter(|(_, program)| program.contains(&name[name.len() - 1..]));
         let readable_by = holders.map(|(node, _)| (node, build(2, &["New", "Old"]))).collect();
-        let named = Named { name: name.to_owned(), readable_by, ..Named::default() };
-        let mut usage = Usage::default();
+        let info = MachineInfo { name: name.to_owned(), readable_by, ..MachineInfo::default() };
+        let mut usage = CommandUsage::default();
         usage.known_since = Some(NOW);
-        MachineBuilds { id: MachineId(id), named, usage, is_registered: true }
+        MachineBuilds { id: MachineId(id), info, usage, is_registered: true }
     });
     Builds { nodes: known.collect(), machines: machines.collect(), ..Builds::default() }
 }
@@ -36,10 +36,10 @@ fn cluster(programs: &[&str]) -> Builds {
 /// Applies the corrections, and returns the stand-ins.
 fn corrected(builds: &mut Builds) -> Vec<(&str, &str)> {
     for entry in builds.corrections() {
-        let machine = builds.machines.iter_mut().find(|machine| machine.named.name == entry.name).unwrap();
+        let machine = builds.machines.iter_mut().find(|machine| machine.info.name == entry.name).unwrap();
         match entry.readable {
-            Some(readable) => machine.named.readable_by.insert(entry.node, readable),
-            None => machine.named.readable_by.remove(&entry.node),
+            Some(readable) => machine.info.readable_by.insert(entry.node, readable),
+            None => machine.info.readable_by.remove(&entry.node),
         };
     }
     assert_eq!(builds.corrections(), []);
@@ -58,7 +58,7 @@ fn a_deployment_is_awaited_but_another_program_is_not() {
 fn a_new_learner_is_odd_if_it_lacks_what_all_voters_have() {
     for (third, expected) in [("aq", &[("n4", "a")][..]), ("q", &[])] {
         let mut builds = cluster(&["aq", "aq", third, "q"]);
-        builds.nodes[3].arrival = Some(NOW);
+        builds.nodes[3].joined_at = Some(NOW);
         assert_eq!(corrected(&mut builds), expected);
     }
 }
@@ -67,10 +67,10 @@ fn a_new_learner_is_odd_if_it_lacks_what_all_voters_have() {
 fn a_stand_in_follows_the_other_nodes_up_and_back() {
     let mut builds = cluster(&["ab", "ab", "ab", "q"]);
     corrected(&mut builds);
-    builds.machines[0].named.readable_by.insert(NodeId(1), build(3, &[]));
+    builds.machines[0].info.readable_by.insert(NodeId(1), build(3, &[]));
     corrected(&mut builds);
-    assert_eq!(builds.machines[0].named.readable_by.get(&NodeId(4)), Some(&build(3, &[]).to_stand_in()));
-    builds.machines[0].named.readable_by.retain(|node, _| node.0 > 2);
+    assert_eq!(builds.machines[0].info.readable_by.get(&NodeId(4)), Some(&build(3, &[]).to_stand_in()));
+    builds.machines[0].info.readable_by.retain(|node, _| node.0 > 2);
     assert_eq!(corrected(&mut builds), [("n4", "b")]);
 }
 
@@ -85,7 +85,7 @@ fn a_build_is_odd_only_if_it_cannot_read_commands_that_the_log_has() {
         })
     };
     assert_eq!(replaced(&builds), [false; 4]);
-    builds.machines[0].named.touched = true;
+    builds.machines[0].info.has_state = true;
     builds.machines[0].usage.note(Index(9), CODEC_MESSAGE_PACK, 2, Some(b"New"));
     assert_eq!(replaced(&builds), [true, true, true, false]);
     builds.machines[0].usage.forget_through(Index(9));
@@ -108,7 +108,7 @@ fn a_first_command_waits_for_the_nodes_that_it_would_stop() {
 #[test]
 fn a_founder_is_odd_if_it_lacks_what_the_others_have_begun_with() {
     let mut builds = cluster(&["aq", "aq", "q"]);
-    builds.machines[0].usage.known_since = Some(FOUNDED);
+    builds.machines[0].usage.known_since = Some(FOUNDERS_JOIN_TIME);
     assert_eq!(corrected(&mut builds), [("n3", "a")]);
 }
 
@@ -122,7 +122,7 @@ fn a_node_that_cannot_follow_delays_no_first_use() {
     };
     assert_eq!(awaited(&builds), [1, 1]);
     assert_eq!(awaited(&Builds { era: Era { raised_to: FORMAT_RAISED, base: 0 }, ..builds.clone() }), [0, 0]);
-    builds.machines[0].named.touched = true;
+    builds.machines[0].info.has_state = true;
     assert_eq!(awaited(&builds), [0, 0]);
 }
 

@@ -1,31 +1,37 @@
-//! Everything that the host and the replica of one machine on disk tell each other. No call waits for a disk.
+//! The queue between the host (the apply loop) and the replica (the thread that applies the commands of one on-disk
+//! state machine).
+//!
+//! Besides the commands, the [`Backlog`] holds everything else that the threads tell each other: how far the log is
+//! durable, how far the state is synced, and requests for an *image*, which is a full copy of the state as one file.
+//! One mutex protects all of it. No call waits for a disk while it holds that mutex.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 
 use super::bookmark::Bookmark;
-use super::transfer::{ImageWish, Lent};
+use super::transfer::{ExportedImage, ImageWish};
 use crate::machine::ApplyContext;
 use crate::mutants::mutant;
 use crate::{Index, LogId};
 
-/// A node refuses the commands of its own application while one of this many parts of the room is taken. The rest is
-/// for the commands that are on their way.
-const CROWDED_SHARE: usize = 4;
+/// Backpressure: a node refuses new commands of its own application while a quarter of the backlog is used. The rest is
+/// for the commands that are already in flight.
+const BACKPRESSURE_DIVISOR: usize = 4;
 
-/// The commands that a replica has not applied yet, and the wishes of other threads.
+/// The commands that a replica has not applied yet, and the requests of other threads to the replica.
+#[doc(alias = "apply queue")]
 pub struct Backlog {
-    state: Mutex<State>,
+    state: Mutex<BacklogState>,
     bytes_max: usize,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
-pub(super) struct Queued {
+pub(super) struct QueuedCommand {
     pub(super) cx: ApplyContext,
     pub(super) bytes: Box<[u8]>,
 }
 
-impl Queued {
+impl QueuedCommand {
     pub(super) fn id(&self) -> LogId {
         LogId::new(self.cx.term, self.cx.index)
     }
@@ -36,45 +42,49 @@ impl Queued {
 }
 
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) commands: VecDeque<Queued>,
+pub(super) struct BacklogState {
+    pub(super) commands: VecDeque<QueuedCommand>,
     /// The size of `commands`, and of those that the replica has taken but not finished.
     pub(super) bytes: usize,
     /// The last command that the host has added, or that its snapshot covers.
     pub(super) last: LogId,
-    /// The last command that the snapshot of the host covers. The log does not bring it again.
+    /// The last command that the snapshot of the host covers. It is not replayed from the log, so the state on disk
+    /// must include it.
     pub(super) covered: LogId,
     /// The log of this node holds the committed entries up to here durably.
     pub(super) durable: Index,
-    /// Snapshots wait until `synced` reaches these commands: one of this node, and one from the leader.
+    /// The commands that snapshots wait for, indexed by [`SnapshotOrigin`]. A snapshot counts once `synced` reaches its command.
     pub(super) to_sync: [LogId; 2],
+    /// The state on disk durably includes this command.
     pub(super) synced: LogId,
-    /// The state is missing or damaged. Its replacement must include this command.
-    pub(super) lacks: Option<LogId>,
+    /// Set while the state is missing or damaged. The image that replaces it must include this command.
+    pub(super) image_must_include: Option<LogId>,
     /// The last command of an image that has arrived, and that the replica has not imported yet.
-    pub(super) arrived: Option<LogId>,
+    pub(super) received_image: Option<LogId>,
     /// A reader has met damage.
     pub(super) damage: Option<String>,
     /// The replica has stopped for the rest of this process.
     pub(super) failure: Option<String>,
     /// The replica has a [`Trouble`](super::Trouble), or has just lacked room.
     pub(super) has_trouble: bool,
-    pub(super) lent: Option<Lent>,
+    /// The image that peers and backups can read now.
+    pub(super) exported: Option<ExportedImage>,
     /// A peer has asked for an image that includes this command.
-    pub(super) asked_for: Option<LogId>,
-    /// A backup needs an image at the next snapshot.
-    pub(super) wants_cut: Weak<ImageWish>,
-    /// A backup will take the image after this command, once its snapshot is written.
-    pub(super) reserved: (LogId, Weak<ImageWish>),
-    /// A backup needs an image after exactly this command.
-    pub(super) cut: Option<LogId>,
+    pub(super) peer_request: Option<LogId>,
+    /// A backup wants an image at the next snapshot, for as long as it keeps its [`ImageWish`].
+    pub(super) backup_request: Weak<ImageWish>,
+    /// The image after the command `reserved_at` is kept while the backup `reserved_by` waits for its snapshot.
+    pub(super) reserved_at: LogId,
+    pub(super) reserved_by: Weak<ImageWish>,
+    /// The replica must pause after exactly this command, and export an image for a backup.
+    pub(super) export_at: Option<LogId>,
     /// The bookmarks after the latest commands, for the comparison with other nodes. Empty unless the state is open.
     pub(super) recent: VecDeque<Bookmark>,
 }
 
-/// Whose snapshot waits for a sync.
+/// The origin of a snapshot that waits for a sync: this node wrote it, or the leader sent it.
 #[derive(Clone, Copy)]
-pub(super) enum Whose {
+pub(super) enum SnapshotOrigin {
     Own,
     Leader,
 }
@@ -92,7 +102,7 @@ impl Backlog {
 
     /// Whether this node should submit no more commands, so that other machines never wait for this one.
     pub fn is_crowded(&self) -> bool {
-        self.lock().bytes >= self.bytes_max / CROWDED_SHARE
+        self.lock().bytes >= self.bytes_max / BACKPRESSURE_DIVISOR
     }
 
     /// The log of this node holds the committed entries up to `index` durably.
@@ -114,10 +124,14 @@ impl Backlog {
     /// The command that an image of a peer must include, if this node needs one.
     pub fn wanted(&self) -> Option<LogId> {
         let state = self.lock();
+        if state.received_image.is_some() || state.failure.is_some() {
+            return None;
+        }
+        // The leader's snapshot may need a command that is neither in the state nor in the backlog.
         let is_out_of_reach =
             |command: &LogId| state.recent.back().is_some_and(|own| *command > state.last.max(own.last));
-        let ahead = Some(state.to_sync[Whose::Leader as usize]).filter(is_out_of_reach);
-        state.lacks.max(ahead).filter(|_| state.arrived.is_none() && state.failure.is_none())
+        let ahead = Some(state.to_sync[SnapshotOrigin::Leader as usize]).filter(is_out_of_reach);
+        state.image_must_include.max(ahead)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -131,13 +145,13 @@ impl Backlog {
         state.bytes + bytes >= self.bytes_max
     }
 
-    /// Whether the state durably includes `command`. If not, the replica sees to it.
-    pub(super) fn has_synced(&self, whose: Whose, command: LogId) -> bool {
-        mutant!(LogFreedBeforeStateSynced => if let Whose::Own = whose { return true });
-        mutant!(SnapshotKeptWithoutImage => if let Whose::Leader = whose { return true });
+    /// Whether the state durably includes `command`. If not, this asks the replica to sync, or to import an image.
+    pub(super) fn has_synced(&self, origin: SnapshotOrigin, command: LogId) -> bool {
+        mutant!(LogFreedBeforeStateSynced => if let SnapshotOrigin::Own = origin { return true });
+        mutant!(SnapshotKeptWithoutImage => if let SnapshotOrigin::Leader = origin { return true });
         let mut state = self.lock();
-        let is_synced = state.synced >= command && state.lacks.is_none();
-        let is_new = std::mem::replace(&mut state.to_sync[whose as usize], command) != command;
+        let is_synced = state.synced >= command && state.image_must_include.is_none();
+        let is_new = std::mem::replace(&mut state.to_sync[origin as usize], command) != command;
         drop(state);
         if is_new {
             (self.wake)();
@@ -146,7 +160,7 @@ impl Backlog {
     }
 
     /// Adds commands. If they are not durable yet, [`Backlog::on_durable`] wakes the replica instead.
-    pub(super) fn add<R>(&self, add: impl FnOnce(&mut State) -> R) -> R {
+    pub(super) fn add<R>(&self, add: impl FnOnce(&mut BacklogState) -> R) -> R {
         let mut state = self.lock();
         let result = add(&mut state);
         let is_due = state.commands.front().is_some_and(|first| first.cx.index <= state.durable);
@@ -158,13 +172,13 @@ impl Backlog {
     }
 
     /// Changes the state, and wakes the replica.
-    pub(super) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+    pub(super) fn change<R>(&self, change: impl FnOnce(&mut BacklogState) -> R) -> R {
         let result = change(&mut self.lock());
         (self.wake)();
         result
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BacklogState> {
         // No code of the user runs under this lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,29 +1,31 @@
-//! The commands that a machine on disk applies in one transaction.
+//! The commands that an on-disk state machine applies in one transaction. Each command advances the [`Bookmark`] (the
+//! last applied command, and a digest of all changes), which the machine stores in the same transaction.
 
 use std::fmt;
 
-use super::backlog::Queued;
+use super::backlog::QueuedCommand;
 use super::bookmark::{Bookmark, Digest};
 use crate::machine::ApplyContext;
-use crate::machine::journal::Untyped;
+use crate::machine::journal::UntypedEvent;
 use crate::storage::Reply;
 
 /// Encoded commands. Their replies and events count only once the machine has stored the whole batch.
 pub struct RawBatch<'a> {
-    commands: &'a [Queued],
+    commands: &'a [QueuedCommand],
     before: Bookmark,
     pub(super) results: Vec<Applied>,
 }
 
+/// The result of one command.
 pub(super) struct Applied {
     pub(super) bookmark: Bookmark,
     /// `None` if no caller of this process waits for it.
     pub(super) reply: Option<Reply>,
-    pub(super) events: Vec<Untyped>,
+    pub(super) events: Vec<UntypedEvent>,
 }
 
 impl<'a> RawBatch<'a> {
-    pub(super) fn new(commands: &'a [Queued], before: Bookmark) -> Self {
+    pub(super) fn new(commands: &'a [QueuedCommand], before: Bookmark) -> Self {
         RawBatch { commands, before, results: Vec::with_capacity(commands.len()) }
     }
 

@@ -1,4 +1,5 @@
-//! How far a state on disk has come, and a digest of the way there.
+//! The *bookmark* of an on-disk state machine: its last applied command, and a running digest (a hash) of all changes
+//! so far. After a restart, the first says which commands to skip. The nodes compare the second to detect divergence.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -7,9 +8,10 @@ use crate::{Index, LogId, Term};
 
 /// The last command that a state includes. A state machine on disk stores it atomically with its data. The default is
 /// the bookmark of a state without any command.
+#[doc(alias = "applied index")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bookmark {
-    /// The term tells the entries of a recovered cluster from those that it has lost.
+    /// The term is needed because `slimcluster recover` may lose entries, and later ones then reuse their indices.
     pub(super) last: LogId,
     pub(super) digest: u64,
 }

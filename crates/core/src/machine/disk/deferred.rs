@@ -1,9 +1,15 @@
-//! A machine on disk as the host sees it: it takes each command at once, and applies none.
+//! The host's side of an on-disk state machine.
+//!
+//! The host (the apply loop) must not wait for a disk. So it gets a [`Deferred`] in place of the real machine. That
+//! only adds each command to the [`Backlog`], and returns a placeholder as the reply. A [`Replica`](super::Replica)
+//! applies the command later on its own thread, and gives the real reply.
+//!
+//! [`DiskBacklogs`] has the backlogs of all such machines, for the questions that the host asks around snapshots.
 
 use std::io;
 use std::sync::Arc;
 
-use super::backlog::{Backlog, Queued, State, Whose};
+use super::backlog::{Backlog, BacklogState, QueuedCommand, SnapshotOrigin};
 use crate::LogId;
 use crate::machine::{ApplyContext, Command, EncodedState, Machine, MachineError, ReadableCommands, ToApply};
 use crate::sorted::VecMap;
@@ -18,28 +24,29 @@ pub fn is_deferred(reply: &[u8]) -> bool {
 }
 
 /// Register this with the host, and give the same backlog to a [`Replica`](super::Replica).
+#[doc(alias = "proxy")]
 pub struct Deferred {
     backlog: Arc<Backlog>,
     readable: ReadableCommands,
 }
 
 impl Deferred {
-    /// A command is admitted only while all nodes announce the same `engine`, which may be empty, or if it is
-    /// engine-free.
+    /// `engine` is the version of the library that executes the commands, such as SQLite, and may be empty. A command
+    /// is admitted only while all nodes announce the same engine, unless its effect does not depend on the engine.
     pub fn new(backlog: Arc<Backlog>, mut readable: ReadableCommands, engine: &str) -> Self {
         readable.codecs.push(CODEC_DISK);
         readable.set_engine(engine);
         Deferred { backlog, readable }
     }
 
-    fn add(&self, state: &mut State, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
+    fn add(&self, state: &mut BacklogState, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         if command.codec != CODEC_DISK {
             return Err(MachineError::OtherKind { is_on_disk: true });
         }
         if cx.version > self.readable.version {
             return Err(MachineError::Version { found: cx.version, known: self.readable.version });
         }
-        let queued = Queued { cx: cx.again(), bytes: command.bytes.into() };
+        let queued = QueuedCommand { cx: cx.again(), bytes: command.bytes.into() };
         state.last = queued.id();
         state.bytes += queued.size();
         state.commands.push_back(queued);
@@ -68,23 +75,25 @@ impl Machine for Deferred {
         self.backlog.add(|state| commands.apply_each(|cx, command| Ok((self.add(state, cx, command)?, None))))
     }
 
+    // The state is in the machine's own files, so a snapshot holds none of it.
     fn write_state(&self, _: &mut dyn io::Write) -> Result<(), MachineError> {
         Ok(())
     }
 
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
+        // A state in the snapshot was written by a build that keeps this machine in memory.
         state.map_or(Ok(()), |_| Err(MachineError::OtherKind { is_on_disk: true }))
     }
 }
 
 /// The last command of each machine on disk, as a snapshot has it.
-pub(in crate::machine) type Needs = Vec<(String, LogId)>;
+pub(in crate::machine) type RequiredCommands = Vec<(String, LogId)>;
 
 /// The backlogs of the registered machines on disk.
 #[derive(Default)]
-pub(in crate::machine) struct Disks(VecMap<String, Arc<Backlog>>);
+pub(in crate::machine) struct DiskBacklogs(VecMap<String, Arc<Backlog>>);
 
-impl Disks {
+impl DiskBacklogs {
     pub fn add(&mut self, name: &str, backlog: Option<Arc<Backlog>>) {
         if let Some(backlog) = backlog {
             self.0.insert(name.to_owned(), backlog);
@@ -121,13 +130,15 @@ impl Disks {
         Ok(())
     }
 
-    /// The host begins a snapshot. A backup needs images of the same moment.
+    /// The host begins a snapshot. A backup needs images (full copies) of the same moment, so a pending request of a
+    /// backup is fixed to the last command now.
     pub fn on_snapshot_begun(&self) {
         for backlog in self.0.values() {
             backlog.change(|state| {
-                if state.wants_cut.strong_count() > 0 {
-                    state.cut = Some(state.last);
-                    state.reserved = (state.last, std::mem::take(&mut state.wants_cut));
+                if state.backup_request.strong_count() > 0 {
+                    state.export_at = Some(state.last);
+                    state.reserved_at = state.last;
+                    state.reserved_by = std::mem::take(&mut state.backup_request);
                 }
             });
         }
@@ -135,16 +146,20 @@ impl Disks {
 
     /// Whether a snapshot of this node may count. A machine that is not registered has had no command since the
     /// previous snapshot.
-    pub fn have_synced(&self, needs: &Needs) -> bool {
-        let waiting = needs.iter().filter_map(|(name, last)| Some(self.0.get(name)?.has_synced(Whose::Own, *last)));
+    pub fn have_synced(&self, needs: &RequiredCommands) -> bool {
+        let waiting =
+            needs.iter().filter_map(|(name, last)| Some(self.0.get(name)?.has_synced(SnapshotOrigin::Own, *last)));
+        // Do not stop at the first `false`: each call also asks its replica to sync.
         waiting.fold(true, |all, one| all & one)
     }
 
     /// Whether a snapshot from the leader may count. The machines fetch what they lack.
-    pub fn have_fetched(&self, needs: &Needs) -> Result<bool, String> {
+    pub fn have_fetched(&self, needs: &RequiredCommands) -> Result<bool, String> {
         needs.iter().try_fold(true, |all, (name, last)| match self.0.get(name) {
-            Some(backlog) => Ok(all & backlog.has_synced(Whose::Leader, *last)),
-            None => Err(format!("it needs the state machine {name:?} on disk: attach it, or deploy a build that does")),
+            Some(backlog) => Ok(all & backlog.has_synced(SnapshotOrigin::Leader, *last)),
+            None => Err(format!(
+                "it needs the on-disk state machine {name:?}: attach that machine, or deploy a build that attaches it"
+            )),
         })
     }
 }

@@ -1,4 +1,7 @@
-//! A state machine on disk without its types, and the errors of its disk.
+//! The type-erased traits of an on-disk state machine, and its errors.
+//!
+//! A [`DiskMachine`] applies commands to its files. It can export an [`Image`], which is a full copy of its state as
+//! one file. Another node stores that copy in an [`Incoming`] file, and imports it.
 
 use std::sync::Arc;
 
@@ -24,17 +27,22 @@ pub enum DiskError {
 
 /// `slimcluster::disk::DiskStateMachine` has the promises of each method.
 pub trait DiskMachine: Send {
+    /// Opens the files, and returns the last command that they include.
     fn open(&mut self) -> Result<Bookmark, DiskError>;
 
+    /// Applies commands of the batch, and stores its bookmark with them.
     fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError>;
 
+    /// Makes all applied commands durable.
     fn sync(&mut self) -> Result<(), DiskError>;
 
+    /// Makes an image of the present state, if the machine can do that now.
     fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError>;
 
     /// Replaces the state by the finished [`Incoming`]. The next call is [`DiskMachine::open`].
     fn import(&mut self) -> Result<(), DiskError>;
 
+    /// Periodic maintenance, about once a second.
     fn upkeep(&mut self) -> Result<(), DiskError>;
 
     /// Names the last command of the image that [`DiskMachine::import`] takes next. The log may lack that command.
@@ -47,6 +55,7 @@ pub trait DiskMachine: Send {
 }
 
 /// The whole state at one moment, as the bytes of one file. Later commands do not change them.
+#[doc(alias = "snapshot")]
 pub trait Image: Send + Sync {
     /// The size of the file.
     fn bytes(&self) -> u64;

@@ -1,8 +1,9 @@
 //! State machines that keep their state on disk.
 //!
-//! The host treats their commands like all others: it checks session, builds and fence. But it applies none of them.
-//! It adds each one to the machine's [`Backlog`], and records a placeholder in the session. A [`Replica`] works the
-//! backlog off on a thread of its own. So a slow command delays only its own machine.
+//! The host (the apply loop) checks their commands like all others: for duplicates, for readability on all nodes, and
+//! for a lost fence. But it applies none of them. It adds each one to the machine's [`Backlog`], and records a
+//! placeholder in the session. A [`Replica`] applies the backlog on a thread of its own. So a slow command delays only
+//! its own machine.
 //!
 //! ```text
 //! log ─► Host ─► Backlog ─► Replica ─► DiskMachine        other node: Fetch ─► Incoming ─► DiskMachine::import
@@ -10,9 +11,10 @@
 //!          └────────┘ synced                 Image ─► Backlog::serve ───┘
 //! ```
 //!
-//! The machine stores a [`Bookmark`] with its data. After a start, the host hands over all commands since its snapshot,
-//! and the replica skips those up to the bookmark. Nobody waits for their replies, because a new process has a new
-//! session.
+//! The machine stores a [`Bookmark`], the id of its last applied command, with its data. An *image* is a full copy of
+//! the state as one file, for another node or for a backup. After a start, the host hands over all commands since its
+//! snapshot, and the replica skips those up to the bookmark. No caller waits for their replies, because a new process
+//! has a new session.
 //!
 //! Invariants:
 //! 1. A replica applies only entries that its own log holds durably. So only an image can be ahead of the log, and
@@ -54,7 +56,7 @@ pub use batch::RawBatch;
 pub use bookmark::{Bookmark, Digest};
 pub use comparison::Comparison;
 pub use deferred::{CODEC_DISK, Deferred, is_deferred};
-pub(super) use deferred::{Disks, Needs};
+pub(super) use deferred::{DiskBacklogs, RequiredCommands};
 pub use machine::{DiskError, DiskMachine, Image, Incoming};
 pub use replica::{Answer, Replica, Step, Trouble};
 pub use transfer::{Fetch, Fetched, ImageWish, PieceRequest, PieceResponse};

@@ -1,24 +1,38 @@
-//! The copy of one machine on disk on this node. It decides what its thread does next.
+//! The apply loop of one on-disk state machine. It runs on its own thread, and takes its commands from the [`Backlog`].
+//!
+//! Each [`Replica::step`] does one piece of work, the first of these that is due:
+//!
+//! 1. Give up a state in which a reader has found damage.
+//! 2. Import an *image* (a full copy of the state) that has arrived from a peer.
+//! 3. Wait for an image, if the state is missing or damaged.
+//! 4. Open the state, and check that it includes the last command of the snapshot.
+//! 5. Sync the state, if a snapshot waits for that.
+//! 6. Run the machine's periodic maintenance.
+//! 7. Export an image for a peer or a backup.
+//! 8. Apply a batch of commands that are durable in this node's log.
+//!
+//! An error becomes a [`Trouble`], which says how the replica continues.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use super::backlog::{Backlog, Queued};
+use super::backlog::{Backlog, QueuedCommand};
 use super::batch::RawBatch;
 use super::bookmark::Bookmark;
 use super::comparison;
 use super::machine::{DiskError, DiskMachine};
-use super::transfer::Lent;
+use super::transfer::ExportedImage;
 use crate::machine::Journal;
-use crate::machine::host::guarded;
+use crate::machine::host::catch_panic;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::storage::Reply;
 use crate::{Index, Instant, LogId};
 
 /// The pause between two calls of [`DiskMachine::upkeep`], and after a full disk.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Some steps succeed on a full disk. Its node must not seem fit to lead after each of them.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A full disk is reported for at least this long. Some steps succeed on a full disk, and the node must not seem fit to
+/// lead after each of them.
 const COUNTS_AS_FULL_FOR: Duration = Duration::from_secs(5);
 /// A larger batch saves no time, and holds back the replies to its first commands.
 const BATCH_COMMANDS_MAX: usize = 1_024;
@@ -29,21 +43,24 @@ pub struct Replica {
     backlog: Arc<Backlog>,
     journal: Arc<RwLock<Journal>>,
     is_open: bool,
+    /// The last command that the state includes.
     bookmark: Bookmark,
     /// Readers may have seen this command, so the state must not go back before it.
-    shown: LogId,
+    visible_through: LogId,
     /// The next commands. They have left the backlog, but still count for its size.
-    taken: Vec<Queued>,
+    taken: Vec<QueuedCommand>,
     trouble: Option<Trouble>,
     counts_as_full_until: Instant,
     has_reported_trouble: bool,
-    next_look: Instant,
+    next_poll: Instant,
     /// The last step was an upkeep. The pause begins at its end, so that a long upkeep leaves time for commands.
     was_upkeep: bool,
-    next_image: u64,
+    /// The id of the last exported image. It starts at a random number.
+    last_image_id: u64,
 }
 
 /// Why a replica applies no commands.
+#[doc(alias = "error")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
     /// It tries again each second. The state can be read.
@@ -66,7 +83,7 @@ pub struct Answer {
 #[derive(Debug, Default)]
 pub struct Step {
     pub answers: Vec<Answer>,
-    /// The host may have waited for this step, so it must take one, too.
+    /// The host (the apply loop of the node) may have waited for this step, so the caller must wake it.
     pub concerns_host: bool,
 }
 
@@ -84,21 +101,21 @@ impl Replica {
             journal,
             is_open: false,
             bookmark: Default::default(),
-            shown: Default::default(),
+            visible_through: Default::default(),
             taken: Default::default(),
             trouble: Default::default(),
             counts_as_full_until: Default::default(),
             has_reported_trouble: false,
-            next_look: Default::default(),
+            next_poll: Default::default(),
             was_upkeep: false,
-            next_image: nonce,
+            last_image_id: nonce,
         }
     }
 
     /// The bookmark of the state. `None` while the state must not be read.
     pub fn readable(&self) -> Option<Bookmark> {
         let is_sound = matches!(self.trouble, None | Some(Trouble::Full(_)));
-        (self.is_open && is_sound).then_some(self.bookmark)
+        if self.is_open && is_sound { Some(self.bookmark) } else { None }
     }
 
     pub fn trouble(&self) -> Option<&Trouble> {
@@ -107,7 +124,7 @@ impl Replica {
 
     /// When the next step is due, unless the backlog wakes the thread earlier.
     pub fn poll_timeout(&self) -> Instant {
-        self.next_look
+        self.next_poll
     }
 
     /// Does the next piece of work, which may take long. Returns `None` if there is none.
@@ -121,13 +138,14 @@ impl Replica {
         Some(step)
     }
 
+    /// Runs `work` unless an earlier error forbids that, and turns an error or a panic into a [`Trouble`].
     fn attempt(&mut self, now: Instant) -> Option<Step> {
         if std::mem::take(&mut self.was_upkeep) {
-            self.next_look = now + LOOK_EVERY;
+            self.next_poll = now + POLL_INTERVAL;
         }
-        let is_due = now >= self.next_look;
+        let is_due = now >= self.next_poll;
         if is_due {
-            self.next_look = now + LOOK_EVERY;
+            self.next_poll = now + POLL_INTERVAL;
         }
         let was_full = match self.trouble {
             Some(Trouble::Failed(_)) => return None,
@@ -135,19 +153,21 @@ impl Replica {
             _ => self.trouble.take_if(|trouble| matches!(trouble, Trouble::Full(_))).is_some(),
         };
         let mut step = Step::default();
-        let worked = guarded(|| Ok(self.work(now, is_due && !was_full, &mut step)));
+        // After a full disk, retry the work that has failed instead of the maintenance, which would use up the retry.
+        let worked = catch_panic(|| Ok(self.work(now, is_due && !was_full, &mut step)));
         match worked.unwrap_or_else(|panic| Err(DiskError::Failed(panic.to_string()))) {
-            Ok(has_worked) => return (has_worked || was_full).then_some(step),
+            Ok(has_worked) => return if has_worked || was_full { Some(step) } else { None },
             Err(error) => self.on_error(now, error),
         }
         Some(Step { concerns_host: true, ..step })
     }
 
+    /// Does the most urgent piece of work. Returns false if there is none.
     fn work(&mut self, now: Instant, needs_upkeep: bool, step: &mut Step) -> Result<bool, DiskError> {
         let mut state = self.backlog.lock();
-        let arrived = state.arrived;
+        let received_image = state.received_image;
         let damage = state.damage.take();
-        let lacks = state.lacks;
+        let image_must_include = state.image_must_include;
         let covered = state.covered;
         let synced = state.synced;
         let to_sync = state.to_sync;
@@ -158,17 +178,19 @@ impl Replica {
 
         let last = self.bookmark.last;
         // Without an open state, a report is about files that are already given up.
-        if let Some(reason) = damage.filter(|_| self.is_open) {
+        if self.is_open
+            && let Some(reason) = damage
+        {
             return Err(DiskError::Damaged(reason));
-        } else if let Some(image) = arrived {
+        } else if let Some(image) = received_image {
             self.import(image)?;
-        } else if let Some(lacks) = lacks {
-            self.backlog.lock().lacks = Some(lacks.max(covered));
+        } else if let Some(image_must_include) = image_must_include {
+            self.backlog.lock().image_must_include = Some(image_must_include.max(covered));
             return Ok(false);
         } else if !self.is_open {
             self.open()?;
         } else if last < covered && !mutant!(MissingStateUsed) {
-            return Err(ends_early(last, covered));
+            return Err(state_too_old(last, covered));
         } else if to_sync.iter().any(|command| synced < *command && *command <= last) {
             self.machine.sync()?;
             self.backlog.lock().synced = last;
@@ -183,25 +205,29 @@ impl Replica {
         Ok(true)
     }
 
+    /// Opens the state. It counts as damaged if it lacks a command that the log cannot replay, or that readers have
+    /// seen.
     fn open(&mut self) -> Result<(), DiskError> {
         self.bookmark = self.machine.open()?;
         let mut state = self.backlog.lock();
-        let needed = state.covered.max(self.shown);
+        let needed = state.covered.max(self.visible_through);
         if self.bookmark.last < needed && !mutant!(MissingStateUsed) {
-            return Err(ends_early(self.bookmark.last, needed));
+            return Err(state_too_old(self.bookmark.last, needed));
         }
         state.recent = [self.bookmark].into();
         drop(state);
         self.is_open = true;
         self.trouble = None;
-        self.shown = self.bookmark.last;
+        self.visible_through = self.bookmark.last;
+        // The commands that the state includes are not applied again, so their events are lost for subscribers.
         if self.bookmark.index() > Index(0) {
             self.journal.write().unwrap_or_else(PoisonError::into_inner).continue_after(self.bookmark.index());
         }
         Ok(())
     }
 
-    /// The log may have brought the commands of the image meanwhile.
+    /// Replaces the state by the image whose last command is `image`. The image is ignored if the state has caught up
+    /// through the log meanwhile.
     fn import(&mut self, image: LogId) -> Result<(), DiskError> {
         if !self.is_open || image > self.bookmark.last {
             self.is_open = false;
@@ -210,17 +236,19 @@ impl Replica {
             self.machine.import()?;
             sometimes(Situation::ImageImported);
         }
-        self.backlog.lock().arrived = None;
+        self.backlog.lock().received_image = None;
         Ok(())
     }
 
-    /// Nothing that is known of the state holds any more.
-    fn forget_state(&self, lacks: Option<LogId>) {
+    /// Resets what the backlog knows about the state, which is being replaced or has failed. `image_must_include` is the command
+    /// that an image must include, if one is needed.
+    fn forget_state(&self, image_must_include: Option<LogId>) {
         let mut state = self.backlog.lock();
-        state.lacks = lacks.map(|lacks| lacks.max(state.covered));
+        state.image_must_include = image_must_include.map(|image_must_include| image_must_include.max(state.covered));
         state.synced = LogId::default();
         state.recent.clear();
-        let _image = state.lent.take();
+        // The image may be large, so it is dropped after the lock.
+        let _image = state.exported.take();
         drop(state);
     }
 
@@ -228,16 +256,16 @@ impl Replica {
     fn export(&mut self) -> Result<bool, DiskError> {
         let last = self.bookmark.last;
         let mut state = self.backlog.lock();
-        let is_cut = state.cut.take_if(|cut| *cut <= last) == Some(last);
-        let is_asked = state.asked_for.take().is_some_and(|command| command <= last);
+        let is_for_backup = state.export_at.take_if(|export_at| *export_at <= last) == Some(last);
+        let is_asked = state.peer_request.take().is_some_and(|command| command <= last);
         // A machine has one image at a time. The askers try again.
-        if !(is_cut || is_asked) || state.lent.is_some() {
+        if !(is_for_backup || is_asked) || state.exported.is_some() {
             return Ok(false);
         }
         drop(state);
         if let Some(image) = self.machine.export()? {
-            self.next_image = self.next_image.wrapping_add(1);
-            self.backlog.lock().lent = Some(Lent { image, id: self.next_image, last, used: None });
+            self.last_image_id = self.last_image_id.wrapping_add(1);
+            self.backlog.lock().exported = Some(ExportedImage { image, id: self.last_image_id, last, used: None });
         }
         Ok(true)
     }
@@ -246,7 +274,7 @@ impl Replica {
     fn apply(&mut self, step: &mut Step) -> Result<bool, DiskError> {
         let ready = self.take_commands();
         let commands = &self.taken[..ready];
-        let is_included = |command: &Queued| command.id() <= self.bookmark.last && !mutant!(BookmarkIgnored);
+        let is_included = |command: &QueuedCommand| command.id() <= self.bookmark.last && !mutant!(BookmarkIgnored);
         let mut count = commands.iter().take_while(|command| is_included(command)).count();
         if count > 0 {
             sometimes(Situation::CommandSkippedOnDisk);
@@ -258,9 +286,12 @@ impl Replica {
             self.bookmark = batch.bookmark();
             count = batch.results.len();
             if count == 0 {
-                return Err(DiskError::Failed("its apply has returned without applying a command".to_owned()));
+                return Err(DiskError::Failed(
+                    "its `apply` returned without applying a command: it must apply at least one command of the batch"
+                        .to_owned(),
+                ));
             }
-            self.shown = self.bookmark.last;
+            self.visible_through = self.bookmark.last;
             comparison::remember(&self.backlog, batch.results.iter().map(|applied| applied.bookmark));
             let mut journal = self.journal.write().unwrap_or_else(PoisonError::into_inner);
             for applied in batch.results {
@@ -282,7 +313,7 @@ impl Replica {
             return 0;
         }
         let durable = if mutant!(StateAheadOfLog) { state.last.index } else { state.durable };
-        let mut bytes: usize = self.taken.iter().map(Queued::size).sum();
+        let mut bytes: usize = self.taken.iter().map(QueuedCommand::size).sum();
         while self.taken.len() < BATCH_COMMANDS_MAX
             && bytes < BATCH_BYTES_MAX
             && state.commands.front().is_some_and(|command| command.cx.index <= durable)
@@ -292,13 +323,14 @@ impl Replica {
             self.taken.push(command);
         }
         sometimes_if(self.taken.is_empty() && !state.commands.is_empty(), Situation::StateWaitedForLog);
-        self.taken.partition_point(|command| state.cut.is_none_or(|cut| command.id() <= cut))
+        // Stop at the command after which a backup needs an image.
+        self.taken.partition_point(|command| state.export_at.is_none_or(|export_at| command.id() <= export_at))
     }
 
     fn on_error(&mut self, now: Instant, error: DiskError) {
         self.trouble = Some(match error {
             DiskError::Full(reason) => {
-                self.next_look = now + LOOK_EVERY;
+                self.next_poll = now + POLL_INTERVAL;
                 self.counts_as_full_until = now + COUNTS_AS_FULL_FOR;
                 Trouble::Full(reason)
             }
@@ -306,8 +338,8 @@ impl Replica {
                 sometimes(Situation::StateUnusable);
                 self.machine.on_damage(&reason);
                 self.is_open = false;
-                self.forget_state(Some(self.shown));
-                self.backlog.lock().arrived = None;
+                self.forget_state(Some(self.visible_through));
+                self.backlog.lock().received_image = None;
                 Trouble::Unusable(reason)
             }
             DiskError::Failed(reason) => {
@@ -319,6 +351,9 @@ impl Replica {
     }
 }
 
-fn ends_early(last: LogId, needed: LogId) -> DiskError {
-    DiskError::Damaged(format!("its files end with entry {}, and the log continues after {}", last.index, needed.index))
+fn state_too_old(last: LogId, needed: LogId) -> DiskError {
+    DiskError::Damaged(format!(
+        "its files end with entry {}, but must include entry {}: they may have been deleted, or replaced by older ones",
+        last.index, needed.index
+    ))
 }

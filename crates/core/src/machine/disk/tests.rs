@@ -355,7 +355,7 @@ fn an_image_that_is_not_needed_leaves_a_report_of_damage_in_force() {
     let mut rig = Rig::new();
     rig.add(&[1]);
     rig.work();
-    rig.backlog.lock().arrived = Some(id(4));
+    rig.backlog.lock().received_image = Some(id(4));
     rig.backlog.report_damage("a wrong checksum".to_owned());
     rig.work();
     assert_eq!((rig.replica.readable(), rig.backlog.wanted()), (None, Some(id(4))));

@@ -1,8 +1,9 @@
-//! The way of an image from one node to another, or into a backup.
+//! Transfers an *image*, the whole state of an on-disk state machine as one file, to another node or into a backup. A
+//! node needs an image if its state is damaged, or if the log no longer has the commands that it lacks.
 //!
 //! The receiver pulls one piece at a time. Each request has the hash of what the receiver's file holds at that place,
 //! and the sender leaves out a piece that is equal. So a transfer needs no record of its progress. It continues after a
-//! crash of either side, even with a newer image, and it notices what a power loss has torn.
+//! crash of either side, even with a newer image, and it replaces pieces that a power loss has corrupted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::backlog::{Backlog, State};
+use super::backlog::{Backlog, BacklogState};
 use super::machine::{DiskError, Image, Incoming};
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
@@ -62,28 +63,33 @@ struct ImageRecord {
     bytes: u64,
 }
 
-/// The one image of a machine.
-pub(super) struct Lent {
+/// The image that a machine has exported. A machine has at most one at a time.
+pub(super) struct ExportedImage {
     pub(super) image: Arc<dyn Image>,
     pub(super) id: u64,
+    /// The last command that the image includes.
     pub(super) last: LogId,
-    /// `None` until the next step of the replica, because making the image may have taken long.
+    /// When the image was last read. It is `None` until the next step of the replica, because the export may have taken
+    /// longer than [`UNUSED_AFTER`].
     pub(super) used: Option<Instant>,
 }
 
-/// Keeps the image for a backup while its snapshot is written, which may take minutes.
+/// A backup's reservation of an image. While it exists, the image is kept, because the backup first writes its
+/// snapshot, which may take minutes.
+#[doc(alias = "reservation")]
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ImageWish;
 
-impl State {
-    pub(super) fn take_unused_image(&mut self, now: Instant) -> Option<Lent> {
-        let (reserved, wish) = &self.reserved;
-        self.lent.take_if(|lent| {
-            if lent.last == *reserved && wish.strong_count() > 0 {
-                lent.used = Some(now);
+impl BacklogState {
+    /// Removes the exported image if it is not reserved, has no reader, and was not requested recently.
+    pub(super) fn take_unused_image(&mut self, now: Instant) -> Option<ExportedImage> {
+        self.exported.take_if(|exported| {
+            let is_reserved = exported.last == self.reserved_at && self.reserved_by.strong_count() > 0;
+            if is_reserved {
+                exported.used = Some(now);
             }
-            now.since(*lent.used.get_or_insert(now)) >= UNUSED_AFTER && Arc::strong_count(&lent.image) == 1
+            now.since(*exported.used.get_or_insert(now)) >= UNUSED_AFTER && Arc::strong_count(&exported.image) == 1
         })
     }
 }
@@ -93,13 +99,16 @@ impl Backlog {
     /// Answers a peer. This reads from the disk, on the caller's thread.
     pub fn serve(&self, now: Instant, request: &PieceRequest) -> PieceResponse {
         let wanted = LogId::new(Term(request.term), Index(request.index));
-        let lent = self.lock().lent.as_mut().filter(|lent| lent.last >= wanted).map(|lent| {
-            lent.used = Some(now);
-            (Arc::clone(&lent.image), lent.id, lent.last)
+        let exported = self.lock().exported.as_mut().filter(|exported| exported.last >= wanted).map(|exported| {
+            exported.used = Some(now);
+            (Arc::clone(&exported.image), exported.id, exported.last)
         });
-        let Some((image, id, last)) = lent else {
-            // A peer that wants more than this node has must not displace the wish of another one.
-            self.change(|state| state.asked_for = Some(state.asked_for.map_or(wanted, |other| other.min(wanted))));
+        let Some((image, id, last)) = exported else {
+            // Ask the replica for an image. Keep the lowest request: a peer that wants more than this node has must not
+            // displace a request that can be served.
+            self.change(|state| {
+                state.peer_request = Some(state.peer_request.map_or(wanted, |other| other.min(wanted)))
+            });
             return PieceResponse::default();
         };
         let bytes = image.bytes();
@@ -116,8 +125,8 @@ impl Backlog {
     pub fn read(&self, image: &Arc<dyn Image>, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         image.read(offset, buffer).inspect_err(|error| {
             self.change(|state| {
-                let was_lent = state.lent.take_if(|lent| Arc::ptr_eq(&lent.image, image)).is_some();
-                if let (DiskError::Damaged(reason), true) = (error, was_lent) {
+                let was_exported = state.exported.take_if(|exported| Arc::ptr_eq(&exported.image, image)).is_some();
+                if let (DiskError::Damaged(reason), true) = (error, was_exported) {
                     state.damage = Some(reason.clone());
                 }
             });
@@ -125,12 +134,12 @@ impl Backlog {
     }
 
     /// Asks for an image at the next snapshot of the host. A backup needs all machines at one moment.
-    #[must_use = "the wish ends when it is dropped"]
+    #[must_use = "the request ends when this value is dropped"]
     pub fn cut_at_next_snapshot(&self) -> Arc<ImageWish> {
         let mut state = self.lock();
-        let wish = state.wants_cut.upgrade().unwrap_or_default();
-        state.wants_cut = Arc::downgrade(&wish);
-        wish
+        let request = state.backup_request.upgrade().unwrap_or_default();
+        state.backup_request = Arc::downgrade(&request);
+        request
     }
 
     /// Whether the replica works, and is not past this command.
@@ -142,9 +151,13 @@ impl Backlog {
     /// The image after exactly this command. If there is none, the replica makes it, unless it is past that command.
     pub fn image_at(&self, last: LogId) -> Option<Arc<dyn Image>> {
         self.change(|state| {
-            let image = state.lent.as_ref().filter(|lent| lent.last == last).map(|lent| Arc::clone(&lent.image));
+            let image = state
+                .exported
+                .as_ref()
+                .filter(|exported| exported.last == last)
+                .map(|exported| Arc::clone(&exported.image));
             if image.is_none() {
-                state.cut.get_or_insert(last);
+                state.export_at.get_or_insert(last);
             }
             image
         })
@@ -194,6 +207,8 @@ impl Fetch {
     /// Takes the response to the last request.
     pub fn on_response(&mut self, response: &PieceResponse) -> Result<Fetched, DiskError> {
         let Some(image) = response.image else { return Ok(Fetched::Nothing) };
+        // The sender has another image now. Start again, or the file would mix two states. Equal pieces are not sent
+        // again.
         if self.image.replace(image) != Some(image) && self.offset > 0 && !mutant!(ImagesMixed) {
             sometimes(Situation::ImageChanged);
             self.offset = 0;
@@ -202,6 +217,7 @@ impl Fetch {
         self.store(image, response).inspect_err(|_| self.begin_anew())
     }
 
+    /// Writes the piece unless the file already has it, and finishes the file after the last piece.
     fn store(&mut self, image: ImageRecord, response: &PieceResponse) -> Result<Fetched, DiskError> {
         let length = piece_length(image.bytes, self.offset, self.piece_bytes);
         let is_here = response.hash == self.hash;
@@ -218,7 +234,7 @@ impl Fetch {
         }
         self.incoming.finish(image.bytes)?;
         self.begin_anew();
-        self.backlog.change(|state| state.arrived = Some(LogId::new(Term(image.term), Index(image.index))));
+        self.backlog.change(|state| state.received_image = Some(LogId::new(Term(image.term), Index(image.index))));
         Ok(Fetched::Whole)
     }
 

@@ -1,4 +1,8 @@
-//! The machine entries of the log: the host applies them, and compares them with its own build.
+//! Applies *announcements*, and finds those that this node must still make.
+//!
+//! An announcement (a machine entry) is a log entry in which a node says which commands of one state machine its build
+//! can read. The first one gives the machine its id. An announcement can also raise the format version of the log. A
+//! command is applied only if all nodes have announced that they can read it; see `machine/readable.rs`.
 
 use super::Host;
 use crate::format::{self, FORMAT_CONVERTED, FORMAT_HUMAN_READABLE, FORMAT_RAISED, LogFormat};
@@ -15,6 +19,7 @@ use crate::storage::Baseline;
 use crate::{LogTime, MachineId, RunHeader};
 
 impl Host {
+    /// Applies one announcement.
     pub(super) fn on_machine(&mut self, header: &RunHeader, entry: &EntryRef<'_>) -> Result<(), Waiting> {
         self.readable_changed = true;
         if let Some(name) = MachineEntry::name_of_postcard_machine(entry.payload) {
@@ -24,41 +29,44 @@ impl Host {
         let announced =
             MachineEntry::decode(entry.payload).map_err(|error| self.halt(entry.index, error.to_string()))?;
         if let Some(Err(unknown)) = announced.format.map(format::check) {
-            return Err(self.halt(entry.index, format!("the log after it {unknown}")));
+            return Err(self.halt(entry.index, format!("from this entry on, the log {unknown}")));
         }
         if let Some(version @ FORMAT_RAISED..) = announced.format {
             self.replicated.raise_format(version, header.wall_time);
-            self.tell_era();
+            self.pass_era_to_machines();
             self.sampling.on_all_changed(entry.index, header.log_time);
         }
         if announced.readable.is_none() {
-            // The node has gone back to an older build, so it has come with the right program.
-            self.arrivals.remove(&announced.node);
+            // The node withdraws a machine, so it was downgraded. It had the machine before, so it must not count as a
+            // node that joined with a different program (see `builds.rs`).
+            self.join_times.remove(&announced.node);
         }
         if self.is_configured(announced.node) {
             self.replicated.announce(announced, entry.index, header.log_time);
             self.note_machines(header.log_time);
         }
-        // Postcard has no names, so its commands are read wrongly once the application changes its types. After this
-        // snapshot, nobody reads them again.
-        self.is_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };
+        // Take a snapshot when a log of release 0.1.0 is converted. Its Postcard commands have no field names, so they
+        // would be decoded wrongly once the application changes its types. After the snapshot, no node replays them.
+        self.is_snapshot_demanded |= self.replicated.format == LogFormat::Converted { at: entry.index };
         Ok(())
     }
 
-    pub(super) fn tell_era(&self) {
+    /// Tells the machines the format version of the log, which decides the encodings that they may write.
+    pub(super) fn pass_era_to_machines(&self) {
         self.registered.values().for_each(|(machine, _)| machine.follow_era(self.replicated.era));
     }
 
-    /// Compares this build with what the log says about it. Returns what the log must still say. `agreed` gets the
-    /// machines on which both agree.
+    /// Compares this build with its announcements in the log. Returns the entries that this node must still write.
+    /// `agreed` gets the machines whose announcements are up to date.
     pub(super) fn compare_announcements(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
         let announced: VecMap<&str, (MachineId, &ReadableCommands)> = self
             .replicated
             .machines
             .iter()
-            .filter_map(|(id, named)| Some((named.name.as_str(), (*id, named.build_of(self.owner)?))))
+            .filter_map(|(id, info)| Some((info.name.as_str(), (*id, info.build_of(self.owner)?))))
             .collect();
-        let format = (self.replicated.format == LogFormat::Postcard).then_some(FORMAT_CONVERTED);
+        // The first announcement in a log of release 0.1.0 also converts that log.
+        let format = if self.replicated.format == LogFormat::Postcard { Some(FORMAT_CONVERTED) } else { None };
         let entry = |name: &str, readable| MachineEntry { name: name.to_owned(), node: self.owner, readable, format };
         let mut unannounced = Vec::new();
         for (name, (_, readable)) in self.registered.iter() {
@@ -75,14 +83,16 @@ impl Host {
         let wants_human_readable = |(name, (_, readable)): (&String, &(_, ReadableCommands))| {
             name != BUILT_IN && readable.codecs.contains(&CODEC_HUMAN_READABLE)
         };
+        // A machine with `HUMAN_READABLE` needs a higher format version. Ask for it once this build is announced.
         if unannounced.is_empty() && self.registered.iter().any(wants_human_readable) {
             unannounced.extend(self.builds().raising_entry(self.owner, FORMAT_HUMAN_READABLE));
         }
-        // A machine whose state waits in the snapshot or on disk may still be registered.
-        let on_disk = self.replicated.needs_on_disk();
+        // Withdraw the announcements of machines that this build no longer has. A machine whose state is in the
+        // snapshot or on disk is not withdrawn, because the application may still register it.
+        let on_disk = self.replicated.last_on_disk_by_name();
         let is_here = |name: &str| {
             self.registered.contains_key(name)
-                || self.unclaimed.contains_key(name)
+                || self.unregistered_states.contains_key(name)
                 || on_disk.iter().any(|(known, _)| known == name)
         };
         let gone = announced.keys().filter(|name| !is_here(name));
@@ -90,30 +100,32 @@ impl Host {
         unannounced
     }
 
-    /// The configuration has just taken the place of that in `before`.
-    pub(super) fn note_arrivals(&mut self, before: &Baseline, now: LogTime) {
+    /// Records the join time of each node that the configuration in `before` did not have.
+    pub(super) fn record_join_times(&mut self, before: &Baseline, now: LogTime) {
         let configuration = &self.baseline.configuration;
-        self.arrivals.retain(|node, _| configuration.contains(*node));
+        self.join_times.retain(|node, _| configuration.contains(*node));
         for node in configuration.nodes().iter().filter(|node| !before.configuration.contains(node.id)) {
-            self.arrivals.insert(node.id, now);
+            self.join_times.insert(node.id, now);
         }
         self.note_machines(now);
     }
 
+    /// Records when each machine first became known to this process.
     fn note_machines(&mut self, now: LogTime) {
         for id in self.replicated.machines.keys() {
             self.usage.get_or_default(*id).known_since.get_or_insert(now);
         }
     }
 
+    /// Describes the builds of all nodes, as the applied log states them.
     pub(super) fn builds(&self) -> Builds {
         let replicated = &self.replicated;
-        let others = replicated.machines.iter().filter(|(_, named)| named.name != BUILT_IN);
-        let machines = others.map(|(id, named)| MachineBuilds {
+        let others = replicated.machines.iter().filter(|(_, info)| info.name != BUILT_IN);
+        let machines = others.map(|(id, info)| MachineBuilds {
             id: *id,
-            named: named.clone(),
+            info: info.clone(),
             usage: self.usage.get(id).cloned().unwrap_or_default(),
-            is_registered: self.registered.contains_key(&named.name),
+            is_registered: self.registered.contains_key(&info.name),
         });
         let configuration = &self.baseline.configuration;
         let nodes = configuration.nodes().iter().map(|node| KnownNode {
@@ -121,7 +133,7 @@ impl Host {
             name: node.name.clone(),
             is_voter: configuration.is_voter(node.id),
             is_counted: replicated.nodes.contains_key(&node.id),
-            arrival: self.arrivals.get(&node.id).copied(),
+            joined_at: self.join_times.get(&node.id).copied(),
         });
         Builds {
             versions: replicated.versions(),
@@ -130,7 +142,7 @@ impl Host {
             era: replicated.era,
             is_empty: replicated.has_no_builds(),
             nodes: nodes.collect(),
-            built_in: replicated.machines.values().find(|named| named.name == BUILT_IN).cloned().unwrap_or_default(),
+            built_in: replicated.machines.values().find(|info| info.name == BUILT_IN).cloned().unwrap_or_default(),
             machines: machines.collect(),
         }
     }

@@ -1,9 +1,9 @@
-//! Decides when the host takes a [sample](crate::machine::sample) of its states, so that all nodes take theirs at the
-//! same place of the log.
+//! Decides when the host takes a [sample](crate::machine::sample): a digest of each state, which the nodes compare to
+//! detect divergence. All nodes must take their samples at the same log index.
 //!
-//! This needs no message and no entry, because all nodes see the same log times. After a change, a sample is due at
-//! the next multiple of a *period*: the host stops before the first entry from that time on. If no such entry comes,
-//! the state is already that of this place, and a timer ends the wait. Without a change, nothing is due.
+//! This needs no message and no entry, because all nodes see the same log times. After a change, a sample is due at the
+//! next multiple of a *period*: the host stops before the first entry from that time on. If no such entry comes, the
+//! state is already final for that time, and a timer ends the wait. Without a change, nothing is due.
 //!
 //! Each node chooses its period by the cost of its last sample. Periods are powers of two, so two nodes with different
 //! periods still meet at each multiple of the longer one.
@@ -19,7 +19,7 @@ use crate::sorted::VecSet;
 use crate::{Index, Instant, LogTime};
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);
-/// Samples take at most 1 % of the time of one processor.
+/// The period is at least this many times the cost of a sample. So samples take at most 1 % of one processor.
 const PERIOD_PER_COST: u32 = 100;
 /// The entries before a log time usually arrive within this time.
 const ENTRIES_ARRIVE_WITHIN: Duration = Duration::from_millis(500);
@@ -34,16 +34,26 @@ pub(super) struct Sampling {
     program: u64,
     /// The last entry that has changed a sampled machine, as far as this process knows.
     changed_at: Index,
+    /// The log time of the next periodic sample.
     planned: Option<LogTime>,
-    /// An operator has asked for a sample of all states, also the large ones.
+    /// The log time at which an operator wants a sample of all states, including the large ones.
     requested: Option<LogTime>,
     /// The machines that were too large for the last sample.
     large: VecSet<String>,
-    /// The latest log time, and when the host reached it.
-    clock: (LogTime, Instant),
-    /// A node that replays its log passes many periods in a moment, and must not take a sample in each.
-    rests_until: Instant,
+    /// Relates log time to this node's clock, for the timer.
+    clock: ClockReading,
+    /// No periodic sample begins before this time. A node that replays its log passes many periods in a moment, and
+    /// must not take a sample in each.
+    earliest_next: Instant,
+    /// The number of samples that have begun and not ended.
     unfinished: usize,
+}
+
+/// The latest log time, and when the host reached it.
+#[derive(Clone, Copy, Default)]
+struct ClockReading {
+    log_time: LogTime,
+    reached: Instant,
 }
 
 impl Sampling {
@@ -52,6 +62,7 @@ impl Sampling {
         self.due().is_some_and(|due| due <= log_time)
     }
 
+    /// The earlier of the planned and the requested time.
     #[inline]
     fn due(&self) -> Option<LogTime> {
         self.planned.zip(self.requested).map(|(a, b)| a.min(b)).or(self.planned).or(self.requested)
@@ -72,6 +83,7 @@ impl Sampling {
         self.plan(log_time);
     }
 
+    /// Plans a sample at the next multiple of the period, unless one is planned.
     pub(super) fn plan(&mut self, after: LogTime) {
         if let (None, Some(period)) = (self.planned, self.period) {
             // At the end of log time, no sample is due. Otherwise the host would stop before the same entry forever.
@@ -79,13 +91,15 @@ impl Sampling {
         }
     }
 
-    /// A large state may have shrunk. Finding that out costs less than the snapshot at which the host calls this.
+    /// Lets the next sample try the large states again, because they may have shrunk. The host calls this at each
+    /// snapshot, which costs more than that attempt.
     pub(super) fn forget_sizes(&mut self) {
         self.large.clear();
     }
 }
 
-/// The machines of the library are left out. The simulator checks them, and leases keep one of them changing.
+/// The library's own machines are not sampled. The simulator checks them, and lease renewals change one of them all the
+/// time.
 fn is_sampled(machine: &str) -> bool {
     !machine.starts_with(LIBRARY)
 }
@@ -100,8 +114,8 @@ impl Host {
 
     /// Call this after each step.
     pub fn note_time(&mut self, now: Instant) {
-        if self.sampling.clock.0 != self.log_time() {
-            self.sampling.clock = (self.log_time(), now);
+        if self.sampling.clock.log_time != self.log_time() {
+            self.sampling.clock = ClockReading { log_time: self.log_time(), reached: now };
         }
     }
 
@@ -113,7 +127,7 @@ impl Host {
     /// Asks for a sample of all states, whatever their size. Without `at`, it chooses a time that the other nodes can
     /// still be told. Returns the time.
     pub fn request_sample(&mut self, now: Instant, at: Option<LogTime>) -> LogTime {
-        let (log_time, reached) = self.sampling.clock;
+        let ClockReading { log_time, reached } = self.sampling.clock;
         *self.sampling.requested.insert(at.unwrap_or(log_time + now.since(reached) + REQUEST_ARRIVES_WITHIN))
     }
 
@@ -130,8 +144,11 @@ impl Host {
 
     /// When to call [`Host::begin_sample`] if no entry comes.
     pub fn sample_timeout(&self) -> Option<Instant> {
-        let (log_time, reached) = self.sampling.clock;
-        let due = self.sampling.due().filter(|_| self.queue.is_empty())?;
+        let ClockReading { log_time, reached } = self.sampling.clock;
+        if !self.queue.is_empty() {
+            return None;
+        }
+        let due = self.sampling.due()?;
         Some(reached + due.since(log_time) + ENTRIES_ARRIVE_WITHIN)
     }
 
@@ -151,19 +168,22 @@ impl Host {
         let sampling = &mut self.sampling;
         let is_requested = sampling.requested.take_if(|at| *at <= reached).is_some();
         let is_planned = sampling.planned.take_if(|at| *at <= reached).is_some();
-        // A deadline of the next entry may have passed, or a panic may have left a state half changed.
-        if self.passed > self.replicated.applied || self.halted.is_some() {
+        // Skip a sample that would not match those of the other nodes: a deadline of the next entry has already run, or
+        // a panic may have left a state half changed.
+        if self.deadlines_run_through > self.replicated.applied || self.halted.is_some() {
             return None;
         }
         // The thread that finishes samples may be busy with a snapshot. One request may wait behind a planned sample.
-        if sampling.unfinished > usize::from(is_requested) || !is_requested && now < sampling.rests_until {
+        let is_busy = sampling.unfinished > usize::from(is_requested);
+        let is_too_early = !is_requested && now < sampling.earliest_next;
+        if is_busy || is_too_early {
             if is_planned {
                 sampling.plan(reached);
             }
             return None;
         }
         sampling.unfinished += 1;
-        sampling.rests_until = now + sampling.period.unwrap_or_default() / 2;
+        sampling.earliest_next = now + sampling.period.unwrap_or_default() / 2;
         Some(self.sample(is_requested))
     }
 
@@ -190,7 +210,7 @@ impl Host {
         for name in &sampled.too_large {
             sampling.large.insert(name.clone());
         }
-        // The cost of a large state does not come again.
+        // Adapt the period only to a usual sample. The next periodic samples skip large states, and so cost less.
         if !sampled.is_requested && sampled.too_large.is_empty() {
             let seconds = (cost * PERIOD_PER_COST).as_secs_f64().ceil() as u64;
             sampling.period = Some(Duration::from_secs(seconds.next_power_of_two()).max(PERIOD_MIN));

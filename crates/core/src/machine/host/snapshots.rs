@@ -1,15 +1,25 @@
-//! The snapshots of the host: it writes its own, receives those of the leader, and restores its state from both.
+//! The host's part in snapshots: it writes its own, receives those of the leader, and restores the state machines from
+//! either kind.
+//!
+//! A snapshot of this node takes four calls: [`Host::begin_snapshot`], [`NewSnapshot::write`], [`Written::read_back`]
+//! and [`Host::end_snapshot`]. The two in the middle may run on another thread.
+//!
+//! A state machine on disk keeps its state in its own files, and a snapshot holds only the id of its last command. So a
+//! snapshot counts only when those files durably include that command. Otherwise the log could be compacted, and the
+//! commands in between lost. [`Host::poll_disks`] ends that wait.
+//!
+//! A *baseline* describes the log at the last entry of a snapshot: its position, its hash and the configuration.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Host, guarded};
+use super::{Host, catch_panic};
 use crate::format::LogFormat;
-use crate::machine::builds::FOUNDED;
+use crate::machine::builds::FOUNDERS_JOIN_TIME;
 use crate::machine::outcome::Unblocked;
-use crate::machine::replicated::{Named, Replicated};
+use crate::machine::replicated::{MachineInfo, Replicated};
 use crate::machine::snapshot::{
     self, Contents, EncodedState, NewSnapshot, Source, Written, last_commands_on_disk, unwritable,
 };
@@ -26,7 +36,7 @@ use crate::{Index, MachineId, Run};
 const FOUNDING: Index = Index(1);
 
 /// How far the host is with a snapshot of its own state.
-pub(super) enum Stage {
+pub(super) enum SnapshotStage {
     Idle,
     Writing,
     /// A machine on disk has not synced the commands that the snapshot covers.
@@ -36,30 +46,31 @@ pub(super) enum Stage {
 impl Host {
     /// Lets the log between two snapshots grow to four times the size of the state, up to `bytes_max`.
     pub fn space_snapshots_up_to(&mut self, bytes_max: u64) {
-        self.spacing.bytes_max = bytes_max;
+        self.snapshot_schedule.bytes_max = bytes_max;
     }
 
     /// Whether [`Host::begin_snapshot`] returns a snapshot.
     pub fn is_snapshot_due(&self) -> bool {
-        let is_due = self.is_demanded || self.spacing.is_due() && self.is_build_in_force();
+        let is_due = self.is_snapshot_demanded || self.snapshot_schedule.is_due() && self.is_build_in_force();
         let applied = self.replicated.applied;
-        let last = self.newest.as_ref().map_or(self.baseline.last.index, Run::last);
-        let is_between_entries = last == applied && self.passed <= applied;
-        let is_idle = matches!(self.snapshot_stage, Stage::Idle);
+        let last = self.last_applied_run.as_ref().map_or(self.baseline.last.index, Run::last);
+        // The state must be that at the end of a whole run, before any deadline of the next entry has run.
+        let is_between_entries = last == applied && self.deadlines_run_through <= applied;
+        let is_idle = matches!(self.snapshot_stage, SnapshotStage::Idle);
         is_due && is_between_entries && applied > self.snapshot_at && is_idle && self.halted.is_none()
     }
 
-    /// Whether all nodes know the versions of this build. Until then, an operator may go back to the old build, which
-    /// could not read a state of this one.
+    /// Whether all nodes run at least this build's version of each state machine. Until then, no regular snapshot is
+    /// due: an operator may still roll back to the old build, which could not read a state of this one.
     fn is_build_in_force(&self) -> bool {
-        let versions = |named: &Named| Some((named.version, self.registered.get(&named.name)?.1.version));
+        let versions = |info: &MachineInfo| Some((info.version, self.registered.get(&info.name)?.1.version));
         self.replicated.machines.values().filter_map(versions).all(|(in_force, own)| own <= in_force)
     }
 
     /// Makes a snapshot due, even if the old build could then not read the state any more. `damaged` is a snapshot that
     /// cannot be read.
     pub fn demand_snapshot(&mut self, damaged: Option<Index>) {
-        self.is_demanded = true;
+        self.is_snapshot_demanded = true;
         if damaged == Some(self.snapshot_at) {
             self.snapshot_at = Index(0);
         }
@@ -70,10 +81,10 @@ impl Host {
         if !self.is_snapshot_due() {
             return None;
         }
-        self.spacing.restart();
+        self.snapshot_schedule.restart();
         self.sampling.forget_sizes();
-        self.is_demanded = false;
-        self.snapshot_stage = Stage::Writing;
+        self.is_snapshot_demanded = false;
+        self.snapshot_stage = SnapshotStage::Writing;
         let (sources, is_frozen) = match self.freeze() {
             Ok((sources, is_frozen)) => (Ok(sources), is_frozen),
             Err(error) => (Err(error), false),
@@ -84,16 +95,17 @@ impl Host {
         Some(NewSnapshot { baseline, replicated, sources, store: Arc::clone(&self.snapshots), is_frozen })
     }
 
-    /// Copies the states if every machine offers a copy. Returns whether they are copies.
+    /// Returns the source of each state for a snapshot. If every machine offers a cheap immutable copy, the sources are
+    /// those copies, and the flag is true. Apply can then continue while the snapshot is written.
     fn freeze(&mut self) -> Result<(VecMap<MachineId, Source>, bool), MachineError> {
-        if let Some(run) = self.newest.take() {
+        if let Some(run) = self.last_applied_run.take() {
             self.baseline.advance(&run).map_err(|error| unwritable(io::Error::other(error)))?;
         }
         let sources = self.sources();
         let copy = |(id, source): (&MachineId, &Source)| {
             let copy = match source {
                 Source::Machine(machine) => {
-                    let copy = guarded(|| machine.frozen())?;
+                    let copy = catch_panic(|| machine.frozen())?;
                     copy.map(|copy| Source::Machine(if mutant!(StateNotFrozen) { Arc::clone(machine) } else { copy }))
                 }
                 Source::Snapshot(stored) => Some(Source::Snapshot(stored.clone())),
@@ -110,23 +122,24 @@ impl Host {
     pub fn end_snapshot(&mut self, written: Written) -> Option<Result<Baseline, String>> {
         if written.bytes.is_ok() && !self.disks.have_synced(&written.needs) {
             sometimes(Situation::SnapshotAwaitedSync);
-            self.snapshot_stage = Stage::AwaitingSync(written);
+            self.snapshot_stage = SnapshotStage::AwaitingSync(written);
             return None;
         }
         let Written { baseline, bytes, .. } = written;
-        self.snapshot_stage = Stage::Idle;
+        self.snapshot_stage = SnapshotStage::Idle;
         let index = baseline.last.index;
         match bytes {
             Ok(bytes) => {
                 if index > self.snapshot_at {
+                    // The log is kept back to the previous snapshot, so only the commands up to that one are forgotten.
                     for usage in self.usage.values_mut() {
                         self.usage_changed |= usage.forget_through(self.snapshot_at);
                     }
                     self.snapshot_at = index;
-                    self.spacing.state_bytes = bytes;
+                    self.snapshot_schedule.state_bytes = bytes;
                 }
                 // A snapshot from before the conversion leaves Postcard commands in the log.
-                self.is_demanded =
+                self.is_snapshot_demanded =
                     matches!(self.replicated.format, LogFormat::Converted { at } if self.snapshot_at < at);
                 Some(Ok(baseline))
             }
@@ -139,13 +152,13 @@ impl Host {
     /// `None` whenever a step of a replica concerns the host.
     pub fn poll_disks(&mut self) -> Option<Unblocked> {
         if let Some((index, received)) = self.receiving.as_mut().filter(|(_, received)| received.awaits_disk)
-            && self.disks.have_fetched(&self.unfetched) == Ok(true)
+            && self.disks.have_fetched(&self.commands_to_fetch) == Ok(true)
         {
             received.awaits_disk = false;
             return Some(Unblocked::Received(*index, *received));
         }
-        let written = match std::mem::replace(&mut self.snapshot_stage, Stage::Idle) {
-            Stage::AwaitingSync(written) => written,
+        let written = match std::mem::replace(&mut self.snapshot_stage, SnapshotStage::Idle) {
+            SnapshotStage::AwaitingSync(written) => written,
             stage => {
                 self.snapshot_stage = stage;
                 return None;
@@ -164,9 +177,12 @@ impl Host {
     pub fn receive(&mut self, index: Index, piece: Option<(u64, Bytes)>) -> Result<Received, String> {
         if index <= self.replicated.applied {
             // From here on, this host may write a snapshot of its own at the same index.
-            return Err(format!("the snapshot at {index} is no longer needed"));
+            return Err(format!(
+                "the snapshot at {index} is no longer needed, because this node has applied that entry"
+            ));
         }
-        // If a complete snapshot is offered again, the storage has lost it.
+        // Continue the transfer of the same snapshot. But if a complete snapshot is offered again, the storage has lost
+        // it, so ask the storage what it still has.
         let begun =
             self.receiving.take().filter(|(at, begun)| *at == index && (!begun.is_complete || begun.awaits_disk));
         let mut received = match begun {
@@ -187,8 +203,8 @@ impl Host {
             // The application may learn only here which machines it must attach.
             let contents = snapshot::read(PieceReader::new(Arc::clone(&snapshot)), index);
             self.in_snapshot = contents.ok().map(|contents| contents.replicated.versions());
-            self.unfetched = last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
-            received.awaits_disk = !self.disks.have_fetched(&self.unfetched)?;
+            self.commands_to_fetch = last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
+            received.awaits_disk = !self.disks.have_fetched(&self.commands_to_fetch)?;
         }
         self.receiving = Some((index, received));
         Ok(received)
@@ -205,10 +221,10 @@ impl Host {
 
     /// Where the state of each machine is now. Machines without a command have no state.
     pub(super) fn sources(&self) -> VecMap<MachineId, Source> {
-        let source = |(id, named): (&MachineId, &Named)| {
-            let source = match (self.unclaimed.get(&named.name), self.registered.get(&named.name)) {
+        let source = |(id, info): (&MachineId, &MachineInfo)| {
+            let source = match (self.unregistered_states.get(&info.name), self.registered.get(&info.name)) {
                 (Some(stored), _) => Source::Snapshot(stored.clone()),
-                (None, Some((machine, _))) if named.touched => Source::Machine(Arc::clone(machine)),
+                (None, Some((machine, _))) if info.has_state => Source::Machine(Arc::clone(machine)),
                 _ => return None,
             };
             Some((*id, source))
@@ -228,14 +244,14 @@ impl Host {
         }
         let applied = baseline.last.index;
         self.baseline = baseline;
-        self.newest = None;
-        self.tell_era();
+        self.last_applied_run = None;
+        self.pass_era_to_machines();
         self.sampling.on_all_changed(applied, self.log_time());
         self.in_snapshot = Some(self.replicated.versions());
         self.snapshot_at = applied;
-        self.spacing.restart();
+        self.snapshot_schedule.restart();
         self.waiting = None;
-        self.passed = applied;
+        self.deadlines_run_through = applied;
         self.readable_changed = true;
         self.is_restored = true;
         while self.queue.front().is_some_and(|run| run.last() <= applied) {
@@ -247,34 +263,34 @@ impl Host {
     }
 
     fn restore_states(&mut self, baseline: &Baseline) -> Result<(), MachineError> {
-        self.unclaimed.clear();
+        self.unregistered_states.clear();
         self.usage.clear();
-        self.arrivals.clear();
+        self.join_times.clear();
         let applied = baseline.last.index;
         if applied <= FOUNDING {
             self.replicated = Replicated { applied, ..Replicated::default() };
-            self.arrivals = baseline.configuration.nodes().iter().map(|node| (node.id, FOUNDED)).collect();
+            self.join_times = baseline.configuration.nodes().iter().map(|node| (node.id, FOUNDERS_JOIN_TIME)).collect();
             return Ok(());
         }
         let snapshot = self.snapshots.open(applied).map_err(|error| snapshot::unreadable(io::Error::other(error)))?;
         let Contents { replicated, mut states, bytes } = snapshot::read(PieceReader::new(snapshot), applied)?;
         self.replicated = replicated;
-        self.spacing.state_bytes = bytes;
+        self.snapshot_schedule.state_bytes = bytes;
         self.restored_at = applied;
         self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
-        for (id, named) in self.replicated.machines.iter() {
+        for (id, info) in self.replicated.machines.iter() {
             let state = states.remove(id);
-            match (self.registered.get(&named.name), state) {
+            match (self.registered.get(&info.name), state) {
                 (Some((machine, _)), state) => {
-                    named.last_on_disk.map(|last| self.disks.continue_after(&named.name, last)).transpose()?;
-                    guarded(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
+                    info.last_on_disk.map(|last| self.disks.continue_after(&info.name, last)).transpose()?;
+                    catch_panic(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
                     // This comes second: a reader in between must not get the old state with the new journal.
                     if state.is_some() {
                         machine.continue_after(applied);
                     }
                 }
                 (None, Some(state)) => {
-                    self.unclaimed.insert(named.name.clone(), state);
+                    self.unregistered_states.insert(info.name.clone(), state);
                 }
                 (None, None) => {}
             }

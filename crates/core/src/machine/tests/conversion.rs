@@ -120,7 +120,7 @@ fn json_of_the_first_release_may_have_unknown_fields() {
     struct Add {
         by: u8,
     }
-    assert_eq!(codec::decode_postcard_era(CODEC_JSON, br#"{"by":1,"note":""}"#), Ok(Add { by: 1 }));
+    assert_eq!(codec::decode_release_0_1_0(CODEC_JSON, br#"{"by":1,"note":""}"#), Ok(Add { by: 1 }));
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn json_of_the_first_release_may_have_any_key_that_json_can_write() {
     let orders = std::collections::BTreeMap::from([(Price(150), 7u8)]);
     let written = serde_json::to_vec(&orders).unwrap();
     assert_eq!(serde_json::from_slice(&written).ok().as_ref(), Some(&orders), "as 0.1.0 read it");
-    assert_eq!(codec::decode_postcard_era(CODEC_JSON, &written), Ok(orders));
+    assert_eq!(codec::decode_release_0_1_0(CODEC_JSON, &written), Ok(orders));
 }
 
 #[test]

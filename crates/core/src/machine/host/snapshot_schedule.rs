@@ -1,7 +1,9 @@
-//! Decides when the log has grown enough for a snapshot, and lets the nodes take turns.
+//! Decides when the log has grown enough for a snapshot, and staggers the snapshots of the nodes, so that they do not
+//! all pause at the same time.
 //!
-//! The turns need no messages, because all nodes see the same indices. The indices are divided into slots, which belong
-//! to the nodes in rotation. A node whose interval is over waits for the beginning of its next slot.
+//! The *interval* is the number of bytes by which the log grows between two snapshots. The staggering needs no
+//! messages, because all nodes see the same log indices. The indices are divided into slots, which belong to the nodes
+//! in rotation. A node whose interval is over waits for its *turn*: the beginning of its next slot.
 
 use crate::Index;
 use crate::snapshots::interval;
@@ -9,7 +11,7 @@ use crate::snapshots::interval;
 /// A node waits for its turn for at most this part of the interval.
 const WAIT_DIVISOR: u64 = 4;
 
-pub(super) struct Spacing {
+pub(super) struct SnapshotSchedule {
     /// The bounds of the [`interval`].
     pub(super) bytes_min: u64,
     pub(super) bytes_max: u64,
@@ -18,12 +20,14 @@ pub(super) struct Spacing {
     /// The log since the last snapshot began.
     bytes: u64,
     entries: u64,
-    stage: Stage,
+    stage: ScheduleStage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum ScheduleStage {
+    /// The interval is not over.
     Growing,
+    /// The interval is over, and this node's next slot begins at this index.
     AwaitingTurn(Index),
     Due,
 }
@@ -35,19 +39,26 @@ pub(super) struct Rank {
     pub(super) nodes: u64,
 }
 
-impl Spacing {
+impl SnapshotSchedule {
     pub(super) fn new(bytes: u64) -> Self {
-        Spacing { bytes_min: bytes, bytes_max: bytes, state_bytes: 0, bytes: 0, entries: 0, stage: Stage::Growing }
+        SnapshotSchedule {
+            bytes_min: bytes,
+            bytes_max: bytes,
+            state_bytes: 0,
+            bytes: 0,
+            entries: 0,
+            stage: ScheduleStage::Growing,
+        }
     }
 
     pub(super) fn is_due(&self) -> bool {
-        self.stage == Stage::Due
+        self.stage == ScheduleStage::Due
     }
 
     pub(super) fn restart(&mut self) {
         self.bytes = 0;
         self.entries = 0;
-        self.stage = Stage::Growing;
+        self.stage = ScheduleStage::Growing;
     }
 
     /// Counts applied entries, which end at `last`.
@@ -60,15 +71,16 @@ impl Spacing {
         let interval = interval(self.state_bytes, self.bytes_min, self.bytes_max);
         self.stage = match self.stage {
             // The size of a snapshot is known only when it has ended, so the interval may have grown.
-            _ if self.bytes <= interval => Stage::Growing,
+            _ if self.bytes <= interval => ScheduleStage::Growing,
             // Larger entries must not stretch the wait.
-            _ if self.bytes - interval > interval / WAIT_DIVISOR => Stage::Due,
-            Stage::Growing => Stage::AwaitingTurn(self.next_turn(last, rank())),
-            Stage::AwaitingTurn(turn) if turn <= last => Stage::Due,
+            _ if self.bytes - interval > interval / WAIT_DIVISOR => ScheduleStage::Due,
+            ScheduleStage::Growing => ScheduleStage::AwaitingTurn(self.next_turn(last, rank())),
+            ScheduleStage::AwaitingTurn(turn) if turn <= last => ScheduleStage::Due,
             stage => stage,
         };
     }
 
+    /// The first index from `last` on at which a slot of this node begins.
     fn next_turn(&self, last: Index, Rank { position, nodes }: Rank) -> Index {
         // Rounding to a power of two gives the nodes the same slots, although their counts differ a little.
         let slot = 1 << (self.entries / WAIT_DIVISOR / nodes).max(1).ilog2();
@@ -85,10 +97,11 @@ mod tests {
 
     /// Applies entries from `first` on, and returns the one after which a snapshot is due.
     fn due_at(state_mib: u64, position: u64, first: u64, bytes: impl Fn(u64) -> u64) -> u64 {
-        let mut spacing = Spacing { bytes_max: 128 * MIB, state_bytes: state_mib * MIB, ..Spacing::new(64 * MIB) };
+        let mut snapshot_schedule =
+            SnapshotSchedule { bytes_max: 128 * MIB, state_bytes: state_mib * MIB, ..SnapshotSchedule::new(64 * MIB) };
         let is_due = |index: &u64| {
-            spacing.add(Index(*index), 1, bytes(*index), || Rank { position, nodes: 3 });
-            spacing.is_due()
+            snapshot_schedule.add(Index(*index), 1, bytes(*index), || Rank { position, nodes: 3 });
+            snapshot_schedule.is_due()
         };
         (first..u64::MAX).find(is_due).unwrap()
     }

@@ -1,8 +1,9 @@
-//! Watches a type while it is decoded, and gives it the human-readable mode.
+//! A wrapper around a serde `Deserializer`. It records what a type does while it is decoded, and it can switch on
+//! serde's human-readable mode.
 //!
-//! The wrapper passes every call on and tracks no path, so the compiler removes nearly all of it. Its [`Findings`] say
-//! which of the slow checks a value needs. The mode is a value and not a type, so that a user's build compiles each
-//! `Deserialize` only once for both kinds of MessagePack.
+//! The wrapper passes every call on and tracks no path, so the compiler removes nearly all of it. Its [`DecodeFindings`] say
+//! which of the slow checks in `codec.rs` a value needs: the search for an unknown field, or a round trip. The mode is
+//! a value and not a type, so that a user's build compiles each `Deserialize` only once for both kinds of MessagePack.
 
 use std::cell::Cell;
 use std::fmt;
@@ -10,8 +11,8 @@ use std::fmt;
 use serde::de::value::SeqDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor};
 
-/// A flag, unlike an error, cannot be swallowed by the `Deserialize` of a user.
-pub(super) struct Findings {
+/// The observations during one decoding. They are flags, because the `Deserialize` of a user could swallow an error.
+pub(super) struct DecodeFindings {
     is_human_readable: bool,
     /// The type has skipped a value, as serde does with an unknown field.
     pub(super) has_skipped: Cell<bool>,
@@ -22,11 +23,11 @@ pub(super) struct Findings {
     pub(super) has_untyped_values: Cell<bool>,
 }
 
-impl Findings {
+impl DecodeFindings {
     #[inline]
     pub(super) fn new(is_human_readable: bool) -> Self {
         let (has_skipped, has_untyped_bytes, has_untyped_values) = Default::default();
-        Findings { is_human_readable, has_skipped, has_untyped_bytes, has_untyped_values }
+        DecodeFindings { is_human_readable, has_skipped, has_untyped_bytes, has_untyped_values }
     }
 
     #[inline]
@@ -36,11 +37,12 @@ impl Findings {
 }
 
 /// Any part of serde's decoding. It wraps the parts that it hands out, so that it sees nested values, too.
-struct Watched<'a, X>(X, &'a Findings);
+struct Watched<'a, X>(X, &'a DecodeFindings);
 
 /// `IS_UNTYPED`: the visitor has not said which type it expects.
-struct WatchedVisitor<'a, X, const IS_UNTYPED: bool>(X, &'a Findings);
+struct WatchedVisitor<'a, X, const IS_UNTYPED: bool>(X, &'a DecodeFindings);
 
+/// Forwards `deserialize_*` methods, and wraps their visitor.
 macro_rules! pass_requests {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
         #[inline]
@@ -50,6 +52,7 @@ macro_rules! pass_requests {
     )*};
 }
 
+/// Forwards `visit_*` methods unchanged.
 macro_rules! pass_values {
     ($($method:ident($($value:ident: $type:ty)?))*) => {$(
         #[inline]
@@ -59,6 +62,7 @@ macro_rules! pass_values {
     )*};
 }
 
+/// Forwards the `visit_*` methods for byte strings, and records those that the visitor had not asked for.
 macro_rules! pass_bytes {
     ($($method:ident($type:ty))*) => {$(
         #[inline]
