@@ -46,8 +46,8 @@ pub struct Coordination {
     /// The number of waiters in all queues.
     #[serde(rename = "places")]
     waiters: usize,
-    /// Locks that have both free permits and waiters. One entry grants only [`CLEANUP_BATCH`] permits, and `on_deadline`
-    /// grants the rest.
+    /// Locks that have both free permits and waiters. One entry grants only [`CLEANUP_BATCH`] permits, and
+    /// `on_deadline` grants the rest.
     unsettled: RedBlackTreeSetSync<String>,
     keys: Keys,
     rates: Rates,

@@ -1,9 +1,10 @@
 //! A wrapper around a serde `Deserializer`. It records what a type does while it is decoded, and it can switch on
 //! serde's human-readable mode.
 //!
-//! The wrapper passes every call on and tracks no path, so the compiler removes nearly all of it. Its [`DecodeFindings`] say
-//! which of the slow checks in `codec.rs` a value needs: the search for an unknown field, or a round trip. The mode is
-//! a value and not a type, so that a user's build compiles each `Deserialize` only once for both kinds of MessagePack.
+//! The wrapper passes every call on and tracks no path, so the compiler removes nearly all of it. Its
+//! [`DecodeFindings`] say which of the slow checks in `codec.rs` a value needs: the search for an unknown field, or a
+//! round trip. The mode is a value and not a type, so that a user's build compiles each `Deserialize` only once for
+//! both kinds of MessagePack.
 
 use std::cell::Cell;
 use std::fmt;

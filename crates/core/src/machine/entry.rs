@@ -89,7 +89,7 @@ impl MachineEntry {
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
         let record = MachineRecord::decode(bytes).map_err(|_| EntryError("not a machine entry"))?;
         if record.name.is_empty() {
-            return Err(EntryError("its state machine has no name"));
+            return Err(EntryError("it announces a state machine without a name"));
         }
         let node = record.node.try_into().map_err(|_| EntryError("its node id does not have 16 bytes"))?;
         let node = NodeId::from_bytes(node);

@@ -210,7 +210,8 @@ impl Host {
         for run in runs {
             if run.first() > self.queued_through.next() {
                 let reason = format!(
-                    "the committed entries between {} and {} never reached the state machines: restart the node, and report this as a bug",
+                    "the committed entries between {} and {} never reached the state machines: restart the node, and \
+                     report this as a bug",
                     self.queued_through,
                     run.first()
                 );

@@ -1,4 +1,5 @@
-//! Decides when a node announces itself on the multicast group, and when it resolves a static list again.
+//! The timers of peer discovery: when a node announces itself on the multicast group, and when it resolves the host
+//! names of a static member list again.
 
 use std::time::Duration;
 
@@ -37,7 +38,9 @@ impl Discovery {
     }
 
     pub(crate) fn maybe_announce(&mut self, now: Instant, identity: &Identity, rng: &mut Random) -> Option<Output> {
-        self.next_announce.filter(|at| *at <= now)?;
+        if self.next_announce? > now {
+            return None;
+        }
         let pause = if now.since(Instant::ZERO) < NEW_FOR { ANNOUNCE_FIRST } else { ANNOUNCE_LATER };
         self.next_announce = Some(now + rng.duration(pause / 2, pause));
         let announcement = Announcement { node: identity.node, port: self.port };
@@ -46,7 +49,9 @@ impl Discovery {
     }
 
     pub(crate) fn maybe_resolve(&mut self, now: Instant) -> Option<Output> {
-        self.next_resolve.filter(|at| *at <= now)?;
+        if self.next_resolve? > now {
+            return None;
+        }
         self.next_resolve = Some(now + RESOLVE_EVERY);
         Some(Output::Discover)
     }

@@ -1,4 +1,5 @@
-//! A member *flaps* if it is suspected again and again. It is then reported once a minute, with a count.
+//! Flap damping. A member *flaps* if it is suspected again and again. The application then gets one event a minute,
+//! with a count, instead of one for each suspicion.
 //!
 //! Only suspicions and their ends are held back. Applications act on deaths and restarts, so those always pass.
 
@@ -26,7 +27,7 @@ struct Flap {
 }
 
 impl Flaps {
-    /// Returns the event that the application gets for this one.
+    /// Returns the event that the application gets instead of `event`, or `None` if it is suppressed.
     pub(super) fn damp(&mut self, now: Instant, event: Event) -> Option<Event> {
         let Some(member) = event.member() else { return Some(event) };
         if matches!(event, Event::Suspected(_)) && self.0.len() < MEMBERS_MAX {

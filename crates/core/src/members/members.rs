@@ -1,4 +1,8 @@
-//! SWIM or the roster, behind one interface.
+//! The node's view of its members, behind one interface for both sources: SWIM gossip, or the *roster* of a static
+//! address list, which relies on connections instead.
+//!
+//! [`Members`] also encodes and decodes SWIM's datagrams, and filters the events for the application. A *link* is a
+//! connection to a peer, and a *greeting* is its first message, in which the peer describes itself.
 
 use std::net::SocketAddr;
 
@@ -7,7 +11,7 @@ use bytes::Bytes;
 use super::flaps::Flaps;
 use super::missing::{Missing, Step};
 use super::removed::Removed;
-use super::roster::{Roster, greeted};
+use super::roster::{Roster, member_from_greeting};
 use crate::io::{Event, Member, MemberState, Meta, Output};
 use crate::options::{Membership, NodeOptions};
 use crate::outbox::Outbox;
@@ -29,7 +33,7 @@ pub(crate) struct Members {
     missing: Missing,
     /// This node has said goodbye, and no member has acknowledged that yet.
     awaits_goodbye: bool,
-    /// The metadata has changed since this node has greeted on its links.
+    /// The metadata has changed since this node sent its greetings, so a peer without gossip does not know it.
     is_greeting_outdated: bool,
 }
 
@@ -52,7 +56,7 @@ impl Members {
         }
     }
 
-    /// This node has a new id, so SWIM begins anew. `cluster` is the one that its gossip names.
+    /// This node has a new id, so SWIM starts again with an empty table. `cluster` is the one that its gossip names.
     pub(crate) fn rename(
         &mut self,
         options: &NodeOptions,
@@ -101,9 +105,9 @@ impl Members {
         self.swim()?.member(id)
     }
 
-    /// A peer as its greeting describes it, if SWIM misses it although it has a link.
+    /// A peer as its greeting describes it, if it has a link although SWIM does not know it or counts it as dead.
     pub(crate) fn only_linked(&self, peer: NodeId, links: &Links) -> Option<Member> {
-        if self.swim()?.misses(peer) { Some(greeted(links.proven(peer)?, Instant::ZERO)) } else { None }
+        if self.swim()?.misses(peer) { Some(member_from_greeting(links.proven(peer)?, Instant::ZERO)) } else { None }
     }
 
     /// The members of a static list that this node has met.
@@ -205,20 +209,21 @@ impl Members {
         Output::Datagram { to, bytes: encode_datagram(codec, &envelope, message, bytes_min) }
     }
 
-    /// `is_foreign`: the peer belongs to another cluster.
+    /// A peer has sent its greeting. `is_foreign` says that it belongs to another cluster.
     pub(crate) fn on_greeting(&mut self, now: Instant, hello: &Hello, is_foreign: bool, links: &Links) {
         match self.roster() {
             Some(roster) if is_foreign => roster.forget(hello.from),
-            Some(roster) => roster.heard(now, hello, || links.linked()),
+            Some(roster) => roster.on_greeting(now, hello, || links.linked()),
             None => {}
         }
     }
 
     pub(crate) fn on_peer_message(&mut self, now: Instant, peer: NodeId) {
-        self.roster().into_iter().for_each(|roster| roster.seen(now, peer));
+        self.roster().into_iter().for_each(|roster| roster.on_message(now, peer));
     }
 
-    /// Looks for a node of this cluster that has sent a message on its link, if SWIM misses it.
+    /// `peer` has sent a message on its link. If SWIM does not know it or counts it as dead, this pings it from time to
+    /// time, and warns if the pings get no answer.
     pub(crate) fn maybe_look_for(&mut self, now: Instant, peer: NodeId, links: &mut Links, outbox: &mut Outbox) {
         let Protocol::Swim(swim) = &mut self.protocol else { return };
         if !swim.misses(peer) {
@@ -243,9 +248,10 @@ impl Members {
     }
 
     pub(crate) fn on_link_lost(&mut self, now: Instant, peer: NodeId) {
-        self.roster().into_iter().for_each(|roster| roster.lost(now, peer));
+        self.roster().into_iter().for_each(|roster| roster.on_link_lost(now, peer));
     }
 
+    /// Publishes new metadata of this node.
     pub(crate) fn advertise(&mut self, now: Instant, meta: &Meta, links: &mut Links) {
         match &mut self.protocol {
             Protocol::Swim(swim) => {
@@ -292,10 +298,10 @@ impl Members {
         identity: &Identity,
         now: Instant,
     ) -> Vec<Event> {
-        if !self.removed.must_look(raft) {
+        if !self.removed.needs_check(raft) {
             return Vec::new();
         }
-        self.removed.look(raft, identity.node, self.list(options, identity, now))
+        self.removed.find_newly_removed(raft, identity.node, self.list(options, identity, now))
     }
 
     /// The warning about a peer that accepts no connection, if it answers probes.

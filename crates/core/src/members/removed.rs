@@ -1,5 +1,8 @@
-//! A removed node is no longer a member. A node that runs says so itself. For a node that was stopped or dead, gossip
-//! only knows that it is missing. So each node shows it as left, by its own log.
+//! Shows nodes that were removed from the Raft configuration as having left.
+//!
+//! A running node announces by gossip that it leaves. A node that is stopped or dead cannot, so gossip would show it as
+//! dead or restarting until it is forgotten. Therefore each node compares such members with the configuration in its
+//! own log, and reports the removed ones as `Left`.
 
 use crate::io::{Event, Member, MemberState};
 use crate::raft::Raft;
@@ -8,21 +11,23 @@ use crate::{Generation, LogId, NodeId};
 
 #[derive(Debug, Default)]
 pub(super) struct Removed {
-    /// The last process start of each.
+    /// The removed nodes, each with its last generation (start counter). A node that starts again is no longer hidden.
     members: VecMap<NodeId, Generation>,
-    /// The configuration of the last look. `None` if a member has changed since.
-    seen: Option<LogId>,
+    /// The configuration entry at the last check. It is `None` if a member has changed since.
+    checked_at: Option<LogId>,
 }
 
 impl Removed {
+    /// The member as the application must see it.
     pub(super) fn show(&self, member: Member) -> Member {
         if self.contains(&member) { Member { state: MemberState::Left, restarting: false, ..member } } else { member }
     }
 
-    /// Returns the event that the application gets for this one.
+    /// Returns the event that the application gets instead of `event`. Events about a removed node are hidden. If the
+    /// node runs again, it is reported as joined.
     pub(super) fn filter(&mut self, event: Event) -> Option<Event> {
         let Some(member) = event.member() else { return Some(event) };
-        self.seen = None;
+        self.checked_at = None;
         if self.contains(member) {
             return None;
         }
@@ -34,14 +39,15 @@ impl Removed {
         !runs && self.members.get(&member.id) == Some(&member.generation)
     }
 
-    /// Whether the configuration or a member has changed since the last look.
-    pub(super) fn must_look(&self, raft: &Raft) -> bool {
-        self.seen != Some(raft.configured_at()) && raft.committed_configuration().is_some()
+    /// Whether the configuration or a member has changed since the last check.
+    pub(super) fn needs_check(&self, raft: &Raft) -> bool {
+        self.checked_at != Some(raft.configured_at()) && raft.committed_configuration().is_some()
     }
 
-    /// Returns an event for each of `members` that is missing, and that the committed configuration no longer has.
-    pub(super) fn look(&mut self, raft: &Raft, own: NodeId, mut members: Vec<Member>) -> Vec<Event> {
-        self.seen = Some(raft.configured_at());
+    /// Returns a `Left` event for each of `members` that is dead or restarting, and that the committed configuration no
+    /// longer has.
+    pub(super) fn find_newly_removed(&mut self, raft: &Raft, own: NodeId, mut members: Vec<Member>) -> Vec<Event> {
+        self.checked_at = Some(raft.configured_at());
         self.members.retain(|id, _| members.iter().any(|member| member.id == *id));
         members.retain(|member| {
             let is_missing =

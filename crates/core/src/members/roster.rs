@@ -1,4 +1,7 @@
-//! Membership by a static list of addresses, without SWIM. A member counts as alive while it has a link.
+//! The *roster*: membership by a static list of addresses, without SWIM.
+//!
+//! A member counts as alive while it has a *link* (a connection) to this node. It introduces itself in the *greeting*,
+//! the first message on a link. Without a link it is suspect, and after 5 s dead.
 
 use std::time::Duration;
 
@@ -10,20 +13,21 @@ use crate::{Instant, NodeId};
 /// A suspected member without a link is declared dead after this time.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
 /// How often the links of living members are checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     members: VecMap<NodeId, Member>,
-    /// There are always fewer links, so a member without a link can make room.
+    /// The most members. It exceeds the limit on links, so at this size some member has no link and can be evicted.
     members_max: usize,
     events: Vec<Event>,
-    next_look: Option<Instant>,
+    next_check: Option<Instant>,
     /// All members are dead.
     is_isolated: bool,
 }
 
-pub(super) fn greeted(hello: &Hello, now: Instant) -> Member {
+/// The member that a greeting describes.
+pub(super) fn member_from_greeting(hello: &Hello, now: Instant) -> Member {
     Member {
         id: hello.from,
         name: hello.name.clone(),
@@ -38,24 +42,25 @@ pub(super) fn greeted(hello: &Hello, now: Instant) -> Member {
 }
 
 impl Roster {
-    /// Up to `strangers_max` nodes have a link in each direction. The rest of the room is for the configuration.
+    /// Up to `strangers_max` nodes outside the Raft configuration may have a link in each direction. The rest of the
+    /// room is for the nodes of the configuration.
     pub(super) fn new(strangers_max: usize) -> Self {
         Roster { members_max: 2 * strangers_max + 256, ..Roster::default() }
     }
 
     /// Handles a greeting. `linked` returns the nodes that have a link to this node or from it.
-    pub(super) fn heard(&mut self, now: Instant, hello: &Hello, linked: impl FnOnce() -> VecSet<NodeId>) {
+    pub(super) fn on_greeting(&mut self, now: Instant, hello: &Hello, linked: impl FnOnce() -> VecSet<NodeId>) {
         if !self.members.contains_key(&hello.from)
             && self.members.len() >= self.members_max
             && !self.make_room(&linked())
         {
             return;
         }
-        let member = greeted(hello, now);
+        let member = member_from_greeting(hello, now);
         if std::mem::take(&mut self.is_isolated) {
             self.events.push(Event::Reconnected);
         }
-        self.next_look.get_or_insert(now + LOOK_EVERY);
+        self.next_check.get_or_insert(now + CHECK_INTERVAL);
         match self.members.get_mut(&hello.from) {
             None => {
                 self.events.push(Event::Joined(member.clone()));
@@ -91,19 +96,19 @@ impl Roster {
         gone.is_some()
     }
 
-    /// The node belongs to another cluster.
+    /// Removes a node that belongs to another cluster.
     pub(super) fn forget(&mut self, id: NodeId) {
         let member = self.members.remove(&id).filter(|member| member.state != MemberState::Dead);
         self.events.extend(member.map(|member| Event::Left(Member { state: MemberState::Left, ..member })));
     }
 
-    pub(super) fn seen(&mut self, now: Instant, id: NodeId) {
+    pub(super) fn on_message(&mut self, now: Instant, id: NodeId) {
         if let Some(member) = self.members.get_mut(&id) {
             member.last_seen = now;
         }
     }
 
-    pub(super) fn lost(&mut self, now: Instant, id: NodeId) {
+    pub(super) fn on_link_lost(&mut self, now: Instant, id: NodeId) {
         if let Some(member) = self.members.get_mut(&id).filter(|member| member.state == MemberState::Alive) {
             member.state = MemberState::Suspect;
             member.last_seen = now;
@@ -113,11 +118,11 @@ impl Roster {
 
     /// Checks the links itself, because no event reports a member that disappears before this node has dialled back.
     pub(super) fn handle_timeout(&mut self, now: Instant, is_linked: impl Fn(NodeId) -> bool) {
-        if self.next_look.is_some_and(|at| at <= now) {
-            self.next_look = Some(now + LOOK_EVERY);
+        if self.next_check.is_some_and(|at| at <= now) {
+            self.next_check = Some(now + CHECK_INTERVAL);
             let alive = self.members.values().filter(|member| member.state == MemberState::Alive);
             let gone: Vec<NodeId> = alive.map(|member| member.id).filter(|id| !is_linked(*id)).collect();
-            gone.into_iter().for_each(|id| self.lost(now, id));
+            gone.into_iter().for_each(|id| self.on_link_lost(now, id));
         }
         for member in self.members.values_mut() {
             if member.state == MemberState::Suspect && now.since(member.last_seen) >= DEAD_AFTER {
@@ -133,7 +138,7 @@ impl Roster {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let suspects = self.members.values().filter(|member| member.state == MemberState::Suspect);
-        suspects.map(|member| member.last_seen + DEAD_AFTER).chain(self.next_look).min()
+        suspects.map(|member| member.last_seen + DEAD_AFTER).chain(self.next_check).min()
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
@@ -156,9 +161,9 @@ mod tests {
         Instant::from_micros(millis * 1_000)
     }
 
-    fn heard(now: Instant) -> Roster {
+    fn on_greeting(now: Instant) -> Roster {
         let mut roster = Roster::new(1);
-        roster.heard(
+        roster.on_greeting(
             now,
             &Hello {
                 cluster_id: "roster".to_owned(),
@@ -186,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_member_that_was_heard_and_has_no_link_is_dead_in_time() {
-        let mut roster = heard(at(0));
+        let mut roster = on_greeting(at(0));
         assert_eq!(roster.poll_timeout(), Some(at(1_000)));
         roster.handle_timeout(at(1_000), |_| false);
         assert_eq!(state(&roster), MemberState::Suspect);
@@ -197,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_quiet_member_with_a_link_stays_alive() {
-        let mut roster = heard(at(0));
+        let mut roster = on_greeting(at(0));
         for second in 1..60 {
             roster.handle_timeout(at(second * 1_000), |_| true);
             assert!(roster.poll_timeout().unwrap() > at(second * 1_000));

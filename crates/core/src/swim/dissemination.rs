@@ -1,4 +1,5 @@
-//! Dissemination, or gossip: which updates the next datagram carries. An update is an opinion about a member.
+//! Dissemination, or gossip: which updates the next datagram carries. An update says that a member is alive, suspect,
+//! dead or has left. An *accusation* is an update that does not say alive.
 //!
 //! Every datagram carries updates. While some are waiting, a node also sends them to a few random members: at once, and
 //! then five times per probe interval.
@@ -20,7 +21,7 @@ use crate::{Instant, NodeId};
 
 /// Updates that are to be sent a few more times.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct GossipQueue {
     slots: VecMap<NodeId, Slot>,
     /// Sorted by the number of transmissions, then by age. Invariant: one entry per slot.
     order: BTreeSet<(u32, u64, NodeId)>,
@@ -29,14 +30,18 @@ pub(super) struct Queue {
     gossip_at: Instant,
 }
 
+/// The queued update about one member.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
+    /// How often the update was sent.
     sent: u32,
+    /// The value of `GossipQueue::pushed` when the update was queued. A lower one is older.
     stamp: u64,
+    /// The member's record (its name, address and metadata) is sent too.
     with_record: bool,
 }
 
-impl Queue {
+impl GossipQueue {
     /// Queues the current opinion about `id` as a new update.
     pub(super) fn push(&mut self, id: NodeId, with_record: bool) {
         let before = self.remove(id);
@@ -83,17 +88,19 @@ impl Queue {
 
     pub(super) fn check(&self) -> Result<(), String> {
         let order: BTreeSet<_> = self.slots.iter().map(|(id, slot)| (slot.sent, slot.stamp, *id)).collect();
-        if order == self.order { Ok(()) } else { Err("the order of the updates is not that of their slots".into()) }
+        if order == self.order { Ok(()) } else { Err("the gossip queue's order and its slots disagree".into()) }
     }
 }
 
-/// The part of a datagram that comes before the queued updates.
+/// Chooses the updates that a datagram carries before the queued ones: items 1 to 3 of the order above.
 #[derive(Default)]
-pub(super) struct Lanes {
+pub(super) struct PriorityUpdates {
+    /// The receiver, if its id is known.
     pub(super) to: Option<NodeId>,
-    /// The receiver may not know this node.
+    /// Include this node's update about itself, because the receiver may not know this node.
     pub(super) introduce: bool,
-    /// The receiver's own generation is outdated.
+    /// Include this node's opinion about the receiver, because the receiver uses an outdated generation (start
+    /// counter).
     pub(super) correct: bool,
     /// Another node's accusation against the receiver, or updates that refute the receiver's own accusations.
     pub(super) urgent: Vec<Update>,
@@ -113,16 +120,16 @@ impl Swim {
         self.queue.gossip_at = self.now + self.options.gossip_interval();
         for id in self.probe.order.sample(GOSSIP_MEMBERS, &mut self.rng) {
             let Some(to) = self.direct_address(id) else { continue };
-            let lanes = Lanes { to: Some(id), ..Lanes::default() };
-            let (message, _) = self.compose(Body::Gossip, lanes, self.options.datagram_bytes_max);
+            let priority = PriorityUpdates { to: Some(id), ..PriorityUpdates::default() };
+            let (message, _) = self.compose(Body::Gossip, priority, self.options.datagram_bytes_max);
             if !message.updates.is_empty() {
                 self.outputs.push_back(Output::Send { to, message, bytes_min: 0 });
             }
         }
     }
 
-    /// Builds a message to `lanes.to` and fills it with updates up to `bytes_max`. Also returns the bytes left.
-    pub(super) fn compose(&mut self, body: Body, lanes: Lanes, bytes_max: usize) -> (Message, usize) {
+    /// Builds a message to `priority.to` and fills it with updates up to `bytes_max`. Also returns the bytes left.
+    pub(super) fn compose(&mut self, body: Body, priority: PriorityUpdates, bytes_max: usize) -> (Message, usize) {
         let mut message = Message { body, updates: Vec::new() };
         let bytes_max = if mutant!(DatagramUnbounded) { 60_000 } else { bytes_max };
         let mut left = bytes_max.saturating_sub((self.sizer.head)(&message.body));
@@ -130,17 +137,17 @@ impl Swim {
         let limit = self.options.retransmits_max(self.present());
 
         // The limit on the number of updates does not apply to the few that come first.
-        if lanes.introduce || self.queue.contains(self.own.id) {
+        if priority.introduce || self.queue.contains(self.own.id) {
             self.queue.sent(self.own.id, limit);
             self.add(&mut message, &mut left, self.own.update(self.now));
         }
-        if let Some((id, entry)) = lanes.to.and_then(|id| Some((id, self.table.get(id)?)))
-            && (lanes.correct || entry.known.key.rank != MemberState::Alive)
+        if let Some((id, entry)) = priority.to.and_then(|id| Some((id, self.table.get(id)?)))
+            && (priority.correct || entry.known.key.rank != MemberState::Alive)
         {
             let update = entry.update(id, false, self.now);
             self.add(&mut message, &mut left, Update { record: None, ..update });
         }
-        for update in lanes.urgent {
+        for update in priority.urgent {
             self.add(&mut message, &mut left, update);
         }
 
@@ -151,7 +158,7 @@ impl Swim {
                 break;
             }
             // The receiver knows itself best. Its update counts as sent, or gossip between two members would never end.
-            if Some(id) == lanes.to {
+            if Some(id) == priority.to {
                 sent.push(id);
                 continue;
             }
@@ -176,6 +183,7 @@ impl Swim {
         (message, left)
     }
 
+    /// Appends `update` if it fits into the `left` bytes. Returns whether it did.
     pub(super) fn add(&self, message: &mut Message, left: &mut usize, update: Update) -> bool {
         let bytes = (self.sizer.update)(&update);
         let fits = bytes <= *left;
@@ -198,8 +206,8 @@ mod tests {
 
     #[test]
     fn the_least_sent_goes_first_and_each_only_so_often() {
-        let mut queue = Queue::default();
-        let waiting = |queue: &Queue| queue.waiting().map(|(id, _)| id.0).collect::<Vec<_>>();
+        let mut queue = GossipQueue::default();
+        let waiting = |queue: &GossipQueue| queue.waiting().map(|(id, _)| id.0).collect::<Vec<_>>();
         for id in [3, 1, 2] {
             queue.push(NodeId(id), false);
         }
@@ -216,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_record_on_its_way_survives_a_newer_opinion() {
-        let mut queue = Queue::default();
+        let mut queue = GossipQueue::default();
         queue.push(NodeId(1), true);
         queue.push(NodeId(1), false);
         assert_eq!(queue.waiting().collect::<Vec<_>>(), [(NodeId(1), true)]);

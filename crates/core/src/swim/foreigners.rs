@@ -1,8 +1,9 @@
 //! Keeps clusters apart that share their cluster id and key, but were founded separately (rule 47).
 //!
-//! The record of a member names its cluster. A member of another cluster is a *foreigner*: this node forgets it,
-//! ignores all news about it, and answers its questions only with [`Body::Apart`]. A node without a cluster has no
-//! foreigners and is none. So it may know two clusters, but cannot introduce them to each other.
+//! The *record* of a member, the data that it publishes about itself, names its cluster. A member of another cluster is
+//! a *foreigner*: this node forgets it, ignores all news about it, and answers its questions only with [`Body::Apart`].
+//! A node that has not joined a cluster yet has no foreigners, and is a foreigner to no node. So it may know two
+//! clusters, but cannot introduce them to each other.
 
 use std::net::SocketAddr;
 
@@ -21,11 +22,13 @@ pub(super) struct Foreigners(VecMap<NodeId, Foreigner>);
 #[derive(Clone, Copy, Debug)]
 struct Foreigner {
     cluster: ClusterUuid,
-    /// Only a later record can make the node a member again.
+    /// The generation and the version of the record that named `cluster`. Only a later record can make the node a
+    /// member again.
     order: (Generation, u64),
 }
 
 impl Swim {
+    /// This node has joined or left a cluster. Gossips that, and checks all known members against the new cluster.
     pub(super) fn on_set_cluster(&mut self, cluster: Option<ClusterUuid>) {
         let before = std::mem::replace(&mut self.own.record.cluster, cluster);
         if before == cluster {
@@ -42,30 +45,35 @@ impl Swim {
             Some((id, Foreigner { cluster: record.cluster?, order: record.order() }))
         });
         for (id, foreigner) in stated.collect::<Vec<_>>() {
-            self.judge(id, foreigner);
+            self.on_cluster_stated(id, foreigner);
         }
     }
 
-    /// Whether the update is about a foreigner.
-    pub(super) fn keeps_out(&mut self, update: &Update) -> bool {
+    /// Learns which cluster the update names. Returns true if the update is about a foreigner, and so must be ignored.
+    pub(super) fn screen_for_foreigner(&mut self, update: &Update) -> bool {
         if let Some(record) = &update.record {
             if self.foreigners.0.get(&update.id).is_some_and(|known| known.order < record.order()) {
                 self.foreigners.0.remove(&update.id);
             }
             if let Some(cluster) = record.cluster {
-                self.judge(update.id, Foreigner { cluster, order: record.order() });
+                self.on_cluster_stated(update.id, Foreigner { cluster, order: record.order() });
             }
         }
         self.foreigners.0.contains_key(&update.id)
     }
 
     /// Handles a message if it comes from a foreigner, or says that this node is one. Returns false for all others.
-    pub(super) fn turns_away(&mut self, from: SocketAddr, sender: (NodeId, Generation), message: &Message) -> bool {
+    pub(super) fn handle_foreign_message(
+        &mut self,
+        from: SocketAddr,
+        sender: (NodeId, Generation),
+        message: &Message,
+    ) -> bool {
         let (sender, generation) = sender;
         if let Body::Apart { cluster, version } = message.body {
-            self.judge(sender, Foreigner { cluster, order: (generation, version) });
-        } else if let Some(own_word) = message.updates.iter().find(|update| update.id == sender) {
-            self.keeps_out(own_word);
+            self.on_cluster_stated(sender, Foreigner { cluster, order: (generation, version) });
+        } else if let Some(self_description) = message.updates.iter().find(|update| update.id == sender) {
+            self.screen_for_foreigner(self_description);
         }
         let foreigner = self.foreigners.0.get(&sender).copied();
         let (Some(Foreigner { cluster, .. }), Some(own)) = (foreigner, self.own.record.cluster) else {
@@ -79,16 +87,22 @@ impl Swim {
         self.outputs.push_back(Output::Foreigner { address: from, cluster });
         let body = Body::Apart { cluster: own, version: self.own.record.version };
         let bytes = (self.sizer.head)(&body);
-        if matches!(message.body, Body::Ping { .. } | Body::SyncRequest { .. }) && bytes <= self.answered.room(from) {
-            self.answered.spend(from, bytes);
+        // Tell the foreigner, so that it forgets this node, too. An `Apart` gets no answer, or the exchange would never
+        // end.
+        if matches!(message.body, Body::Ping { .. } | Body::SyncRequest { .. })
+            && bytes <= self.amplification.room(from)
+        {
+            self.amplification.spend(from, bytes);
             let message = Message { body, updates: Vec::new() };
             self.outputs.push_back(Output::Send { to: from, message, bytes_min: 0 });
         }
         true
     }
 
-    /// Forgets a node that states another cluster, unless this node has a later record of it.
-    fn judge(&mut self, id: NodeId, stated: Foreigner) {
+    /// Handles the statement that node `id` belongs to `stated.cluster`. If that cluster was founded separately, the
+    /// node becomes a foreigner, unless this node has a later record of it. Also reports a cluster that has replaced
+    /// this one by a recovery.
+    fn on_cluster_stated(&mut self, id: NodeId, stated: Foreigner) {
         let Some(own) = self.own.record.cluster.filter(|own| *own != stated.cluster) else { return };
         if stated.cluster.succeeds(own) {
             self.outputs.push_back(Output::Successor(id));

@@ -1,8 +1,9 @@
-//! A node announces that it leaves or restarts. It stops when a few members have confirmed, or after a timeout.
+//! Graceful shutdown. A node tells the members that it leaves or restarts, so that they do not mistake its silence for
+//! a failure. It pings a few of them with that news, and may stop when some have acknowledged, or after a timeout.
 
 use std::time::Duration;
 
-use super::dissemination::Lanes;
+use super::dissemination::PriorityUpdates;
 use super::{Body, MemberState, Output, RESTARTING_MAX, Seq, Swim};
 use crate::mutants::mutant;
 use crate::sorted::{VecMap, VecSet};
@@ -10,6 +11,7 @@ use crate::{Instant, NodeId};
 
 #[derive(Debug)]
 pub(super) struct Goodbye {
+    /// The members that are told directly.
     told: Vec<NodeId>,
     pings: VecMap<Seq, NodeId>,
     acknowledged: VecSet<NodeId>,
@@ -74,8 +76,8 @@ impl Swim {
             if let Some(goodbye) = &mut self.goodbye {
                 goodbye.pings.insert(seq, id);
             }
-            let lanes = Lanes { to: Some(id), introduce: true, ..Lanes::default() };
-            self.send(to, Body::Ping { seq, target: Some((id, generation)) }, lanes);
+            let priority = PriorityUpdates { to: Some(id), introduce: true, ..PriorityUpdates::default() };
+            self.send(to, Body::Ping { seq, target: Some((id, generation)) }, priority);
         }
     }
 

@@ -13,19 +13,25 @@ impl Swim {
             self.table.iter().filter(|(_, entry)| entry.is_present()).map(|(id, _)| id).collect();
         let order: VecSet<NodeId> = self.probe.order.members().iter().copied().collect();
         if present != order || order.len() != self.probe.order.members().len() {
-            return Err(format!("{present:?} take part, {:?} are probed", self.probe.order.members()));
+            return Err(format!(
+                "the live members are {present:?}, but the probe order has {:?}",
+                self.probe.order.members()
+            ));
         }
         if self.table.get(self.own.id).is_some() {
-            return Err("this node stands in its own table".into());
+            return Err("this node is listed in its own member table".into());
         }
         if !matches!(self.own.key.rank, MemberState::Alive | MemberState::Left) {
             return Err(format!("this node considers itself {:?}", self.own.key.rank));
         }
         if self.table.len() + 1 > self.options.members_max {
-            return Err(format!("{} members are remembered", self.table.len() + 1));
+            return Err(format!(
+                "the member table has {} members, which is more than members_max",
+                self.table.len() + 1
+            ));
         }
         if self.own.record.generation != self.own.key.generation {
-            return Err("the own record and the own key are of two process starts".into());
+            return Err("this node's record and its key have different generations".into());
         }
         Ok(())
     }

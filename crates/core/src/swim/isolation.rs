@@ -1,9 +1,11 @@
-//! Isolation: a node that gets no answers is probably cut off, and not the last node alive.
+//! Detects that this node is cut off from the network. A node that gets no answers at all is probably isolated, and not
+//! the last node alive. So it must not tell the cluster that the others are dead.
 //!
 //! A node that knows at least four others is isolated after several probes in a row without any answer. Only answers
 //! count, because the senders of other messages may be unable to hear this node. An isolated node begins no new
 //! suspicions, and extends its old ones up to a limit. If the isolation lasts five times as long as a suspicion (by
-//! default), the node gives up all members: its own application sees them as dead, but other nodes are never told.
+//! default), the node *gives up* all members: it marks them as unreachable. Its own application sees them as dead, but
+//! other nodes are never told.
 //!
 //! One answer ends the isolation. If the node had given up all members, they now return to their previous state.
 //! Suspicions are extended by the length of the isolation, because no refutation could arrive.
@@ -21,11 +23,13 @@ impl Swim {
         self.now.since(self.answered_at) >= self.silence_min() && self.has_many_others() && !mutant!(IsolationIgnored)
     }
 
-    /// A suspicion lasts at least `suspicion_mult` intervals. It must not end before the node notices its isolation.
+    /// The time without an answer after which the node counts as isolated. It is never longer than a suspicion, because
+    /// a suspicion must not end before the node notices its isolation.
     fn silence_min(&self) -> Duration {
         self.options.probe_interval * SILENT_INTERVALS.min(self.options.suspicion_mult)
     }
 
+    /// Whether this node knows enough live members to conclude anything from their silence.
     pub(super) fn has_many_others(&self) -> bool {
         let takes_part = |rank| matches!(rank, MemberState::Alive | MemberState::Suspect);
         let others = self.table.iter().filter(|(_, entry)| entry.visible && takes_part(entry.known.key.rank));
@@ -43,24 +47,24 @@ impl Swim {
         let may_be_over = self.now.since(self.joined_last_at) < self.silence_min();
         if !may_be_over && self.was_silence_long() && self.is_isolated() {
             for id in self.probe.order.members().to_vec() {
-                self.give_up(id);
+                self.mark_unreachable(id);
             }
         }
     }
 
     /// Counts a failed probe. The application learns of an isolation only if no message arrives at all. Failed probes
     /// alone are also common in a node that reaches half of its cluster.
-    pub(super) fn count_unheard(&mut self, target: NodeId) {
+    pub(super) fn count_failed_probe(&mut self, target: NodeId) {
         if self.member(target).is_some_and(|member| !member.restarting) {
-            self.unheard_probes = self.unheard_probes.saturating_add(1);
-            if self.unheard_probes == self.options.suspicion_mult {
+            self.unanswered_probes = self.unanswered_probes.saturating_add(1);
+            if self.unanswered_probes == self.options.suspicion_mult {
                 self.outputs.push_back(Output::Event(Event::Isolated));
             }
         }
     }
 
     /// Treats a member as dead without telling others.
-    pub(super) fn give_up(&mut self, id: NodeId) {
+    pub(super) fn mark_unreachable(&mut self, id: NodeId) {
         mutant!(GivenUpGossiped => return self.declare_dead(id));
         self.table.set_deadline(id, None);
         self.change(id, |entry| entry.unreachable = true);
@@ -69,14 +73,14 @@ impl Swim {
     /// Restores a sender that was given up. If all members were given up, the sender must first answer a sync
     /// request of this node.
     pub(super) fn on_heard(&mut self, from: SocketAddr, sender: NodeId) {
-        if std::mem::take(&mut self.unheard_probes) >= self.options.suspicion_mult {
+        if std::mem::take(&mut self.unanswered_probes) >= self.options.suspicion_mult {
             self.outputs.push_back(Output::Event(Event::Reconnected));
         }
         if self.table.get(sender).is_some_and(|entry| entry.unreachable) {
             if self.was_silence_long() {
-                self.sync_back(from, sender);
+                self.sync_with_sender(from, sender);
             } else {
-                self.take_back(sender);
+                self.mark_reachable(sender);
             }
         }
     }
@@ -87,6 +91,7 @@ impl Swim {
         self.now.since(self.answered_at) >= self.isolation_max()
     }
 
+    /// A question of this node has got an answer, so its network works in both directions.
     pub(super) fn on_answer(&mut self) {
         if self.is_isolated() {
             self.end_isolation();
@@ -94,6 +99,7 @@ impl Swim {
         self.answered_at = self.now;
     }
 
+    /// Restores the members that were given up, and extends the suspicions that ran during the isolation.
     fn end_isolation(&mut self) {
         let silence_began = self.answered_at;
         let was_long = self.was_silence_long();
@@ -108,7 +114,7 @@ impl Swim {
                 self.declare_dead(id);
                 continue;
             }
-            let was_given_up = self.take_back(id);
+            let was_given_up = self.mark_reachable(id);
             if !self.is_suspect(id) {
                 continue;
             }
@@ -121,19 +127,19 @@ impl Swim {
             self.queue.push(id, false);
             if to_tell > 0 {
                 to_tell -= 1;
-                self.tell(id);
+                self.ping_with_updates(id);
             }
         }
     }
 
     /// Restores a member that was given up. Its suspicion, if any, starts again. Returns false if it was not given up.
-    pub(super) fn take_back(&mut self, id: NodeId) -> bool {
+    pub(super) fn mark_reachable(&mut self, id: NodeId) -> bool {
         let was_given_up = self.table.get(id).is_some_and(|entry| entry.unreachable);
         if was_given_up {
             let now = self.now;
             self.change(id, |entry| entry.unreachable = false);
             if self.is_suspect(id) {
-                self.table.note(id, |entry| entry.hold_since(now));
+                self.table.note(id, |entry| entry.reset_since(now));
                 self.arm_suspicion(id);
             }
         }

@@ -1,4 +1,8 @@
-//! A node's knowledge about a member: the latest opinion, the member's own record, and the application's view.
+//! The data types that describe a member, and the rule by which conflicting news about it is merged.
+//!
+//! * A [`Key`] is an *opinion*: some node's belief that the member is alive, suspect, dead or has left.
+//! * A [`Record`] is the data that the member publishes about itself, such as its name and address.
+//! * An [`Update`] carries both in gossip, and a [`Member`] is the application's view.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -106,19 +110,21 @@ impl Record {
 
 /// The latest opinion about a member, and the member's latest record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct MemberKnowledge {
     pub(super) key: Key,
     /// `None` while only opinions without a record have arrived.
     pub(super) record: Option<Record>,
 }
 
+/// Which parts a merge has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Changed {
     pub(super) key: bool,
     pub(super) record: bool,
 }
 
-impl Known {
+impl MemberKnowledge {
+    /// Whether `update` only repeats what is known.
     pub(super) fn equals(&self, update: &Update) -> bool {
         let held = self.record.as_ref().map(Record::precedence);
         self.key == update.key && update.record.as_ref().is_none_or(|record| Some(record.precedence()) == held)
@@ -185,9 +191,9 @@ mod tests {
     }
 
     /// The numbers are small, so that equal keys and records are frequent. Two records with the same numbers are equal.
-    fn known() -> impl Strategy<Value = Known> {
+    fn known() -> impl Strategy<Value = MemberKnowledge> {
         let record = prop::option::of((0..3_u64, 0..3_u64));
-        (0..3_u64, 0..3_u64, state(), record).prop_map(|(generation, incarnation, rank, record)| Known {
+        (0..3_u64, 0..3_u64, state(), record).prop_map(|(generation, incarnation, rank, record)| MemberKnowledge {
             key: Key::alive(Generation(generation), Incarnation(incarnation)).seen_as(rank),
             record: record.map(|(generation, version)| Record {
                 generation: Generation(generation),
@@ -201,7 +207,7 @@ mod tests {
         })
     }
 
-    fn merged(a: &Known, b: &Known) -> Known {
+    fn merged(a: &MemberKnowledge, b: &MemberKnowledge) -> MemberKnowledge {
         let mut result = a.clone();
         let changed = result.merge(b.key, b.record.as_ref());
         assert_eq!((changed.key, changed.record), (result.key != a.key, result.record != a.record));

@@ -1,4 +1,5 @@
-//! The messages between members. The module `wire` encodes them.
+//! The messages of SWIM, the failure detector. Each datagram has one [`Body`], and piggybacks gossip about members. The
+//! module `wire` encodes them. A *question* is a message that expects an answer.
 
 use std::net::SocketAddr;
 
@@ -40,7 +41,8 @@ pub enum Body {
         /// The number of the ping.
         seq: Seq,
     },
-    /// Answers a question of a member of another cluster. The receiver forgets the sender.
+    /// Tells the receiver that the sender belongs to another cluster, in answer to a question. The receiver forgets the
+    /// sender.
     Apart {
         cluster: ClusterUuid,
         /// The version of the sender's record.

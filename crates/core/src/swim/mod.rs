@@ -37,9 +37,10 @@
 //!
 //! # Which opinion wins
 //!
-//! Each opinion about a member has a [`Key`]: (generation, whether it left, incarnation, state). The greater key wins.
-//! This rule needs no clock, and merging is commutative, associative and idempotent. Only the member itself raises its
-//! generation and incarnation. The next incarnation refutes Dead. Only the next generation refutes Left.
+//! An *opinion* is a node's belief about the state of a member. Each opinion has a [`Key`]: (generation, whether it
+//! left, incarnation, state). The greater key wins. This rule needs no clock, and merging is commutative, associative
+//! and idempotent. Only the member itself raises its generation and incarnation. The next incarnation refutes Dead.
+//! Only the next generation refutes Left.
 //!
 //! A member describes itself (name, address, meta, an announced restart) in its [`Record`], which has a version of its
 //! own. A member never adopts another node's opinion about it. Instead, it raises its own generation or incarnation
@@ -56,16 +57,17 @@
 //! # The files, in reading order
 //!
 //! `member` (which opinion wins, the record), `message`, `options`, `table` (and its events), `swim` (inputs, outputs,
-//! dispatch), `probe`, `suspicion` (and refutation), `isolation`, `roll_call`, `dissemination` (the content of a
-//! datagram), `answered` (limits on what is sent to addresses that never answered), `sync` (join, anti-entropy,
-//! reconnection), `foreigners` (members of other clusters), `goodbye`, `tags`, `invariants`.
+//! dispatch), `probe`, `suspicion` (and refutation), `isolation` (this node is cut off), `roll_call` (most members have
+//! died), `dissemination` (the content of a datagram), `amplification` (limits on what is sent to addresses that never
+//! answered), `sync` (join, anti-entropy, reconnection), `foreigners` (members of other clusters), `goodbye` (graceful
+//! shutdown), `tags`, `invariants`.
 //!
 //! # Deliberately absent
 //!
 //! Lifeguard's nacks, suspicion times that shrink with independent accusers, adapted probe timeouts, digests instead of
 //! whole tables, network coordinates.
 
-mod answered;
+mod amplification;
 mod dissemination;
 mod foreigners;
 mod goodbye;
@@ -83,7 +85,7 @@ mod sync;
 mod table;
 mod tags;
 
-pub use answered::QUESTION_BYTES_MIN;
+pub use amplification::QUESTION_BYTES_MIN;
 pub use member::{
     HTTP_BYTES_MAX, Incarnation, Key, Member, MemberState, Meta, NAME_BYTES_MAX, RESTARTING_MAX, Record, Update,
     is_plain, is_usable,

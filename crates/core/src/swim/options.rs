@@ -107,7 +107,7 @@ impl Options {
             return error("retransmit_mult", "must be between 1 and 100");
         }
         if self.piggyback_updates_max == Some(0) {
-            return error("piggyback_updates_max", "must be at least 1, or nothing would ever be told");
+            return error("piggyback_updates_max", "must be at least 1, or no news about members would be gossiped");
         }
         if !(1_180..=1_500).contains(&self.datagram_bytes_max) {
             return error(

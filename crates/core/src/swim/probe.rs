@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::dissemination::Lanes;
+use super::dissemination::PriorityUpdates;
 use super::table::Entry;
 use super::{Body, MemberState, Seq, Swim};
 use crate::mutants::mutant;
@@ -111,7 +111,7 @@ impl Probe {
     /// Pings for other members need no timer, because the next `PingReq` removes the expired ones.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let Some(round) = &self.round else { return self.next_at };
-        let indirect = round.indirect_at.filter(|_| !round.is_answered);
+        let indirect = if round.is_answered { None } else { round.indirect_at };
         Some(indirect.map_or(round.ends_at, |at| at.min(round.ends_at)))
     }
 
@@ -148,10 +148,10 @@ impl Swim {
         if let Some(round) = &self.probe.round
             && round.ends_at <= self.now
         {
-            self.conclude();
+            self.end_round();
         }
         if self.probe.next_at.is_some_and(|at| at <= self.now) {
-            self.begin();
+            self.begin_round();
         }
         if let Some(round) = &self.probe.round
             && !round.is_answered
@@ -161,7 +161,7 @@ impl Swim {
         }
     }
 
-    fn begin(&mut self) {
+    fn begin_round(&mut self) {
         self.probe.next_at = None;
         let Some(target) = self.probe.order.next(&mut self.rng) else { return };
         let found = self.table.get(target).and_then(|entry| Some((entry.address()?, entry.known.key.generation)));
@@ -203,8 +203,8 @@ impl Swim {
         relays.truncate(if mutant!(IndirectProbesSkipped) { 0 } else { self.options.indirect_probes });
         for relay in &relays {
             if let Some(to) = self.table.get(*relay).and_then(|entry| entry.address()) {
-                let lanes = Lanes { to: Some(*relay), ..Lanes::default() };
-                self.send(to, Body::PingReq { seq, target }, lanes);
+                let priority = PriorityUpdates { to: Some(*relay), ..PriorityUpdates::default() };
+                self.send(to, Body::PingReq { seq, target }, priority);
             }
         }
         if let Some(mut to) = self.direct_address(target) {
@@ -222,7 +222,8 @@ impl Swim {
         }
     }
 
-    fn conclude(&mut self) {
+    /// Ends the round. A target that has not answered becomes a suspect.
+    fn end_round(&mut self) {
         let Some(round) = self.probe.round.take() else { return };
         // The next round begins now. Rounds missed while the event loop stood still are skipped.
         self.probe.next_at = Some(self.now);
@@ -231,15 +232,15 @@ impl Swim {
         } else {
             self.probe.awareness = (self.probe.awareness + 1).min(AWARENESS_MAX);
             self.suspect(round.target, round.generation);
-            self.count_unheard(round.target);
+            self.count_failed_probe(round.target);
             self.review_isolation();
         }
-        self.go_on_with_roll_call();
+        self.advance_roll_call();
     }
 
     pub(super) fn ping(&mut self, to: SocketAddr, target: NodeId, generation: Generation, seq: Seq) {
-        let lanes = Lanes { to: Some(target), ..Lanes::default() };
-        self.send(to, Body::Ping { seq, target: Some((target, generation)) }, lanes);
+        let priority = PriorityUpdates { to: Some(target), ..PriorityUpdates::default() };
+        self.send(to, Body::Ping { seq, target: Some((target, generation)) }, priority);
     }
 
     /// Where to ping `id`; `None` if its address now belongs to another node or to this one.
@@ -258,7 +259,7 @@ impl Swim {
         if let Some(round) = self.probe.round.as_mut().filter(is_ours) {
             let is_first = !std::mem::replace(&mut round.is_answered, true);
             let target = round.target;
-            self.answered(target);
+            self.mark_seen(target);
             if is_first {
                 self.on_answer();
             }
@@ -269,7 +270,8 @@ impl Swim {
             let origin_seq = relay.origin_seq;
             let room = relay.room;
             self.probe.relays.remove(&seq);
-            self.send_within(0..=room, origin, Body::Ack { seq: origin_seq }, Lanes::default());
+            // This answers a ping on behalf of another member, so pass the `Ack` on.
+            self.send_within(0..=room, origin, Body::Ack { seq: origin_seq }, PriorityUpdates::default());
         } else {
             self.on_introduced(sender, seq);
             self.on_roll_call_ack(sender, seq);
@@ -288,8 +290,9 @@ impl Swim {
         if sender == target {
             // The target has restarted. Its record came with this message and is already merged.
             round.is_answered = true;
-            self.answered(target);
+            self.mark_seen(target);
         } else {
+            // Another node has the target's address. Ask the other members now, unless they were already asked.
             round.indirect_at = round.indirect_at.map(|_| self.now);
             // Treat the address as stale only for a while. It may be correct, and the network may have delivered the
             // ping to the wrong node.
@@ -315,13 +318,13 @@ impl Swim {
         let generation = entry.known.key.generation;
         let seq = self.next_seq();
         let expires_at = now + self.options.probe_interval;
-        let room = self.answered.room(origin);
+        let room = self.amplification.room(origin);
         self.probe.relays.insert(seq, Relay { target, origin, origin_seq, room, expires_at });
         let body = Body::Ping { seq, target: Some((target, generation)) };
-        self.answer(address, body, Lanes { to: Some(target), ..Lanes::default() });
+        self.answer(address, body, PriorityUpdates { to: Some(target), ..PriorityUpdates::default() });
     }
 
-    fn answered(&mut self, id: NodeId) {
+    fn mark_seen(&mut self, id: NodeId) {
         let now = self.now;
         self.table.note(id, |entry| entry.last_seen = now);
     }
@@ -330,7 +333,8 @@ impl Swim {
 /// The number of probe intervals for which an address counts as stale. Nothing is sent to it meanwhile. A suspicion
 /// usually lasts longer. So a member that is suspected by mistake still hears of it, and can refute it.
 const STALE_INTERVALS: u32 = 2;
-/// After its trouble, a node needs at most this many good probes to trust its own verdicts again.
+/// The limit of [`Probe::awareness`]. After its network has recovered, a node needs at most this many good probes to
+/// return to the usual suspicion time.
 const AWARENESS_MAX: u32 = 4;
 /// The most pings under way for others: enough for 64 members that each ask this node four times.
 const RELAYS_MAX: usize = 256;

@@ -1,4 +1,5 @@
-//! The roll call: how the survivors learn quickly that most members are gone.
+//! The *roll call*: a probe of many members at once, by which the survivors of a mass failure learn quickly that most
+//! members are dead.
 //!
 //! If 17 of 20 members die, nearly every probe fails. Each survivor then doubts its own network, and finds at most one
 //! death per probe. That takes more than a minute. So after failed probes, a node pings many members at once. A few of
@@ -11,21 +12,24 @@
 
 use std::time::Duration;
 
-use super::dissemination::Lanes;
+use super::dissemination::PriorityUpdates;
 use super::{Body, Key, MemberState, Seq, Swim, Update};
 use crate::{Instant, NodeId};
 
 #[derive(Debug)]
 pub(super) struct RollCall {
     began: Instant,
-    /// Rounds count instead of time, so that a pause of this node proves nothing.
+    /// The number of rounds so far, one per probe. Rounds are counted instead of time, so that a pause of this node
+    /// does not count against the members.
     round: u32,
-    called: Vec<Called>,
+    called: Vec<CalledMember>,
 }
 
+/// A member that the roll call pings.
 #[derive(Clone, Copy, Debug)]
-struct Called {
+struct CalledMember {
     id: NodeId,
+    /// This node's opinion about the member when the call began.
     key: Key,
     seq: Seq,
     /// The member has answered, perhaps through a witness.
@@ -36,17 +40,20 @@ struct Called {
 }
 
 impl Swim {
-    /// Call this at the end of each probe.
-    pub(super) fn go_on_with_roll_call(&mut self) {
+    /// Begins, continues or ends the roll call. Call this at the end of each probe.
+    pub(super) fn advance_roll_call(&mut self) {
         let Some(mut call) = self.roll_call.take().or_else(|| self.maybe_begin_roll_call()) else { return };
-        let absent: Vec<Called> = call.called.iter().filter(|it| self.is_absent(it, call.began)).copied().collect();
-        let is_witness = |it: &&Called| it.answers > 0 && it.answers + MISSES_MAX >= call.round;
-        let witnesses: Vec<Called> = call.called.iter().filter(is_witness).take(WITNESSES_MAX).copied().collect();
-        // The usual probes are quick enough for a minority. A useless call still takes its time, as a pause.
+        let absent: Vec<CalledMember> =
+            call.called.iter().filter(|it| self.is_absent(it, call.began)).copied().collect();
+        let is_witness = |it: &&CalledMember| it.answers > 0 && it.answers + MISSES_MAX >= call.round;
+        let witnesses: Vec<CalledMember> = call.called.iter().filter(is_witness).take(WITNESSES_MAX).copied().collect();
+        // The call matters only if most members are absent, because the usual probes are quick enough for a minority.
+        // It also needs a witness. A useless call sends nothing, but still lasts all its rounds, so that the next one
+        // does not begin at once.
         let is_useful = 2 * absent.len() > call.called.len() && (call.round == 0 || !witnesses.is_empty());
         if call.round >= ROUNDS_MIN.max(2 * self.options.suspicion_mult) {
             if is_useful {
-                absent.iter().for_each(|called| self.declare_dead_in_silence(called.id));
+                absent.iter().for_each(|called| self.declare_dead_locally(called.id));
             }
             return;
         }
@@ -75,20 +82,21 @@ impl Swim {
         }
         let called = self.probe.order.sample(CALLED_MAX, &mut self.rng).into_iter().filter_map(|id| {
             let key = self.table.get(id)?.known.key;
-            Some(Called { id, key, seq: self.next_seq(), is_present: false, answers: 0, answered_in: 0 })
+            Some(CalledMember { id, key, seq: self.next_seq(), is_present: false, answers: 0, answered_in: 0 })
         });
         Some(RollCall { called: called.collect(), began: self.now, round: 0 })
     }
 
-    /// A refutation, a restart and any message are signs of life, too.
-    fn is_absent(&self, called: &Called, since: Instant) -> bool {
+    /// Whether the member has given no sign of life `since` the call began. A refutation, an announced restart and any
+    /// message count, too.
+    fn is_absent(&self, called: &CalledMember, since: Instant) -> bool {
         let Some(entry) = self.table.get(called.id) else { return false };
         let has_refuted = entry.known.key > called.key.seen_as(MemberState::Dead);
-        let is_excused = entry.restarting_until.is_some_and(|until| until > self.now);
-        !called.is_present && entry.last_seen <= since && !has_refuted && !is_excused
+        let is_restarting = entry.restarting_until.is_some_and(|until| until > self.now);
+        !called.is_present && entry.last_seen <= since && !has_refuted && !is_restarting
     }
 
-    fn call_round(&mut self, absent: &[Called], witnesses: &[Called]) {
+    fn call_round(&mut self, absent: &[CalledMember], witnesses: &[CalledMember]) {
         for called in witnesses.iter().chain(absent) {
             if let Some(to) = self.direct_address(called.id) {
                 self.ping(to, called.id, called.key.generation, called.seq);
@@ -98,20 +106,22 @@ impl Swim {
             if let Some(witness) = self.rng.pick(witnesses)
                 && let Some(to) = self.direct_address(witness.id)
             {
-                let lanes = Lanes { to: Some(witness.id), ..Lanes::default() };
-                self.send(to, Body::PingReq { seq: called.seq, target: called.id }, lanes);
+                let priority = PriorityUpdates { to: Some(witness.id), ..PriorityUpdates::default() };
+                self.send(to, Body::PingReq { seq: called.seq, target: called.id }, priority);
             }
         }
     }
 
-    fn declare_dead_in_silence(&mut self, id: NodeId) {
+    /// Declares a member dead without gossiping that.
+    fn declare_dead_locally(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id).filter(|entry| entry.is_present()) else { return };
         let key = entry.known.key.seen_as(MemberState::Dead);
-        self.learn_and(&Update { id, key, record: None, age: Duration::ZERO }, false);
+        self.merge_update(&Update { id, key, record: None, age: Duration::ZERO }, false);
         self.queue.remove_member(id);
     }
 }
 
+/// A roll call begins when this many more probes have failed than succeeded.
 const FAILED_PROBES_MIN: u32 = 3;
 /// Limits the burst. A larger cluster takes several calls.
 const CALLED_MAX: usize = 64;

@@ -1,4 +1,8 @@
-//! Suspicion of members that do not answer, and refutation of accusations against this node.
+//! SWIM's suspicion mechanism (section 4.2 of the paper). A member that misses a probe is only *suspected* at first,
+//! and is declared dead if it does not *refute* that in time.
+//!
+//! A member refutes by gossiping that it is alive, with a higher incarnation number. This file has both sides: the
+//! timers of this node's suspicions, and the refutation of accusations against this node.
 
 use std::time::Duration;
 
@@ -9,6 +13,7 @@ use crate::types::COUNTER_MAX;
 use crate::{Generation, Instant, NodeId};
 
 impl Swim {
+    /// Suspects a member whose probe has failed.
     pub(super) fn suspect(&mut self, id: NodeId, generation: Generation) {
         let Some(entry) = self.table.get(id) else { return };
         let key = entry.known.key;
@@ -19,25 +24,25 @@ impl Swim {
         }
     }
 
-    /// Starts the time of a suspicion. After half of it, `on_suspicion_timeout` asks the suspect.
+    /// Sets the timer of a suspicion. It first fires after half of the suspicion's time; see `on_suspicion_timeout`.
     pub(super) fn arm_suspicion(&mut self, id: NodeId) {
         if let Some(entry) = self.table.get(id).filter(|entry| !entry.unreachable) {
-            let question = self.suspicion_aged(entry, self.options.suspicion_time() / 2);
+            let question = self.suspicion_reaches(entry, self.options.suspicion_time() / 2);
             self.table.set_deadline(id, Some(question));
         }
     }
 
     /// When the suspicion will have lasted for `time`. The time of an isolation does not count.
-    fn suspicion_aged(&self, entry: &Entry, time: Duration) -> Instant {
+    fn suspicion_reaches(&self, entry: &Entry, time: Duration) -> Instant {
         let end = entry.since + time + entry.silence.min(self.isolation_max());
         // A member that has announced a restart gets the time that it asked for.
-        let until = entry.restarting_until.filter(|_| !mutant!(RestartNotAwaited));
+        let until = if mutant!(RestartNotAwaited) { None } else { entry.restarting_until };
         until.map_or(end, |until| end.max(until))
     }
 
     /// The extra time for a suspect while this node's own probes fail, because the fault may be its own. In a small
     /// cluster, one dead member is enough to fail many probes.
-    fn self_doubt(&self, entry: &Entry) -> Duration {
+    fn local_health_extension(&self, entry: &Entry) -> Duration {
         if !self.has_many_others() || mutant!(OwnFailuresIgnored) {
             return Duration::ZERO;
         }
@@ -51,7 +56,7 @@ impl Swim {
     pub(super) fn on_suspicion_timeout(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id) else { return };
         let time = self.options.suspicion_time();
-        let end = self.suspicion_aged(entry, time + self.self_doubt(entry));
+        let end = self.suspicion_reaches(entry, time + self.local_health_extension(entry));
         let last = entry.since + time + self.isolation_max();
         let soon = self.now + self.options.probe_interval;
         mutant!(SuspicionEndless => return self.table.set_deadline(id, Some(self.now + Duration::from_secs(3_600))));
@@ -60,12 +65,12 @@ impl Swim {
             if self.now < last {
                 self.table.set_deadline(id, Some(last));
             } else {
-                self.give_up(id);
+                self.mark_unreachable(id);
             }
         } else if self.now < end {
             // The suspect cannot refute what it never hears. All gossip may have been lost, and the direct path be cut.
             self.queue.push(id, false);
-            self.tell(id);
+            self.ping_with_updates(id);
             self.table.set_deadline(id, Some(soon.min(end)));
         } else {
             self.declare_dead(id);
@@ -82,29 +87,30 @@ impl Swim {
     /// Handles an opinion about this node. The node never adopts it, but raises its own numbers above it.
     pub(super) fn hear_about_self(&mut self, update: &Update) {
         mutant!(RefutationSkipped => return);
-        let mut outdone = false;
+        let mut has_raised = false;
         if mutant!(OthersOpinionAdopted) && update.key > self.own.key {
             self.own.key = update.key;
             return;
         }
         if update.key > self.own.key && !self.own.key.left {
-            outdone = self.own.exceed(update.key);
+            has_raised = self.own.refute(update.key);
         }
+        // Others remember a newer record of this node than its own. Raise the version, or they would keep that record.
         if let Some(record) = &update.record
             && record.order() > self.own.record.order()
             && record.generation == self.own.record.generation
             && record.version < COUNTER_MAX
         {
             self.own.record.version = record.version + 1;
-            outdone = true;
+            has_raised = true;
         }
-        if outdone {
+        if has_raised {
             self.queue.push(self.own.id, true);
         }
     }
 
     /// Sends a ping only to deliver the updates in it. The answer does not matter.
-    pub(super) fn tell(&mut self, id: NodeId) {
+    pub(super) fn ping_with_updates(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id) else { return };
         let Some(to) = self.direct_address(id) else { return };
         let generation = entry.known.key.generation;
@@ -113,10 +119,10 @@ impl Swim {
     }
 }
 
-impl super::swim::Own {
+impl super::swim::LocalMember {
     /// Raises this node's key above `accused`: to the next incarnation if that is enough, else to the next generation.
     /// Returns false if neither is possible.
-    fn exceed(&mut self, accused: Key) -> bool {
+    fn refute(&mut self, accused: Key) -> bool {
         let same_start = accused.generation == self.key.generation && !accused.left;
         if same_start && accused.incarnation.0 < COUNTER_MAX {
             self.key.incarnation = accused.incarnation;

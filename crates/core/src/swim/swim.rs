@@ -1,24 +1,33 @@
-//! The interface of SWIM: its inputs, its outputs, and the functions that handle each input.
+//! The entry point of SWIM, the failure detector. [`Swim`] is a pure state machine: it takes an [`Input`], and queues
+//! [`Output`]s for its caller to carry out.
+//!
+//! This file dispatches the inputs, merges gossip into the member table, and sends datagrams. The other files of this
+//! folder add their methods to the same type; `mod.rs` explains the protocol.
+//!
+//! An *opinion* ([`Key`]) says whether a member is alive, suspect, dead or has left. A *record* is the data that a
+//! member publishes about itself. A *generation* counts the starts of a node's process. A *question* is a message that
+//! expects an answer.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::answered::{Answered, QUESTION_BYTES_MIN};
-use super::dissemination::{Lanes, Queue};
+use super::amplification::{AmplificationLimit, QUESTION_BYTES_MIN};
+use super::dissemination::{GossipQueue, PriorityUpdates};
 use super::foreigners::Foreigners;
 use super::goodbye::Goodbye;
 use super::probe::Probe;
 use super::roll_call::RollCall;
 use super::sync::Sync;
-use super::table::{Allowance, Entry, Table};
+use super::table::{Entry, Table, TokenBucket};
 use super::{Body, Incarnation, Key, Member, MemberState, Message, Meta, Options, Record, Seq, Update};
 use crate::mutants::mutant;
 use crate::random::Random;
 use crate::time::earliest;
 use crate::{ClusterUuid, Generation, Instant, NodeId};
 
+/// The description of this node, for [`Swim::new`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Local {
     pub id: NodeId,
@@ -113,7 +122,7 @@ pub enum Event {
 
 /// This node's statement about itself.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(super) struct LocalMember {
     pub(super) id: NodeId,
     /// The rank is Alive or Left.
     pub(super) key: Key,
@@ -124,7 +133,7 @@ pub(super) struct Own {
     joined_at: Instant,
 }
 
-impl Own {
+impl LocalMember {
     pub(super) fn update(&self, now: Instant) -> Update {
         let restarting = self.restarting_until.map(|until| until.since(now)).filter(|remaining| !remaining.is_zero());
         let record = Record { restarting, ..self.record.clone() };
@@ -153,23 +162,23 @@ pub struct Swim {
     pub(super) sizer: Sizer,
     pub(super) rng: Random,
     pub(super) now: Instant,
-    pub(super) own: Own,
+    pub(super) own: LocalMember,
     pub(super) table: Table,
-    pub(super) queue: Queue,
+    pub(super) queue: GossipQueue,
     pub(super) probe: Probe,
     pub(super) roll_call: Option<RollCall>,
     pub(super) sync: Sync,
     pub(super) goodbye: Option<Goodbye>,
-    pub(super) answered: Answered,
+    pub(super) amplification: AmplificationLimit,
     pub(super) foreigners: Foreigners,
     /// All senders outside the table share this message limit.
-    strangers: Allowance,
+    strangers: TokenBucket,
     /// When this node last got an answer to a question of its own, or started.
     pub(super) answered_at: Instant,
     /// When a member last joined or returned.
     pub(super) joined_last_at: Instant,
     /// The probes that have failed since the last message of a member.
-    pub(super) unheard_probes: u32,
+    pub(super) unanswered_probes: u32,
     refused: u64,
     pub(super) outputs: VecDeque<Output>,
 }
@@ -180,7 +189,7 @@ impl Swim {
         let Local { id, name, address, generation, meta } = local;
         let generation = if mutant!(GenerationRepeated) { Generation(1) } else { generation };
         let mut rng = Random::new(rng_seed);
-        let mut queue = Queue::default();
+        let mut queue = GossipQueue::default();
         queue.push(id, true);
         let sync_in = rng.duration(options.sync_interval / 2, options.sync_interval * 3 / 2);
         let join_wait = rng.duration(options.join_interval / 2, options.join_interval);
@@ -188,7 +197,7 @@ impl Swim {
             sizer,
             rng,
             now,
-            own: Own {
+            own: LocalMember {
                 id,
                 key: Key::alive(generation, Incarnation(0)),
                 record: Record { generation, version: 0, name, address, meta, restarting: None, cluster: None },
@@ -202,12 +211,12 @@ impl Swim {
             sync: Sync::new(now, join_wait, sync_in),
             roll_call: None,
             goodbye: None,
-            answered: Answered::default(),
+            amplification: AmplificationLimit::default(),
             foreigners: Foreigners::default(),
-            strangers: Allowance::new(now),
+            strangers: TokenBucket::new(now),
             answered_at: now,
             joined_last_at: now,
-            unheard_probes: 0,
+            unanswered_probes: 0,
             refused: 0,
             outputs: VecDeque::from([Output::Discover]),
             options,
@@ -220,12 +229,12 @@ impl Swim {
         match input {
             Input::Timeout => self.on_timeout(),
             Input::Message { from, sender, generation, bytes, message } => {
-                self.answered.hear(from, bytes, Some(&message.body));
+                self.amplification.hear(from, bytes, Some(&message.body));
                 self.on_message(from, sender, generation, message);
             }
             Input::Discovered(addresses) => self.on_discovered(addresses),
             Input::Announced { address, bytes } => {
-                self.answered.hear(address, bytes, None);
+                self.amplification.hear(address, bytes, None);
                 self.on_announced(address);
             }
             Input::Lateness(lateness) => self.on_lateness(lateness),
@@ -263,8 +272,8 @@ impl Swim {
     pub fn members(&self) -> impl Iterator<Item = Member> {
         let member = |(id, entry): (NodeId, &Entry)| entry.member(id, self.now);
         let before = self.table.iter().take_while(|(id, _)| *id < self.own.id);
-        let behind = self.table.behind(Some(self.own.id));
-        before.filter_map(member).chain([self.own.member(self.now)]).chain(behind.filter_map(member))
+        let entries_after = self.table.entries_after(Some(self.own.id));
+        before.filter_map(member).chain([self.own.member(self.now)]).chain(entries_after.filter_map(member))
     }
 
     pub fn member(&self, id: NodeId) -> Option<Member> {
@@ -302,6 +311,7 @@ impl Swim {
         self.on_goodbye_timeout();
     }
 
+    /// The timer of a table entry has fired: that of a suspicion, or that after which a dead member is forgotten.
     fn on_deadline(&mut self, id: NodeId) {
         if self.is_suspect(id) {
             self.on_suspicion_timeout(id);
@@ -314,14 +324,14 @@ impl Swim {
     fn on_message(&mut self, from: SocketAddr, sender: NodeId, generation: Generation, message: Message) {
         if sender == self.own.id {
             self.refused += 1;
-            self.on_echo(&message);
+            self.on_own_message(&message);
             return;
         }
         if !self.allows(sender) {
             self.refused += 1;
             return;
         }
-        if self.turns_away(from, (sender, generation), &message) {
+        if self.handle_foreign_message(from, (sender, generation), &message) {
             return;
         }
         let Message { body, updates } = message;
@@ -345,7 +355,7 @@ impl Swim {
         if is_stranger || self.sync.must_join() {
             // The sender is unknown or has restarted. Ask it, because only its own record counts. A node that was found
             // by another one before it could ask its seeds also joins here.
-            self.sync_back(from, sender);
+            self.sync_with_sender(from, sender);
         }
         if !is_stranger && !is_outdated {
             let now = self.now;
@@ -356,13 +366,17 @@ impl Swim {
         // Refute even repeated accusations against this node, because the sender may not have heard the refutation yet.
         let accuses = |update: &Update| update.id == self.own.id && update.key.rank != MemberState::Alive;
         let introduce = is_stranger || updates.iter().any(accuses);
-        let is_remark = matches!(body, Body::Ack { .. } | Body::PingReq { .. } | Body::Gone { .. } | Body::Gossip);
-        if is_remark && !is_stranger && !is_outdated && !urgent.is_empty() {
+        let gets_no_answer = matches!(body, Body::Ack { .. } | Body::PingReq { .. } | Body::Gone { .. } | Body::Gossip);
+        if gets_no_answer && !is_stranger && !is_outdated && !urgent.is_empty() {
             // This message gets no answer that could carry the refutation, so send the refutation with a ping.
             let body = Body::Ping { seq: self.next_seq(), target: Some((sender, generation)) };
-            self.answer(from, body, Lanes { to: Some(sender), urgent: urgent.clone(), ..Lanes::default() });
+            self.answer(
+                from,
+                body,
+                PriorityUpdates { to: Some(sender), urgent: urgent.clone(), ..PriorityUpdates::default() },
+            );
         }
-        let asker = Lanes { to: Some(sender), introduce, correct: is_outdated, urgent };
+        let asker = PriorityUpdates { to: Some(sender), introduce, correct: is_outdated, urgent };
         match body {
             Body::Ping { seq, target } => self.on_ping(from, seq, target, asker),
             Body::SyncRequest { seq, after } => self.on_sync_request(from, seq, after, asker),
@@ -380,20 +394,23 @@ impl Swim {
     /// The sender may have missed them. Call this after learning all `updates`, because one may refute another.
     fn refuting(&self, updates: &[Update]) -> Vec<Update> {
         let refuting = |update: &Update| {
-            let entry = self.table.get(update.id).filter(|_| update.key.rank != MemberState::Alive)?;
+            if update.key.rank == MemberState::Alive {
+                return None;
+            }
+            let entry = self.table.get(update.id)?;
             let held = entry.update(update.id, false, self.now);
-            let is_excused = update.key == held.key && update.record.is_none() && held.record.is_some();
-            (update.key < held.key || is_excused).then_some(held)
+            let misses_restart = update.key == held.key && update.record.is_none() && held.record.is_some();
+            if update.key < held.key || misses_restart { Some(held) } else { None }
         };
         updates.iter().filter_map(refuting).take(REFUTING_MAX).collect()
     }
 
-    fn on_ping(&mut self, from: SocketAddr, seq: Seq, target: Option<(NodeId, Generation)>, asker: Lanes) {
-        let is_meant =
+    fn on_ping(&mut self, from: SocketAddr, seq: Seq, target: Option<(NodeId, Generation)>, asker: PriorityUpdates) {
+        let is_target =
             mutant!(PingTargetIgnored) || target.is_none_or(|target| target == (self.own.id, self.own.key.generation));
-        let body = if is_meant { Body::Ack { seq } } else { Body::Gone { seq } };
-        let introduce = asker.introduce || !is_meant || target.is_none() || self.own.key.left;
-        self.answer(from, body, Lanes { introduce, ..asker });
+        let body = if is_target { Body::Ack { seq } } else { Body::Gone { seq } };
+        let introduce = asker.introduce || !is_target || target.is_none() || self.own.key.left;
+        self.answer(from, body, PriorityUpdates { introduce, ..asker });
     }
 
     fn on_lateness(&mut self, lateness: Duration) {
@@ -428,18 +445,19 @@ impl Swim {
         }
     }
 
+    /// Merges an update, and gossips it if it is news.
     pub(super) fn learn(&mut self, update: &Update) {
-        self.learn_and(update, true);
+        self.merge_update(update, true);
     }
 
     /// Merges an update, and returns whether it was news. Gossips news if `spread` is true.
-    pub(super) fn learn_and(&mut self, update: &Update, spread: bool) -> bool {
+    pub(super) fn merge_update(&mut self, update: &Update, spread: bool) -> bool {
         let Update { id, key, age, .. } = *update;
         if id == self.own.id {
             self.hear_about_self(update);
             return false;
         }
-        if self.keeps_out(update) {
+        if self.screen_for_foreigner(update) {
             return false;
         }
         let is_tombstone = key.rank >= MemberState::Dead;
@@ -453,6 +471,7 @@ impl Swim {
             return false;
         }
         let was_present = entry.is_some_and(Entry::is_present);
+        // An unknown live member is useless without its record, which has its address.
         if entry.is_none() && ((key.rank == MemberState::Alive && update.record.is_none()) || !self.has_room()) {
             return false;
         }
@@ -473,7 +492,7 @@ impl Swim {
                 self.queue.push(id, changed.record);
             }
         }
-        self.keep_order(id, was_present);
+        self.update_probe_order(id, was_present);
         changed.key || changed.record
     }
 
@@ -481,11 +500,11 @@ impl Swim {
     pub(super) fn change(&mut self, id: NodeId, change: impl FnOnce(&mut Entry)) {
         let was_present = self.is_present(id);
         self.table.change(self.now, id, change);
-        self.keep_order(id, was_present);
+        self.update_probe_order(id, was_present);
     }
 
     /// Keeps the probe order equal to the members that are alive or suspect.
-    fn keep_order(&mut self, id: NodeId, was_present: bool) {
+    fn update_probe_order(&mut self, id: NodeId, was_present: bool) {
         match (was_present, self.is_present(id)) {
             (false, true) => {
                 self.joined_last_at = self.now;
@@ -517,10 +536,11 @@ impl Swim {
         true
     }
 
+    /// Whether `sender` is within its rate limit. This takes one token.
     fn allows(&mut self, sender: NodeId) -> bool {
         let now = self.now;
         let mut allowed = None;
-        self.table.note(sender, |entry| allowed = Some(entry.allowance.take(now)));
+        self.table.note(sender, |entry| allowed = Some(entry.rate_limit.take(now)));
         allowed.unwrap_or_else(|| self.strangers.take(now)) || mutant!(AnswersUnlimited)
     }
 
@@ -534,14 +554,14 @@ impl Swim {
     }
 
     /// Sends a message on this node's own initiative.
-    pub(super) fn send(&mut self, to: SocketAddr, body: Body, lanes: Lanes) {
-        self.send_within(least(&body)..=usize::MAX, to, body, lanes);
+    pub(super) fn send(&mut self, to: SocketAddr, body: Body, priority: PriorityUpdates) {
+        self.send_within(padded_length(&body)..=usize::MAX, to, body, priority);
     }
 
-    /// Sends a message in reaction to the current datagram, if the limit in `answered` allows it.
-    pub(super) fn answer(&mut self, to: SocketAddr, body: Body, lanes: Lanes) {
-        let bytes = self.send_within(least(&body)..=self.answered.room(to), to, body, lanes);
-        self.answered.spend(to, bytes);
+    /// Sends a message in reaction to the current datagram, if the limit in `amplification` allows it.
+    pub(super) fn answer(&mut self, to: SocketAddr, body: Body, priority: PriorityUpdates) {
+        let bytes = self.send_within(padded_length(&body)..=self.amplification.room(to), to, body, priority);
+        self.amplification.spend(to, bytes);
     }
 
     /// `bytes` is the range of allowed lengths. Returns an upper bound of the length, or 0 if the body does not fit.
@@ -550,7 +570,7 @@ impl Swim {
         bytes: RangeInclusive<usize>,
         to: SocketAddr,
         body: Body,
-        lanes: Lanes,
+        priority: PriorityUpdates,
     ) -> usize {
         let bytes_max = self.options.datagram_bytes_max.min(*bytes.end());
         let bytes_min = bytes_max.min(*bytes.start());
@@ -558,16 +578,16 @@ impl Swim {
             return 0;
         }
         if let Body::Ping { seq, .. } | Body::PingReq { seq, .. } | Body::SyncRequest { seq, .. } = body {
-            self.answered.ask(to, seq);
+            self.amplification.ask(to, seq);
         }
-        let (message, left) = self.compose(body, lanes, bytes_max);
+        let (message, left) = self.compose(body, priority, bytes_max);
         self.outputs.push_back(Output::Send { to, message, bytes_min });
         bytes_min.max(bytes_max.saturating_sub(left))
     }
 }
 
-/// The minimum length of a datagram. Pings are padded, so that their answers fit (see `answered`).
-fn least(body: &Body) -> usize {
+/// The minimum length of a datagram. Pings are padded, so that their answers fit (see `amplification`).
+fn padded_length(body: &Body) -> usize {
     if matches!(body, Body::Ping { .. } | Body::PingReq { .. }) { QUESTION_BYTES_MIN } else { 0 }
 }
 

@@ -1,4 +1,5 @@
-//! Sync: how a node gets to know all members quickly, and how a divided cluster reunites.
+//! Anti-entropy, here called *sync*: how a node gets to know all members quickly, and how a partitioned cluster
+//! reunites.
 //!
 //! In a sync, a node reads the member table of another node page by page, in the order of ids. Each request gets one
 //! datagram. A lost page is requested again, and a repeated one changes nothing. A node joins by a sync with a seed.
@@ -8,31 +9,34 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::answered::QUESTION_BYTES_MIN;
-use super::dissemination::Lanes;
+use super::amplification::QUESTION_BYTES_MIN;
+use super::dissemination::PriorityUpdates;
 use super::{Body, Event, MemberState, Message, Seq, Swim, Update, is_usable};
 use crate::mutants::mutant;
 use crate::sorted::{VecMap, VecSet};
 use crate::{ClusterUuid, Instant, NodeId};
 
+/// One sync that is under way: the request for one page.
 #[derive(Debug)]
-struct Exchange {
+struct SyncExchange {
     to: SocketAddr,
+    /// The member that is asked. It is `None` for a seed, whose id is not known yet.
     member: Option<NodeId>,
+    /// The page begins after this id; `None` for the first page.
     after: Option<NodeId>,
     /// This node had no members when the sync began. It does not gossip the entries that it reads, because the others
     /// know them already.
     is_join: bool,
     /// Attempts left to get the current page.
     tries: u32,
-    /// The request was shorter than a page, because the address `to` had never answered (see `answered`).
+    /// The request was shorter than a page, because the address `to` had never answered (see `amplification`).
     is_short: bool,
     deadline: Instant,
 }
 
 #[derive(Debug)]
 pub(super) struct Sync {
-    exchanges: VecMap<Seq, Exchange>,
+    exchanges: VecMap<Seq, SyncExchange>,
     seeds: Vec<SocketAddr>,
     /// Discovery has answered.
     has_seeds: bool,
@@ -111,7 +115,7 @@ impl Swim {
             if let Some(exchange) = self.sync.exchanges.remove(&seq)
                 && exchange.tries > 1
             {
-                self.request_page(usize::MAX, Exchange { tries: exchange.tries - 1, ..exchange });
+                self.request_page(usize::MAX, SyncExchange { tries: exchange.tries - 1, ..exchange });
             }
         }
         if self.sync.reconnect_at <= now {
@@ -129,7 +133,8 @@ impl Swim {
         }
     }
 
-    /// Joiners do not gossip what they read. So if they are the majority, gossip may miss the older members.
+    /// Syncs soon if the cluster has doubled since the last sync. Joining nodes do not gossip the table that they read.
+    /// So if they are the majority, gossip may miss the older members.
     pub(super) fn sync_if_doubled(&mut self) {
         if self.present() == 2 * self.sync.members_synced {
             self.sync_soon();
@@ -204,9 +209,14 @@ impl Swim {
         }
         let seq = self.next_seq();
         self.sync.introductions.insert(address, (seq, now));
-        self.answer(address, Body::Ping { seq, target: None }, Lanes { introduce: true, ..Lanes::default() });
+        self.answer(
+            address,
+            Body::Ping { seq, target: None },
+            PriorityUpdates { introduce: true, ..PriorityUpdates::default() },
+        );
     }
 
+    /// If `seq` is that of a ping to an announced address, the announcement was real, and a sync with that node begins.
     pub(super) fn on_introduced(&mut self, sender: NodeId, seq: Seq) {
         let announced = self.sync.introductions.iter().find(|(_, (asked, _))| *asked == seq);
         if let Some(address) = announced.map(|(address, _)| *address) {
@@ -216,7 +226,7 @@ impl Swim {
     }
 
     /// This node has received its own message. So the message was sent to an address of this node.
-    pub(super) fn on_echo(&mut self, message: &Message) {
+    pub(super) fn on_own_message(&mut self, message: &Message) {
         let own = match message.body {
             Body::SyncRequest { seq, .. } => self.sync.exchanges.remove(&seq).map(|exchange| exchange.to),
             Body::Ping { seq, target: None } => {
@@ -240,13 +250,13 @@ impl Swim {
         self.start_sync_within(usize::MAX, to, member);
     }
 
-    /// Starts a sync because of a received message. If the bytes to its source are limited (see `answered`), the
+    /// Starts a sync because of a received message. If the bytes to its source are limited (see `amplification`), the
     /// request takes half of them, and the rest is for the answer to the message.
-    pub(super) fn sync_back(&mut self, from: SocketAddr, sender: NodeId) {
+    pub(super) fn sync_with_sender(&mut self, from: SocketAddr, sender: NodeId) {
         // Unknown senders must not use up the syncs that this node needs itself.
         if self.sync.exchanges.len() < EXCHANGES_MAX / 2 {
-            let bytes = self.start_sync_within(self.answered.room(from) / 2, from, Some(sender));
-            self.answered.spend(from, bytes);
+            let bytes = self.start_sync_within(self.amplification.room(from) / 2, from, Some(sender));
+            self.amplification.spend(from, bytes);
         }
     }
 
@@ -257,42 +267,51 @@ impl Swim {
         }
         let is_join = self.table.present() == 0;
         // A request to a seed may be long, because its address comes from discovery, not from another member.
-        let is_short = member.is_some() && !self.answered.contains(to);
+        let is_short = member.is_some() && !self.amplification.contains(to);
         // The first page is requested only once. If it is lost, the reason for this sync soon causes another sync.
-        let exchange = Exchange { to, member, after: None, is_join, tries: 1, is_short, deadline: self.now };
+        let exchange = SyncExchange { to, member, after: None, is_join, tries: 1, is_short, deadline: self.now };
         self.request_page(bytes_max, exchange)
     }
 
-    fn request_page(&mut self, bytes_max: usize, exchange: Exchange) -> usize {
+    fn request_page(&mut self, bytes_max: usize, exchange: SyncExchange) -> usize {
         let seq = self.next_seq();
         let to = exchange.to;
         let after = exchange.after;
+        // Choose the padding. A full request is as long as a page, because the answer may be no longer than the
+        // request.
         let bytes_min = match (exchange.is_short, bytes_max) {
             // The receiver may not know this node. It then needs room for a request of its own, beside the answer.
             (true, usize::MAX) => QUESTION_BYTES_MIN,
             (true, _) => 0,
             (false, _) => bytes_max,
         };
-        let lanes = Lanes { to: exchange.member, introduce: true, ..Lanes::default() };
-        let bytes = self.send_within(bytes_min..=bytes_max, to, Body::SyncRequest { seq, after }, lanes);
+        let priority = PriorityUpdates { to: exchange.member, introduce: true, ..PriorityUpdates::default() };
+        let bytes = self.send_within(bytes_min..=bytes_max, to, Body::SyncRequest { seq, after }, priority);
         if bytes > 0 {
-            let patience = self.rng.duration(self.options.probe_timeout, self.options.probe_timeout * 2);
-            self.sync.exchanges.insert(seq, Exchange { deadline: self.now + patience, ..exchange });
+            let timeout = self.rng.duration(self.options.probe_timeout, self.options.probe_timeout * 2);
+            self.sync.exchanges.insert(seq, SyncExchange { deadline: self.now + timeout, ..exchange });
         }
         bytes
     }
 
     /// Answers with a page of this node's table, in the order of ids. The first page begins with this node itself.
-    pub(super) fn on_sync_request(&mut self, from: SocketAddr, seq: Seq, after: Option<NodeId>, asker: Lanes) {
+    pub(super) fn on_sync_request(
+        &mut self,
+        from: SocketAddr,
+        seq: Seq,
+        after: Option<NodeId>,
+        asker: PriorityUpdates,
+    ) {
         let body = |next| Body::SyncResponse { seq, next, observed: from };
         let mut message = Message { body: body(None), updates: Vec::new() };
-        let bytes_max = self.answered.room(from).min(self.options.datagram_bytes_max);
+        let bytes_max = self.amplification.room(from).min(self.options.datagram_bytes_max);
         let head = (self.sizer.head)(&body(Some(self.own.id)));
         let Some(mut left) = bytes_max.checked_sub(head) else { return };
         // If this node's own update does not fit, the asker still learns that a node is here, and asks again.
         let is_introduced = after.is_some() || self.add(&mut message, &mut left, self.own.update(self.now));
         let asker_entry = asker.to.and_then(|id| Some((id, self.table.get(id)?)));
-        if let Some((id, entry)) = asker_entry.filter(|_| is_introduced)
+        if is_introduced
+            && let Some((id, entry)) = asker_entry
             && (asker.correct || entry.known.key.rank != MemberState::Alive)
         {
             let about_asker = Update { record: None, ..entry.update(id, false, self.now) };
@@ -300,7 +319,7 @@ impl Swim {
         }
         // If no other member fits on the first page, the next request asks for the ids after 0, not for the first page.
         let mut read = after.unwrap_or(NodeId(0));
-        for (id, entry) in self.table.behind(after).take_while(|_| is_introduced) {
+        for (id, entry) in self.table.entries_after(after).take_while(|_| is_introduced) {
             if Some(id) != asker.to {
                 let with_record = entry.known.key.rank != MemberState::Left;
                 if !self.add(&mut message, &mut left, entry.update(id, with_record, self.now)) {
@@ -310,7 +329,7 @@ impl Swim {
             }
             read = id;
         }
-        self.answered.spend(from, bytes_max - left);
+        self.amplification.spend(from, bytes_max - left);
         self.outputs.push_back(super::Output::Send { to: from, message, bytes_min: 0 });
     }
 
@@ -327,9 +346,9 @@ impl Swim {
             self.sync.seed_members.insert(sender);
         }
         // If the answer came from another address, it proves nothing about the address that was asked.
-        let has_answered = exchange.member.is_none() || self.answered.contains(exchange.to);
+        let has_answered = exchange.member.is_none() || self.amplification.contains(exchange.to);
         if exchange.is_short && page.is_empty() && has_answered {
-            self.request_page(usize::MAX, Exchange { tries: PAGE_TRIES_MAX, is_short: false, ..exchange });
+            self.request_page(usize::MAX, SyncExchange { tries: PAGE_TRIES_MAX, is_short: false, ..exchange });
             return;
         }
         let mut has_news = false;
@@ -347,7 +366,7 @@ impl Swim {
         if let Some(next) = next {
             self.request_page(
                 usize::MAX,
-                Exchange { after: Some(next), tries: PAGE_TRIES_MAX, is_short: false, ..exchange },
+                SyncExchange { after: Some(next), tries: PAGE_TRIES_MAX, is_short: false, ..exchange },
             );
         }
     }
@@ -371,9 +390,11 @@ impl Swim {
                 return false;
             }
         }
-        self.learn_and(update, spread)
+        self.merge_update(update, spread)
     }
 
+    /// Pings a member about which two tables disagree, and probes it next. This happens at most once per probe
+    /// interval.
     fn verify(&mut self, update: &Update) {
         let Update { id, key: told, .. } = *update;
         let Some(entry) = self.table.get(id) else { return };
@@ -391,7 +412,7 @@ impl Swim {
         self.answer(
             to,
             Body::Ping { seq, target },
-            Lanes { to: Some(id), introduce: true, urgent, ..Lanes::default() },
+            PriorityUpdates { to: Some(id), introduce: true, urgent, ..PriorityUpdates::default() },
         );
     }
 

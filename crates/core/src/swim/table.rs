@@ -1,10 +1,14 @@
-//! The member table: all nodes except this one, with everything that the protocol remembers about each.
+//! The member table of SWIM: all nodes except this one, with everything that the protocol remembers about each.
+//!
+//! An entry holds the latest *opinion* about the member (alive, suspect, dead or left), and its *record* (the name,
+//! address and metadata that it publishes). The table also keeps the timers of the entries, and turns their changes
+//! into events for the application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::member::{Changed, Known};
+use super::member::{Changed, MemberKnowledge};
 use super::{Event, Key, Member, MemberState, Meta, Record, Update};
 use crate::sorted::VecMap;
 use crate::{Generation, Instant, NodeId};
@@ -12,7 +16,7 @@ use crate::{Generation, Instant, NodeId};
 /// A member, a tombstone (a member that is Dead or Left), or a node whose record has not arrived yet.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    pub(super) known: Known,
+    pub(super) known: MemberKnowledge,
     /// The application knows the member. A member that was already dead when this node first heard of it stays hidden.
     pub(super) visible: bool,
     /// This node was isolated and gave up the member. This is never gossiped.
@@ -34,7 +38,7 @@ pub(super) struct Entry {
     pub(super) restarting_until: Option<Instant>,
     /// When the member was last asked to settle a disagreement about it.
     pub(super) verified_at: Option<Instant>,
-    pub(super) allowance: Allowance,
+    pub(super) rate_limit: TokenBucket,
 }
 
 impl Entry {
@@ -47,7 +51,8 @@ impl Entry {
         self.visible && matches!(self.state(), MemberState::Alive | MemberState::Suspect)
     }
 
-    pub(super) fn hold_since(&mut self, now: Instant) {
+    /// Restarts the clock of the present opinion.
+    pub(super) fn reset_since(&mut self, now: Instant) {
         self.since = now;
         self.silence = Duration::ZERO;
     }
@@ -56,7 +61,8 @@ impl Entry {
         self.known.record.as_ref().map(|record| record.address)
     }
 
-    /// Ignores a source on another host, so that a forged one cannot direct probes there.
+    /// Notes a datagram of the member, and its source port. Ignores a source on another host, so that a forged one
+    /// cannot direct probes there.
     pub(super) fn hear(&mut self, now: Instant, from: SocketAddr) {
         self.last_seen = now;
         if let Some(address) = self.address().filter(|address| address.ip() == from.ip()) {
@@ -94,14 +100,14 @@ impl Entry {
 
 /// A token bucket that limits the messages handled per sender.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Allowance {
+pub(super) struct TokenBucket {
     tokens: u32,
     filled_at: Instant,
 }
 
-impl Allowance {
+impl TokenBucket {
     pub(super) fn new(now: Instant) -> Self {
-        Allowance { tokens: BURST_MAX, filled_at: now }
+        TokenBucket { tokens: BURST_MAX, filled_at: now }
     }
 
     pub(super) fn take(&mut self, now: Instant) -> bool {
@@ -146,7 +152,7 @@ impl Table {
     }
 
     /// The entries with higher ids than `after`, in order.
-    pub(super) fn behind(&self, after: Option<NodeId>) -> impl Iterator<Item = (NodeId, &Entry)> {
+    pub(super) fn entries_after(&self, after: Option<NodeId>) -> impl Iterator<Item = (NodeId, &Entry)> {
         use std::ops::Bound::{Excluded, Unbounded};
         self.entries.range((after.map_or(Unbounded, Excluded), Unbounded)).map(|(id, entry)| (*id, entry))
     }
@@ -165,7 +171,7 @@ impl Table {
         if !self.entries.contains_key(&update.id) {
             self.touched.get_or_insert_with(update.id, || None);
             self.entries.insert(update.id, Entry::new(update, now));
-            self.settle(update.id, now);
+            self.update_derived_fields(update.id, now);
             return Changed { key: true, record: update.record.is_some() };
         }
         self.change(now, update.id, |entry| {
@@ -175,7 +181,7 @@ impl Table {
                 entry.source_port = None;
             }
             if changed.key {
-                entry.hold_since(now);
+                entry.reset_since(now);
                 entry.age = update.age;
                 entry.unreachable = false;
                 entry.verified_at = None;
@@ -195,7 +201,7 @@ impl Table {
         self.touched.get_or_insert_with(id, || entry.view(now));
         self.present -= usize::from(entry.is_present());
         let result = change(entry);
-        self.settle(id, now);
+        self.update_derived_fields(id, now);
         Some(result)
     }
 
@@ -244,14 +250,15 @@ impl Table {
         for (id, before) in std::mem::take(&mut self.touched) {
             let Some(entry) = self.entries.get(&id) else { continue };
             if let (Some(after), Some(member)) = (entry.view(now), entry.member(id, now)) {
-                events.extend(tell(before.as_ref(), &after).into_iter().map(|event| event(member.clone())));
+                events
+                    .extend(events_for_change(before.as_ref(), &after).into_iter().map(|event| event(member.clone())));
             }
         }
         events
     }
 
     /// Updates `visible` and `present` after a change.
-    fn settle(&mut self, id: NodeId, now: Instant) {
+    fn update_derived_fields(&mut self, id: NodeId, now: Instant) {
         let before = self.touched.get(&id).cloned().flatten();
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let here = entry.known.record.is_some() && matches!(entry.state(), MemberState::Alive | MemberState::Suspect);
@@ -266,13 +273,13 @@ impl Table {
     pub(super) fn check(&self) -> Result<(), String> {
         let present = self.entries.values().filter(|entry| entry.is_present()).count();
         if present != self.present {
-            return Err(format!("{present} members take part, {} are counted", self.present));
+            return Err(format!("the table has {present} live members, but its counter says {}", self.present));
         }
         let deadlines: BTreeSet<_> = self.iter().filter_map(|(id, entry)| Some((entry.deadline?, id))).collect();
         if deadlines != self.deadlines {
-            return Err("the deadlines are not those of the entries".into());
+            return Err("the table's index of deadlines and its entries disagree".into());
         }
-        for (id, Entry { known: Known { key, record }, deadline, unreachable, visible, .. }) in self.iter() {
+        for (id, Entry { known: MemberKnowledge { key, record }, deadline, unreachable, visible, .. }) in self.iter() {
             if key.left != (key.rank == MemberState::Left) {
                 return Err(format!("{id} `left` and `rank` disagree"));
             }
@@ -293,7 +300,7 @@ impl Table {
 impl Entry {
     fn new(update: &Update, now: Instant) -> Self {
         Entry {
-            known: Known { key: update.key, record: update.record.clone() },
+            known: MemberKnowledge { key: update.key, record: update.record.clone() },
             visible: false,
             unreachable: false,
             address_stale_until: None,
@@ -306,13 +313,13 @@ impl Entry {
             deadline: None,
             restarting_until: restarting_until(update.record.as_ref(), now),
             verified_at: None,
-            allowance: Allowance::new(now),
+            rate_limit: TokenBucket::new(now),
         }
     }
 
     /// The opinion, as it is gossiped. It includes the record of a suspect that has announced a restart.
     pub(super) fn update(&self, id: NodeId, with_record: bool, now: Instant) -> Update {
-        let Known { key, record } = &self.known;
+        let MemberKnowledge { key, record } = &self.known;
         let remaining = self.restarting_until.map(|until| until.since(now)).filter(|remaining| !remaining.is_zero());
         let is_excused = key.rank == MemberState::Suspect && remaining.is_some();
         let record = record.as_ref().filter(|_| with_record || is_excused || key.rank == MemberState::Alive);
@@ -329,7 +336,8 @@ fn restarting_until(record: Option<&Record>, now: Instant) -> Option<Instant> {
     record.and_then(|record| record.restarting).map(|time| now + time)
 }
 
-fn tell(before: Option<&View>, after: &View) -> Vec<fn(Member) -> Event> {
+/// The events that tell the application about the change from `before` to `after`.
+fn events_for_change(before: Option<&View>, after: &View) -> Vec<fn(Member) -> Event> {
     let Some(before) = before else {
         return vec![Event::Joined];
     };

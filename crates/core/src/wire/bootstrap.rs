@@ -1,4 +1,8 @@
-//! The encodable form of the messages by which a cluster forms.
+//! The wire format of the bootstrap messages, by which new nodes agree on the first voters of a cluster.
+//!
+//! Each `Record` struct mirrors a type of the module `bootstrap`, which explains the protocol and the fields. The
+//! structs serve both Protobuf and JSON, so tags and field names must not change. Decoding checks ids, names and the
+//! lengths of lists.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +16,11 @@ use crate::{ClusterUuid, Durability, NodeId};
 
 /// The most ids in one list. No cluster starts with that many nodes.
 const IDS_MAX: usize = 1_024;
-/// The maximum number of given-up ids in one message. A node remembers fewer.
+/// The most abandoned ids in one message. These are earlier ids of a node, which it no longer uses. A node remembers
+/// fewer.
 const ABANDONED_MAX: usize = 64;
 
+/// The Protobuf tags of the lists in a [`BootstrapRecord`], for the check in `lists.rs`.
 pub(super) const LISTS: Lists = Lists(&[
     Field::leading_to(1, HELLO_LISTS),
     Field::leading_to(2, Lists(&[Field::list(2)])),
@@ -53,7 +59,8 @@ pub(super) struct HelloRecord {
     ephemeral: bool,
     #[prost(uint64, tag = "4")]
     revision: u64,
-    /// 1 fresh, 2 promised, 3 formed, 4 may only join.
+    /// How far the sender is with the bootstrap: 1 has promised nothing, 2 has promised to form a cluster with certain
+    /// nodes, 3 is part of a formed cluster, and 4 may only join an existing one.
     #[prost(uint32, tag = "5")]
     claim: u32,
     /// The cluster that `claim` is about. A fresh node may leave it empty.

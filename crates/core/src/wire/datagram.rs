@@ -124,6 +124,7 @@ enum Kind {
     Announcement = 2,
 }
 
+/// Puts the envelope before `body`.
 fn enclose(kind: Kind, codec: Codec, envelope: &Envelope, body: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(ENVELOPE_BYTES + body.len());
     bytes.put_slice(&MAGIC);
@@ -137,6 +138,7 @@ fn enclose(kind: Kind, codec: Codec, envelope: &Envelope, body: &[u8]) -> Bytes 
     bytes.freeze()
 }
 
+/// Checks the envelope, and returns it with the codec and the body.
 fn open(kind: Kind, cluster_tag: [u8; 8], bytes: &[u8]) -> Result<(Envelope, Codec, &[u8]), Drop> {
     if bytes.len() > RECEIVED_BYTES_MAX {
         return Err(Drop::TooLong);

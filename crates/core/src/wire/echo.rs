@@ -1,4 +1,6 @@
-//! The encodable form of the answer to an echo.
+//! The wire format of the answer to an *echo*, which is a ping on the connection between two nodes. The answer repeats
+//! the time of the request, for measuring the round trip. It also carries the peer's own latency measurements, by which
+//! the nodes find a slow one. [`Pace`] explains the fields.
 
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use crate::{Index, Instant, WallTime};
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct EchoResponseRecord {
+    /// When the echo was sent, by the clock of its sender.
     #[prost(uint64, tag = "1")]
     sent: u64,
     #[prost(uint32, tag = "2")]

@@ -1,4 +1,5 @@
-//! Frames on a link: a message is cut into parts of at most 64 KiB, each with its own header and checksum.
+//! Framing on a *link*, a connection between two nodes. A message is cut into parts of at most 64 KiB, each with its
+//! own header and checksum, so that a large message does not delay heartbeats.
 //!
 //! ```text
 //! version u8 | codec u8 | key id u8 (0: in the clear) | flags u8 (1: first part, 2: last part) | crc32c u32 | part
@@ -18,9 +19,9 @@ pub const FRAME_BYTES_MAX: usize = 64 * 1024;
 /// The most bytes of an unfinished message, per link: enough for a run with the largest entry.
 pub const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The most bytes of one message on a link whose peer has proved nothing yet. A greeting is several times shorter.
-/// Anyone who can reach the port can make a node hold this much, and about six times as much while it decodes the
-/// message. Both together stay below 64 KiB per link.
+/// The most bytes of one message on a link whose peer has not completed the handshake. A handshake message is several
+/// times shorter. Anyone who can reach the port can make a node hold this much, and about six times as much while it
+/// decodes the message. Both together stay below 64 KiB per link.
 pub const HANDSHAKE_BYTES_MAX: usize = 8 * 1024;
 
 const VERSION: u8 = 1;
@@ -48,7 +49,7 @@ pub enum FrameError {
     /// A later part without a first one, or a first part within a message.
     #[error("the parts of a message are out of order")]
     OutOfOrder,
-    /// The limit is [`MESSAGE_BYTES_MAX`], or [`HANDSHAKE_BYTES_MAX`] until the peer has proved itself.
+    /// The limit is [`MESSAGE_BYTES_MAX`], or [`HANDSHAKE_BYTES_MAX`] until the handshake is complete.
     #[error("a message is longer than {0} bytes")]
     MessageTooLong(usize),
     #[error("a message cannot be decoded")]
@@ -145,14 +146,14 @@ impl Unfinished {
 }
 
 impl Default for Assembler {
-    /// Creates the assembler of a link whose peer has proved itself.
+    /// Creates the assembler of a link whose peer has completed the handshake.
     fn default() -> Self {
         Assembler { unfinished: None, message_bytes_max: MESSAGE_BYTES_MAX }
     }
 }
 
 impl Assembler {
-    /// Creates the assembler of a link whose peer has proved nothing.
+    /// Creates the assembler of a link whose peer has not completed the handshake.
     pub fn unproven() -> Self {
         Assembler { unfinished: None, message_bytes_max: HANDSHAKE_BYTES_MAX }
     }
@@ -181,11 +182,13 @@ impl Assembler {
             return Err(FrameError::Checksum);
         }
         let part = frame.slice(HEADER_BYTES..);
-        let held = self.unfinished.as_ref().filter(|_| frame[3] & FIRST == 0).map_or(0, Unfinished::len);
+        let is_first = frame[3] & FIRST != 0;
+        let is_last = frame[3] & LAST != 0;
+        let held = if is_first { 0 } else { self.unfinished.as_ref().map_or(0, Unfinished::len) };
         if held + part.len() > self.message_bytes_max {
             return Err(FrameError::MessageTooLong(self.message_bytes_max));
         }
-        match (frame[3] & FIRST != 0, frame[3] & LAST != 0) {
+        match (is_first, is_last) {
             (true, true) => assembled(codec, part).map(Some),
             (true, false) if self.unfinished.is_none() => {
                 self.unfinished.insert(Unfinished { codec, full: Vec::new(), rest: Vec::new() }).push(part);

@@ -1,4 +1,5 @@
-//! Counts the list elements of a Protobuf message before any of them is decoded.
+//! Guards against a short Protobuf message that would take much memory. It counts the list elements of the message
+//! before any of them is decoded.
 //!
 //! An empty element takes two bytes on the wire, but many times as much in memory. Every element that a node sends
 //! contains an id. So a message that is too short for the ids of its elements is malformed. This check limits the
@@ -23,6 +24,7 @@ impl Field {
         Field { tag, is_list: true, inside: Lists(&[]) }
     }
 
+    /// A field that is no list itself, but contains the lists `inside`.
     pub(super) const fn leading_to(tag: u32, inside: Lists) -> Self {
         Field { tag, is_list: false, inside }
     }

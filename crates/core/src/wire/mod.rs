@@ -4,6 +4,10 @@
 //! if cluster, length and checksum are correct. Bodies are Protobuf or JSON; a byte in the envelope says which
 //! ([`Codec`]). Each message type has a mirror struct for encoding, so the protocols' own types know no encoding.
 //! Golden vectors in `testvectors/` pin every encoding. `UPDATE_GOLDEN=1 cargo test -p slimcluster-core` rewrites them.
+//!
+//! SWIM uses datagrams: `datagram` has the envelope, and `swim` the body. All other messages use *links*, the
+//! connections between nodes: `stream` and `frame` have the framing, and `peer`, `bootstrap`, `report` and `echo` the
+//! bodies. `lists` limits the memory for decoding.
 
 mod bootstrap;
 mod codec;

@@ -1,4 +1,6 @@
-//! Messages on links: the mirror of `node::PeerMessage` for Protobuf and JSON.
+//! The wire format of all messages on *links*, the connections between nodes. Each `Record` struct mirrors a variant of
+//! `PeerMessage`, whose documentation explains the fields. The structs serve both Protobuf and JSON, so tags and field
+//! names must not change.
 //!
 //! The head of a message is one of these structs. The runs (log entries) of AppendEntries and Forward follow it.
 //! Unknown fields are skipped, so a newer build may add some. Terms, generations and ids are checked here.
@@ -45,7 +47,8 @@ pub fn decode_peer_message(message: Assembled) -> Result<PeerMessage, FrameError
     from_head(head, message.body).ok_or(FrameError::Malformed)
 }
 
-/// The lists in greetings, in bootstrap messages and in offers of snapshots.
+/// The Protobuf tags of the lists in handshakes, in bootstrap messages and in offers of snapshots, for the check in
+/// `lists.rs`.
 static LISTS: Lists = Lists(&[
     Field::leading_to(1, Lists(&[Field::leading_to(12, bootstrap::HELLO_LISTS)])),
     Field::leading_to(2, Lists(&[Field::leading_to(12, bootstrap::HELLO_LISTS)])),
@@ -414,7 +417,8 @@ struct PieceRecord {
     is_last: bool,
 }
 
-/// The kinds of a piece with this number. A kind on the wire is a position here, from 0.
+/// All kinds that a piece of an application's message can have, with `number` as the id of the request. A kind is
+/// encoded as its position in this list, from 0.
 fn piece_kinds(number: u64) -> impl Iterator<Item = message::Kind> {
     use Unanswered::{Dropped, Gone, NoHandler, Overloaded, Panicked, Timeout, TooLarge};
     use message::Kind::{Answer, Gap, Plain, Request};
@@ -551,13 +555,17 @@ fn raft_record(group: u64, message: &raft::Message) -> Kind {
     }
 }
 
+/// Builds the message from its head and body. Returns `None` if it is malformed.
 fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
     if let Some(Kind::SnapshotPiece(SnapshotPieceRecord { group, index, piece, of })) = head.message {
         return Some(PeerMessage::SnapshotPiece { group: GroupId(group), index: Index(index), piece, of, bytes: body });
     }
     if let Some(Kind::Piece(PieceRecord { kind, number, topic, is_last })) = head.message {
         let fits = topic.len() <= TOPIC_BYTES_MAX && body.len() <= PIECE_BYTES_MAX;
-        let kind = piece_kinds(number).nth(kind as usize).filter(|_| fits)?;
+        if !fits {
+            return None;
+        }
+        let kind = piece_kinds(number).nth(kind as usize)?;
         return Some(PeerMessage::Piece(Piece { kind, topic, bytes: body, is_last }));
     }
     let mut runs = Vec::with_capacity(usize::from(!body.is_empty()));
@@ -702,7 +710,7 @@ fn hello(record: HelloRecord) -> Option<Hello> {
         to: optional(&record.to)?.map(NodeId::from_bytes),
         name: name(record.name)?,
         address,
-        generation: Generation(record.generation).within()?,
+        generation: Generation(record.generation).checked()?,
         nonce: Nonce(record.nonce),
         last: log_id(record.last)?,
         meta: Meta {
@@ -753,7 +761,7 @@ impl From<LogId> for LogIdRecord {
 }
 
 impl Generation {
-    fn within(self) -> Option<Self> {
+    fn checked(self) -> Option<Self> {
         (self.0 <= COUNTER_MAX).then_some(self)
     }
 }

@@ -1,4 +1,7 @@
-//! The encodable form of a leader's report about the health of its cluster.
+//! The wire format of the leader's periodic health report to the other nodes.
+//!
+//! The report lists the *hindered* nodes, on which the cluster cannot rely now, each with the reason (its
+//! [`Hindrance`]). It also lists the zones whose loss would stop the cluster.
 
 use std::time::Duration;
 
@@ -26,8 +29,10 @@ pub(super) struct ReportRecord {
     group: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
+    /// The time since the election.
     #[prost(uint64, tag = "3")]
     leads_for_ms: u64,
+    /// For each hindered node, 16 bytes of id and one byte for the hindrance.
     #[prost(bytes = "vec", tag = "4")]
     #[serde(with = "hex")]
     hindered: Vec<u8>,

@@ -53,7 +53,8 @@ pub(super) struct BacklogState {
     pub(super) covered: LogId,
     /// The log of this node holds the committed entries up to here durably.
     pub(super) durable: Index,
-    /// The commands that snapshots wait for, indexed by [`SnapshotOrigin`]. A snapshot counts once `synced` reaches its command.
+    /// The commands that snapshots wait for, indexed by [`SnapshotOrigin`]. A snapshot counts once `synced` reaches its
+    /// command.
     pub(super) to_sync: [LogId; 2],
     /// The state on disk durably includes this command.
     pub(super) synced: LogId,

@@ -240,8 +240,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Resets what the backlog knows about the state, which is being replaced or has failed. `image_must_include` is the command
-    /// that an image must include, if one is needed.
+    /// Resets what the backlog knows about the state, which is being replaced or has failed. `image_must_include` is
+    /// the command that an image must include, if one is needed.
     fn forget_state(&self, image_must_include: Option<LogId>) {
         let mut state = self.backlog.lock();
         state.image_must_include = image_must_include.map(|image_must_include| image_must_include.max(state.covered));

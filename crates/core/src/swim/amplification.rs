@@ -1,4 +1,5 @@
-//! Limits the bytes that this node sends to addresses that have never answered it.
+//! Prevents traffic amplification, by limiting the bytes that this node sends to addresses that have never answered it.
+//! A *question* is a datagram that expects an answer: a ping, a ping request or a sync request.
 //!
 //! The source of a datagram is easily forged. If short questions got long answers, an attacker could flood the owner of
 //! a forged address. So this node trusts an address only after an answer from there has repeated the random number in
@@ -26,21 +27,25 @@ const ASKED_MAX: usize = 512;
 const ANSWERED_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
-pub(super) struct Answered {
+pub(super) struct AmplificationLimit {
+    /// The addresses that have answered a question of this node, and so have no limit.
     addresses: VecSet<SocketAddr>,
     /// The latest questions, and the addresses that they were sent to.
     asked: VecDeque<(Seq, SocketAddr)>,
-    /// The source of the current datagram, the bytes that may still go back to it, and those that may go to others.
+    /// The source of the datagram that is being handled.
     source: Option<SocketAddr>,
-    back: usize,
-    on: usize,
+    /// The bytes that may still be sent to `source` in reaction to that datagram.
+    reply_budget: usize,
+    /// The bytes that may still be sent to other addresses in reaction to it.
+    relay_budget: usize,
 }
 
-impl Answered {
+impl AmplificationLimit {
     pub(super) fn contains(&self, address: SocketAddr) -> bool {
         self.addresses.contains(&address)
     }
 
+    /// Remembers a question, so that its answer can validate the address.
     pub(super) fn ask(&mut self, to: SocketAddr, seq: Seq) {
         if self.asked.len() >= ASKED_MAX {
             self.asked.pop_front();
@@ -48,11 +53,12 @@ impl Answered {
         self.asked.push_back((seq, to));
     }
 
-    /// Must be called before a datagram of `bytes` bytes is handled.
+    /// Sets the budgets for a received datagram of `bytes` bytes, and validates its source if it is an answer. Call
+    /// this before the datagram is handled.
     pub(super) fn hear(&mut self, from: SocketAddr, bytes: usize, body: Option<&Body>) {
         self.source = Some(from);
-        self.back = bytes;
-        self.on = bytes;
+        self.reply_budget = bytes;
+        self.relay_budget = bytes;
         if let Some(Body::Ack { seq } | Body::Gone { seq } | Body::SyncResponse { seq, .. }) = body
             && self.asked.contains(&(*seq, from))
         {
@@ -68,14 +74,14 @@ impl Answered {
         if self.contains(to) || mutant!(AnswersLong) {
             usize::MAX
         } else if self.source == Some(to) {
-            self.back
+            self.reply_budget
         } else {
-            self.on.min(QUESTION_BYTES_MIN)
+            self.relay_budget.min(QUESTION_BYTES_MIN)
         }
     }
 
     pub(super) fn spend(&mut self, to: SocketAddr, bytes: usize) {
-        let room = if self.source == Some(to) { &mut self.back } else { &mut self.on };
+        let room = if self.source == Some(to) { &mut self.reply_budget } else { &mut self.relay_budget };
         *room = room.saturating_sub(bytes);
     }
 }
