@@ -1,4 +1,7 @@
-//! Sealed datagrams, and the protection against repeated ones.
+//! Encrypts (*seals*) and decrypts (*opens*) UDP datagrams with XChaCha20-Poly1305, and rejects replays.
+//!
+//! The nonce consists of a random id of the sending process and a counter. For each process, the receiver remembers
+//! which of the last 128 counters it has seen, as in the anti-replay window of IPsec.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -63,16 +66,17 @@ impl DatagramSealer {
 pub struct DatagramOpener {
     keys: Vec<(KeyName, XChaCha20Poly1305)>,
     accepts_plaintext: bool,
-    heard: BTreeMap<[u8; 16], Window>,
-    /// The processes in `heard`, in the order in which this one met them.
-    met: VecDeque<[u8; 16]>,
+    /// The replay window of each sending process.
+    windows: BTreeMap<[u8; 16], ReplayWindow>,
+    /// The processes in `windows`, in the order in which this one met them.
+    first_seen_order: VecDeque<[u8; 16]>,
 }
 
 impl DatagramOpener {
     pub fn new(ring: &Keyring) -> Self {
         let keys = ring.keys().map(|key| (key.name(), XChaCha20Poly1305::new((&key.datagrams).into()))).collect();
         let accepts_plaintext = ring.accepts_plaintext();
-        DatagramOpener { keys, accepts_plaintext, heard: BTreeMap::new(), met: VecDeque::new() }
+        DatagramOpener { keys, accepts_plaintext, windows: BTreeMap::new(), first_seen_order: VecDeque::new() }
     }
 
     /// Returns the plain datagram, and the key with which it was sealed. `None` means that it was not sealed.
@@ -97,6 +101,7 @@ impl DatagramOpener {
         } else {
             opened.map_err(|_| Refused::Forged)?;
         }
+        // Check this only after the tag, so that a forged datagram cannot move the window.
         if self.is_repeated(nonce) && !mutant!(RepeatAccepted) {
             return Err(Refused::Repeated);
         }
@@ -109,16 +114,16 @@ impl DatagramOpener {
         process.copy_from_slice(&nonce[..16]);
         number.copy_from_slice(&nonce[16..]);
         let number = u64::from_le_bytes(number);
-        if let Some(window) = self.heard.get_mut(&process) {
+        if let Some(window) = self.windows.get_mut(&process) {
             return !window.admits(number);
         }
-        if self.met.len() >= PROCESSES_MAX
-            && let Some(oldest) = self.met.pop_front()
+        if self.first_seen_order.len() >= PROCESSES_MAX
+            && let Some(oldest) = self.first_seen_order.pop_front()
         {
-            self.heard.remove(&oldest);
+            self.windows.remove(&oldest);
         }
-        self.met.push_back(process);
-        self.heard.insert(process, Window { highest: number, seen: 1 });
+        self.first_seen_order.push_back(process);
+        self.windows.insert(process, ReplayWindow { highest: number, seen: 1 });
         false
     }
 }
@@ -140,13 +145,13 @@ fn parts(datagram: &[u8]) -> Option<Sealed<'_>> {
 }
 
 /// The numbers of the latest datagrams of one process.
-struct Window {
+struct ReplayWindow {
     highest: u64,
     /// Bit n stands for the number `highest - n`.
     seen: u128,
 }
 
-impl Window {
+impl ReplayWindow {
     /// Returns false if the number was seen before, or is too old to tell.
     fn admits(&mut self, number: u64) -> bool {
         if let Some(ahead) = number.checked_sub(self.highest).filter(|ahead| *ahead > 0) {
@@ -223,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_window_admits_each_number_once_in_any_order() {
-        let mut window = Window { highest: 1_000, seen: 1 };
+        let mut window = ReplayWindow { highest: 1_000, seen: 1 };
         let admitted = [1_000, 1_001, 873, 874, 874, 1_001, 900, 5_000, 4_999, 1_002, u64::MAX, 0, u64::MAX]
             .map(|number| window.admits(number));
         assert_eq!(admitted, [false, true, false, true, false, false, true, true, true, false, true, false, false]);
@@ -237,6 +242,6 @@ mod tests {
             let datagram = DatagramSealer::new(&ring, process.to_le_bytes()).seal(Bytes::new());
             opener.open(&datagram).unwrap();
         }
-        assert_eq!((opener.heard.len(), opener.met.len()), (PROCESSES_MAX, PROCESSES_MAX));
+        assert_eq!((opener.windows.len(), opener.first_seen_order.len()), (PROCESSES_MAX, PROCESSES_MAX));
     }
 }

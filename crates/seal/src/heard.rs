@@ -1,4 +1,5 @@
-//! The keys that other nodes have used lately, and what this node has refused.
+//! Diagnoses mismatched cluster keys. It records which keys other nodes have used recently, counts the messages that
+//! this node has refused, and writes rate-limited warnings for the log.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,16 +8,19 @@ use std::time::Duration;
 use crate::{Key, KeyName, Keyring, Refused};
 
 /// Other nodes send at least every few seconds. The same refusal is logged at most once in this time.
-const LATELY: Duration = Duration::from_secs(60);
-/// So a flood from many addresses cannot fill the log.
+const RECENT: Duration = Duration::from_secs(60);
+/// The most key conflicts that are reported at a time, so that a flood from many addresses cannot fill the log.
 const CONFLICTS_MAX: usize = 8;
-/// A node that starts or stops may hang up, too. Only a wrong key makes it do so this often, and for this long.
-const HANG_UPS_MIN: (u32, Duration) = (3, Duration::from_secs(2));
+/// A *hang-up* is a connection that the peer closes during the handshake. A node that starts or stops may do that, too.
+/// Only a wrong key makes it do so this often, and for [`HANG_UPS_FOR_MIN`].
+const HANG_UPS_MIN: u32 = 3;
+const HANG_UPS_FOR_MIN: Duration = Duration::from_secs(2);
 /// At this number of peers, all their hang-ups are forgotten.
 const HANGING_UP_MAX: usize = 1_024;
 
 /// All times are counted from the start of the process. The address of another node has port 0 if its port is unknown,
 /// because the node has dialled.
+#[doc(alias = "key diagnostics")]
 #[derive(Debug, Default)]
 pub struct Heard {
     /// When each key was heard last. `None` stands for plaintext.
@@ -38,6 +42,7 @@ struct Conflict {
 }
 
 impl Heard {
+    /// A message of `from` was accepted, with this key or as plaintext.
     pub fn opened(&mut self, now: Duration, from: SocketAddr, key: Option<KeyName>) {
         self.keys.insert(key, now);
         self.conflicts.retain(|conflict| conflict.with != from);
@@ -53,7 +58,7 @@ impl Heard {
     pub fn refused(&mut self, now: Duration, from: SocketAddr, reason: Refused, ring: &Keyring) -> Option<String> {
         *self.refusals.entry(reason.text()).or_default() += 1;
         let who = name(from);
-        let ours = ours(ring);
+        let ours = describe_own_key(ring);
         match reason {
             Refused::UnknownKey(key) => {
                 self.conflict_with(now, from, format!("{who} uses key {key}, but this node uses {ours}"))
@@ -64,7 +69,7 @@ impl Heard {
             // The network may double datagrams.
             Refused::Repeated => None,
             Refused::Forged => {
-                let may_log = self.logged.is_none_or(|at| now.saturating_sub(at) >= LATELY);
+                let may_log = self.logged.is_none_or(|at| now.saturating_sub(at) >= RECENT);
                 may_log.then(|| {
                     self.logged = Some(now);
                     format!("bytes from {who} were refused: {}", reason.text())
@@ -80,19 +85,23 @@ impl Heard {
         }
         let (count, first) = self.hang_ups.entry(peer).or_insert((0, now));
         *count = count.saturating_add(1);
-        if *count < HANG_UPS_MIN.0 || now.saturating_sub(*first) < HANG_UPS_MIN.1 {
+        if *count < HANG_UPS_MIN || now.saturating_sub(*first) < HANG_UPS_FOR_MIN {
             return None;
         }
         self.conflict_with(
             now,
             peer,
-            format!("{peer} hung up at once, perhaps because it does not accept {}", ours(ring)),
+            format!(
+                "{peer} closed the connection during the handshake, perhaps because it does not accept {}",
+                describe_own_key(ring)
+            ),
         )
     }
 
+    /// Records a conflict. Returns its message for the log, unless that was logged recently or there are too many.
     fn conflict_with(&mut self, now: Duration, with: SocketAddr, problem: String) -> Option<String> {
         let text = problem + ": give every node the same SLIMCLUSTER_KEY, and change it only in the documented steps";
-        let is_old = |conflict: &Conflict| now.saturating_sub(conflict.logged) >= LATELY;
+        let is_old = |conflict: &Conflict| now.saturating_sub(conflict.logged) >= RECENT;
         if let Some(known) = self.conflicts.iter_mut().find(|known| known.with == with && known.text == text) {
             return is_old(known).then(|| {
                 known.logged = now;
@@ -109,12 +118,12 @@ impl Heard {
 
     /// The keys that were heard in the last minute, and `None` if plaintext was.
     pub fn keys(&self, now: Duration) -> impl Iterator<Item = Option<KeyName>> {
-        self.keys.iter().filter(move |(_, at)| now.saturating_sub(**at) < LATELY).map(|(key, _)| *key)
+        self.keys.iter().filter(move |(_, at)| now.saturating_sub(**at) < RECENT).map(|(key, _)| *key)
     }
 
     /// Another node uses another key. This may be the reason why a node finds no cluster.
     pub fn conflict(&self, now: Duration) -> Option<&str> {
-        let lately = self.conflicts.iter().filter(|conflict| now.saturating_sub(conflict.logged) < 2 * LATELY);
+        let lately = self.conflicts.iter().filter(|conflict| now.saturating_sub(conflict.logged) < 2 * RECENT);
         lately.max_by_key(|conflict| conflict.logged).map(|conflict| conflict.text.as_str())
     }
 
@@ -124,7 +133,7 @@ impl Heard {
     }
 }
 
-fn ours(ring: &Keyring) -> String {
+fn describe_own_key(ring: &Keyring) -> String {
     ring.sealing().map(Key::name).map_or("no key".to_owned(), |name| format!("key {name}"))
 }
 

@@ -1,4 +1,6 @@
-//! The key of a cluster, and the list of keys that a node accepts while the key changes.
+//! The cluster key, from which a separate key for each purpose is derived, and the [`Keyring`]: the list of keys that a
+//! node accepts during a key rotation. To *seal* is to encrypt and authenticate, and to *open* is to verify and
+//! decrypt.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,13 +31,13 @@ pub enum KeyError {
         "a key has 64 hexadecimal digits, not {0} characters; `slimcluster key` prints one, and commas separate several"
     )]
     Length(usize),
-    #[error("a key has only hexadecimal digits, but character {0} is none; `slimcluster key` prints a key")]
+    #[error("a key has only hexadecimal digits, but character {0} is not one; `slimcluster key` prints a key")]
     Digit(usize),
     #[error("key {0} is listed twice")]
     Duplicate(KeyName),
     #[error("`none` is listed twice")]
     DuplicateNone,
-    #[error("`none` stands only beside a key, while the cluster changes from one to the other")]
+    #[error("`none` is allowed only beside a key, as in `none,KEY`, while encryption is being switched on or off")]
     OnlyNone,
 }
 

@@ -3,9 +3,9 @@
 //! **This is an inner crate, and its interface has no promises.** Any release may change any item. Depend on
 //! `slimcluster` instead: the items that it re-exports from here are stable under its paths.
 //!
-//! A node with the key is a member. A sender without it gets no answer. This crate is pure: it does no I/O, reads no
-//! clock and draws no random numbers. The driver and the simulator call the same code. No other crate encrypts with the
-//! cluster key.
+//! To *seal* is to encrypt and authenticate, and to *open* is to verify and decrypt. A node with the key is a member. A
+//! sender without it gets no answer. This crate is pure: it does no I/O, reads no clock and draws no random numbers.
+//! The driver and the simulator call the same code. No other crate encrypts with the cluster key.
 //!
 //! ```text
 //! datagram:  head 12 (magic, version, kind 3, 1, 0, name of the key) | nonce 24 | ciphertext | tag 16

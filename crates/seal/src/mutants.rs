@@ -1,4 +1,5 @@
-//! Deliberate bugs (`slimcluster_core::mutants`). They exist only with the feature `mutants`.
+//! Deliberate bugs for mutation tests: each one must make a test fail (see `slimcluster_core::mutants`). They exist
+//! only with the feature `mutants`.
 
 /// Whether this mutant is active on this thread.
 #[cfg(feature = "mutants")]

@@ -1,4 +1,9 @@
-//! Sealed streams: the handshake of a new connection, and the records after it.
+//! Encrypted connections: a Noise handshake with the cluster key as its pre-shared key, and then length-prefixed
+//! encrypted records.
+//!
+//! The *dialler* is the node that connects, and the *acceptor* the other one. To *seal* is to encrypt and authenticate,
+//! and to *open* is to verify and decrypt. The nonce of a record is its number, so records cannot be replayed or
+//! reordered.
 
 use std::sync::Arc;
 
@@ -109,7 +114,8 @@ fn failed(_: snow::Error) -> Refused {
     Refused::Forged
 }
 
-/// Uses the given bytes where Noise needs random ones.
+/// Gives Noise the caller's random bytes for its ephemeral key. This crate draws no random numbers, so that the
+/// simulator stays deterministic.
 struct Resolver([u8; 32]);
 
 struct Ephemeral(Option<[u8; 32]>);

@@ -1,5 +1,9 @@
 //! A backup is one file: a frame that describes the cluster and a snapshot, then a frame for each of its pieces.
 //! The images of the state machines on disk follow, in frames of the same size.
+//!
+//! A *frame* is a block with a magic, a length and a checksum (see `frame.rs`). An *image* is the whole state of an
+//! on-disk state machine as one file. This module encodes a backup, verifies it, and restores it into an empty data
+//! directory.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,8 +21,8 @@ use slimcluster_core::raft::Configuration;
 use slimcluster_core::snapshots::{PIECE_BYTES, Received, Snapshot, SnapshotStore as _};
 use slimcluster_core::storage::{Baseline, Identity, Phase, StorageError};
 
-use crate::device::Directory;
-use crate::mutants::Planted;
+use crate::directory::Directory;
+use crate::mutants::PlantedBug;
 use crate::stores::Stores;
 use crate::{Disk, FreshIds, MachineFiles, Options, StdDisk, Wal, WalError, frame};
 
@@ -33,7 +37,9 @@ pub struct Head {
     /// The node that has made the backup.
     pub name: String,
     pub uuid: ClusterUuid,
+    /// The first configuration of the cluster.
     pub founders: Configuration,
+    /// The position of the snapshot in the log, and the configuration there.
     pub baseline: Baseline,
 }
 
@@ -134,9 +140,9 @@ impl Backup {
     pub fn open_with(path: &Path, progress: Progress) -> Result<Backup, BackupError> {
         let real = path.canonicalize();
         let path = path.display().to_string();
-        let unopened = |source| BackupError::Open { path: path.clone(), source };
-        let real = real.map_err(unopened)?;
-        let disk = StdDisk::open_read_only(real.parent().unwrap_or(&real)).map_err(unopened)?;
+        let open_error = |source| BackupError::Open { path: path.clone(), source };
+        let real = real.map_err(open_error)?;
+        let disk = StdDisk::open_read_only(real.parent().unwrap_or(&real)).map_err(open_error)?;
         let name = real.file_name().unwrap_or_default().to_string_lossy();
         Backup::read_with(Arc::new(disk), &name, path, progress)
     }
@@ -147,7 +153,7 @@ impl Backup {
     }
 
     fn read_with(disk: Arc<dyn Disk>, name: &str, path: String, progress: Progress) -> Result<Backup, BackupError> {
-        let file = Directory::new(disk, Planted::default()).open(name)?;
+        let file = Directory::new(disk, PlantedBug::default()).open(name)?;
         let size = file.len()?;
         let mut backup = Backup::read_head(path, Box::new(move |magic, at| Ok(frame::read(&file, magic, at)?)))?;
         backup.progress = Box::new(move |offset| progress(offset, size));
@@ -184,7 +190,9 @@ impl Backup {
     /// Writes the image of a machine on disk.
     pub fn extract(&self, machine: &str, out: &mut dyn std::io::Write) -> Result<(), BackupError> {
         self.read_pieces(|part, piece| match part {
-            Part::Image { name, .. } if name == machine => out.write_all(piece).map_err(|error| unwritten(name, error)),
+            Part::Image { name, .. } if name == machine => {
+                out.write_all(piece).map_err(|error| image_error(name, error))
+            }
             _ => Ok(()),
         })
     }
@@ -200,20 +208,20 @@ impl Backup {
         let snapshots = wal.snapshots();
         let mut machines = BTreeMap::new();
         for ImageRecord { name, bytes } in &self.images {
-            let folder = snapshots.folder().ok_or_else(|| unwritten(name, "the disk has no folders"))?;
-            let files = MachineFiles::new(&folder, name).map_err(|reason| unwritten(name, reason))?;
+            let folder = snapshots.folder().ok_or_else(|| image_error(name, "the disk has no folders"))?;
+            let files = MachineFiles::new(&folder, name).map_err(|reason| image_error(name, reason))?;
             machines.insert(name.as_str(), (files.incoming(), files, *bytes));
         }
         self.read_pieces(|part, piece| match part {
             Part::Snapshot(number) => Ok(snapshots.write(baseline.last.index, number, piece)?),
             Part::Image { name, offset } => {
                 let written = machines.get_mut(name).map_or(Ok(()), |(incoming, ..)| incoming.write(offset, piece));
-                written.map_err(|error| unwritten(name, error))
+                written.map_err(|error| image_error(name, error))
             }
         })?;
         for (name, (mut incoming, files, bytes)) in machines {
             let accepted: Result<(), DiskError> = incoming.finish(bytes).and_then(|()| files.accept_incoming());
-            accepted.map_err(|error| unwritten(name, error))?;
+            accepted.map_err(|error| image_error(name, error))?;
         }
         wal.adopt(&Identity { phase: Phase::Formed { uuid, founders }, ..recovered.identity })?;
         wal.keep_snapshot(&baseline)?;
@@ -221,6 +229,8 @@ impl Backup {
         Ok(wal)
     }
 
+    /// Passes each piece of the snapshot and of the images to `take`, and fails at the first one that is missing or
+    /// damaged.
     fn read_pieces(&self, mut take: impl FnMut(Part<'_>, &[u8]) -> Result<(), BackupError>) -> Result<(), BackupError> {
         let mut offset = self.first_piece;
         let mut next = |magic, is_right: &dyn Fn(&[u8]) -> bool| {
@@ -245,7 +255,7 @@ impl Backup {
     }
 }
 
-fn unwritten(name: &str, reason: impl ToString) -> BackupError {
+fn image_error(name: &str, reason: impl ToString) -> BackupError {
     BackupError::Image { name: name.to_owned(), reason: reason.to_string() }
 }
 

@@ -1,4 +1,5 @@
-//! Errors of a store. Each message names the file and the remedy.
+//! The errors of the write-ahead log. A *store* is the set of files with a node's identity, log and snapshots.
+//! A *poisoned* store has stopped after a failure, and refuses all further calls.
 
 use std::io;
 
@@ -23,8 +24,8 @@ pub struct Damage {
 pub enum WalError {
     /// Another process, or another node of this process, has the directory open. Nothing was changed.
     #[error(
-        "{directory} is in use by another process, or by a node of this one: stop that one, or name another data directory. A disk that \
-         does not answer holds it beyond the end of its node"
+        "{directory} is in use by another process, or by a node of this one: stop that one, or name another data \
+         directory. If that node was already stopped, it may still be waiting for a disk that does not respond"
     )]
     InUse {
         /// The path, as the disk describes it.
@@ -32,7 +33,8 @@ pub enum WalError {
     },
     /// The directory belongs to another cluster id. Nothing was changed.
     #[error(
-        "{directory} holds data of the cluster {found:?}, not of {expected:?}: name the right data directory, or the right cluster id"
+        "{directory} holds data of the cluster {found:?}, not of {expected:?}: name the right data directory, or the \
+         right cluster id"
     )]
     OtherCluster {
         directory: String,
@@ -59,11 +61,17 @@ pub enum WalError {
     #[error("{0}. At its next start, the node repairs this with the help of the other nodes")]
     Damaged(Damage),
     /// Too many stores in the directory are damaged. Nothing was changed.
-    #[error("{0}. The stores before it are damaged, too: check the disk, and start with an empty data directory")]
+    #[error(
+        "{0}. The copies that earlier repairs made in this directory are damaged, too: check the disk, and start \
+         with an empty data directory"
+    )]
     DamagedAgain(Damage),
     /// The system has no space, file descriptor or memory left for another file. The store keeps working. The batch
     /// does not count as durable, and the caller may try it again.
-    #[error("no room in {directory} for now: {reason}. Nothing was lost, and the same can be tried again")]
+    #[error(
+        "no room in {directory} for now: {reason}. Nothing was lost, and the operation can be retried once that \
+         cause is removed"
+    )]
     Full {
         directory: String,
         /// The refused operation and the error of the system.
@@ -78,10 +86,10 @@ pub enum WalError {
         source: io::Error,
     },
     /// A request that no correct caller makes. The store is poisoned.
-    #[error("the store got an invalid request: {0}")]
+    #[error("the node's storage got an invalid request: {0}")]
     Invariant(String),
     /// An earlier failure has poisoned the store permanently.
-    #[error("the store has stopped after a failure: {reason}")]
+    #[error("the node's storage has stopped after a failure, and needs a restart of the node: {reason}")]
     Poisoned {
         /// The first failure.
         reason: String,

@@ -1,4 +1,5 @@
-//! The space of a file system, and the kinds on which an assumption of the log does not hold.
+//! Questions about the file system of the data directory: how much space is free, and whether it is of a type (such as
+//! NFS or ZFS) on which the log cannot lock its directory or reserve space.
 
 use std::fs::File;
 use std::path::Path;
@@ -28,7 +29,10 @@ pub enum Caveat {
 
 /// The caveat of the file system that has this path. Only Linux is asked.
 pub fn caveat(path: &Path) -> Option<Caveat> {
-    let kind = rustix::fs::statfs(path).ok().filter(|_| cfg!(target_os = "linux"))?.f_type;
+    if !cfg!(target_os = "linux") {
+        return None;
+    }
+    let kind = rustix::fs::statfs(path).ok()?.f_type;
     // The field is signed on some platforms, and the numbers have 32 bits.
     of_kind(i128::from(kind) as u32)
 }

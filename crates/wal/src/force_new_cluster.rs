@@ -1,4 +1,8 @@
-//! Begins a cluster anew from one store, after its quorum is gone permanently (rule 46).
+//! Disaster recovery: starts a new cluster from the data of one node, after the majority is lost permanently (rule 46).
+//! `slimcluster recover` and the restore of a backup use this.
+//!
+//! The node gets a new id, a new cluster uuid and a term above all earlier ones. A configuration entry makes it the
+//! only voter. The new uuid keeps the nodes of the old cluster from mixing with the new one.
 
 use std::sync::Arc;
 
@@ -23,7 +27,8 @@ pub enum RecoverError {
     State(#[from] DiskError),
 }
 
-/// Like [`make_only_voter`], for a surviving store with these `states`. The caller refuses a store with a flawed one.
+/// Like [`make_only_voter`], for a surviving node whose on-disk state machines have these `states`. The caller must
+/// refuse the recovery if one of them is [`Flawed`](crate::Agreement::Flawed).
 ///
 /// The states are prepared first. After a crash in between, they still work in the old cluster.
 pub fn recover(
@@ -35,7 +40,7 @@ pub fn recover(
 ) -> Result<ClusterUuid, RecoverError> {
     let term = next_term(wal, now);
     states.iter().try_for_each(|state| state.prepare(wal.parts.log.last(), term))?;
-    Ok(begin_alone(wal, term, id, name, now, false)?)
+    Ok(become_only_voter(wal, term, id, name, now, false)?)
 }
 
 /// Makes the node of this store the only voter of a cluster with a new uuid, and returns the uuid. All entries of the
@@ -43,7 +48,7 @@ pub fn recover(
 ///
 /// The uuid becomes durable first. So after a crash, the old cluster never has two sets of voters.
 pub fn make_only_voter(wal: &mut Wal, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {
-    begin_alone(wal, next_term(wal, now), id, name, now, false)
+    become_only_voter(wal, next_term(wal, now), id, name, now, false)
 }
 
 /// Like [`make_only_voter`], but the node first asks its seeds, and stops if the former cluster has a leader.
@@ -53,15 +58,18 @@ pub fn make_only_voter_unless_led(
     name: &str,
     now: WallTime,
 ) -> Result<ClusterUuid, WalError> {
-    begin_alone(wal, next_term(wal, now), id, name, now, true)
+    become_only_voter(wal, next_term(wal, now), id, name, now, true)
 }
 
-/// A term above those of all lost elections. So the term of a bookmark tells whether it is from before the recovery.
+/// A term above those of all lost elections, derived from the date. So the term of an on-disk state's last command
+/// tells whether that command is from before the recovery.
 fn next_term(wal: &Wal, now: WallTime) -> Term {
     Term(next_base(wal.parts.hard_state.state().term.max(wal.parts.log.last().term).0, now))
 }
 
-fn begin_alone(
+/// Writes the new identity, the term and the configuration. With `asks_first`, the node must check at its start that
+/// the old cluster has no leader.
+fn become_only_voter(
     wal: &mut Wal,
     term: Term,
     id: NodeId,
@@ -74,6 +82,7 @@ fn begin_alone(
     let Phase::Formed { uuid, founders } = identity.phase else {
         return Err(WalError::NoStore { directory: wal.parts.directory.path() });
     };
+    // This term has no election, so its vote is free to store that duty.
     let vote = asks_first.then(|| mark_of(uuid));
     let time = time_of_recovery(now.0 / 1_000_000);
     let uuid = uuid.recovered(founding_uuid(&identity.cluster_id, &founders), time, id.0 as u32);
@@ -103,7 +112,8 @@ fn begin_alone(
     Ok(uuid)
 }
 
-/// Moves every store of a directory into a folder, so that its node begins as a new one.
+/// Moves all data of a directory into folders named `given-up-N`, so that its node starts as a new one. Nothing is
+/// deleted.
 pub fn give_up(disk: Arc<dyn Disk>) -> Result<(), WalError> {
     Stores::lock(disk)?.in_use.iter().try_for_each(stores::give_up)
 }

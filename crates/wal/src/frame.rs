@@ -1,4 +1,5 @@
-//! The frame of `identity`, `hardstate` and `peers`: `magic 8 | version u32 | length u32 | crc32c u32 | body`.
+//! A *frame* is a block of bytes with a checksum: `magic 8 | version u32 | length u32 | crc32c u32 | body`. The small
+//! files such as `identity` and `hardstate` consist of frames, and so do snapshots and backups.
 //!
 //! The checksum covers everything but itself. The layout is the same in every format version, so that a file of a newer
 //! version does not look damaged.
@@ -8,9 +9,9 @@ use std::io::{self, Read};
 use bytes::{BufMut, BytesMut};
 use slimcluster_core::format::FORMAT_FIRST;
 
-use crate::device::{StoreFile, Window};
+use crate::directory::{ReadBuffer, StoreFile};
 use crate::error::WalError;
-use crate::record::Fields;
+use crate::record::FieldReader;
 
 pub(crate) const HEADER_BYTES: usize = 20;
 /// A reader allocates at most this much, even if the length in the file is damaged.
@@ -23,7 +24,9 @@ pub(crate) fn encode(magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> 
 pub(crate) fn encode_in_version(version: u32, magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> {
     let length = body.len();
     if HEADER_BYTES + length > FILE_BYTES_MAX {
-        return Err(WalError::Invariant(format!("a file of {length} bytes, at most {FILE_BYTES_MAX} are written")));
+        return Err(WalError::Invariant(format!(
+            "a block of {length} bytes exceeds the limit of {FILE_BYTES_MAX} bytes"
+        )));
     }
     let mut out = BytesMut::with_capacity(HEADER_BYTES + length);
     out.put_slice(&magic);
@@ -45,7 +48,7 @@ pub(crate) fn read_with_version(
     magic: [u8; 8],
     offset: u64,
 ) -> Result<Option<(u32, Vec<u8>)>, WalError> {
-    let mut window = Window::new(file, file.len()?, 4096);
+    let mut window = ReadBuffer::new(file, file.len()?, 4096);
     let Some(header) = window.bytes(offset, HEADER_BYTES)?.and_then(|bytes| Header::parse(bytes, magic)) else {
         return Ok(None);
     };
@@ -79,12 +82,13 @@ struct Header {
 impl Header {
     fn parse(bytes: &[u8], magic: [u8; 8]) -> Option<Header> {
         let covered = crc32c::crc32c(bytes.get(..16)?);
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let found = fields.take::<8>()?;
         let header = Header { version: fields.u32()?, length: fields.u32()? as usize, crc: fields.u32()?, covered };
         (found == magic && header.length <= FILE_BYTES_MAX).then_some(header)
     }
 
+    /// Whether `body` has the length and the checksum that this header states.
     fn fits(&self, body: &[u8]) -> bool {
         body.len() == self.length && crc32c::crc32c_append(self.covered, body) == self.crc
     }

@@ -1,4 +1,5 @@
-//! The hard state file: term and vote in two alternating slots.
+//! The file with Raft's hard state: the current term and the vote, which must survive a crash. It has two slots that
+//! are written alternately.
 //!
 //! A write goes to the slot that does not hold the current state, so a torn write leaves the current state intact.
 
@@ -6,7 +7,7 @@ use prost::Message as _;
 use slimcluster_core::types::{COUNTER_MAX, StoreId};
 use slimcluster_core::{GroupId, HardState, NodeId, Term};
 
-use crate::device::{Directory, StoreFile};
+use crate::directory::{Directory, StoreFile};
 use crate::error::WalError;
 use crate::frame;
 use crate::mutants::mutant;
@@ -20,7 +21,9 @@ const SLOT_BYTES: u64 = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Slot {
     store: StoreId,
+    /// Counts the writes. The valid slot with the higher number is current.
     number: u64,
+    /// The last batch of the log that was synced before this write.
     log_batch: u64,
     state: HardState,
 }
@@ -50,7 +53,7 @@ impl HardStateFile {
         let second = read_slot(&file, 1)?;
         let slot = match (first, second) {
             (Some(a), Some(b)) if a.number == b.number => {
-                return Err(file.damaged(0, "both slots claim to be the same write"));
+                return Err(file.damaged(0, "its two copies of the term and vote have the same sequence number"));
             }
             (Some(a), Some(b)) => {
                 if a.number > b.number {
@@ -60,7 +63,7 @@ impl HardStateFile {
                 }
             }
             (Some(slot), None) | (None, Some(slot)) => slot,
-            (None, None) => return Err(file.damaged(0, "neither slot of term and vote can be read")),
+            (None, None) => return Err(file.damaged(0, "neither of its two copies of the term and vote can be read")),
         };
         if slot.store != store {
             return Err(file.damaged(0, "it belongs to another data directory"));
@@ -80,7 +83,7 @@ impl HardStateFile {
     /// synced batch of the log. If recovery finds a log that ends earlier, it reports damage.
     pub fn write(&mut self, state: HardState, log_batch: u64) -> Result<(), WalError> {
         if state.term.0 > COUNTER_MAX {
-            return Err(WalError::Invariant(format!("term {}, the highest is {COUNTER_MAX}", state.term)));
+            return Err(WalError::Invariant(format!("term {} exceeds the limit of {COUNTER_MAX}", state.term)));
         }
         let slot = Slot { number: self.slot.number + 1, log_batch, state, ..self.slot };
         let bytes = frame::encode(MAGIC, &encode(&slot))?;
@@ -93,7 +96,7 @@ impl HardStateFile {
     /// Fails unless the next open would find the current state.
     pub fn verify(&self, directory: &Directory) -> Result<(), WalError> {
         if HardStateFile::open(directory, self.slot.store)?.slot != self.slot {
-            return Err(self.file.damaged(0, "the newest term and vote no longer verify"));
+            return Err(self.file.damaged(0, "the latest term and vote can no longer be read from it"));
         }
         Ok(())
     }

@@ -1,19 +1,19 @@
-//! The snapshot and the entries of a stopped node, for a tool that applies them. Nothing is changed.
+//! Read-only access to the newest snapshot and the log of a stopped node, for a tool that replays them.
 
 use std::sync::Arc;
 
 use slimcluster_core::Index;
 use slimcluster_core::storage::Baseline;
 
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::inspect::{files_of_store, in_usable_store};
-use crate::reader::{Live, Shared};
-use crate::snapshots::Newest;
+use crate::reader::{LiveSegments, Shared};
+use crate::snapshots::NewestSnapshot;
 use crate::{Disk, Snapshots, StateOnDisk, WalError, WalReader, recovery, states};
 
 /// The directory stays locked until this value is dropped.
 pub struct History {
-    /// The newest snapshot, or else the founding.
+    /// Where a replay starts: the log position of the newest snapshot, or the start of the log if there is none.
     pub baseline: Baseline,
     /// The end of the log. A store does not know whether its last entries are committed.
     pub last: Index,
@@ -38,11 +38,11 @@ impl History {
         let baseline = found.snapshots.last().map_or(found.replay.log.baseline(), |kept| &kept.baseline).clone();
         let last = if found.begins_anew { baseline.last } else { found.replay.log.last() };
         let files = found.segments.iter().map(|segment| (segment.number, segment.file.clone())).collect();
-        let shared = Shared { live: Live { index: found.replay.index, files }.into(), ..Shared::default() };
+        let shared = Shared { live: LiveSegments { index: found.replay.index, files }.into(), ..Shared::default() };
         Ok(History {
             baseline,
             last: last.index,
-            snapshots: Snapshots::new(directory, store, Newest::default()),
+            snapshots: Snapshots::new(directory, store, NewestSnapshot::default()),
             reader: WalReader::new(store, Arc::new(shared)),
             states,
             _directory: directory.clone(),

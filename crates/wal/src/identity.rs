@@ -1,4 +1,8 @@
-//! The identity file: who this node is, and how far it has come in forming or joining a cluster.
+//! The identity file: the node's id, its cluster, its *generation* (the number of process starts), and its *phase* (how
+//! far it has come in forming or joining a cluster).
+//!
+//! The file also has the format version of the whole data directory. It is always replaced as a whole, by an atomic
+//! rename.
 
 use prost::Message as _;
 use slimcluster_core::raft::Configuration;
@@ -6,7 +10,7 @@ use slimcluster_core::storage::{Abandoned, Identity, Phase};
 use slimcluster_core::types::{COUNTER_MAX, StoreId};
 use slimcluster_core::{ClusterUuid, Generation, NodeId};
 
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::error::WalError;
 use crate::frame;
 

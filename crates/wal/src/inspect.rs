@@ -1,11 +1,12 @@
-//! Inspects a store that no process uses. It reads and verifies like recovery, but changes nothing.
+//! Inspects the data directory of a stopped node, for the command-line tool. It reads and verifies all files as a start
+//! would, but changes nothing. A *store* is one set of a node's files; a directory has several only during a repair.
 
 use std::sync::Arc;
 
 use slimcluster_core::storage::{Identity, KnownPeer, LogSummary};
 use slimcluster_core::{HardState, Run};
 
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::error::WalError;
 use crate::record::RecordKind;
 use crate::snapshots::SnapshotSummary;
@@ -71,6 +72,7 @@ pub fn inspect_usable(disk: Arc<dyn Disk>) -> Result<Inspection, WalError> {
     in_usable_store(disk, |store| inspect_store(store, &mut |_| {}))
 }
 
+/// Calls `read` for each store, the oldest first, until one is not damaged.
 pub(crate) fn in_usable_store<T>(
     disk: Arc<dyn Disk>,
     read: fn(&Directory) -> Result<T, WalError>,
@@ -86,6 +88,7 @@ pub(crate) fn in_usable_store<T>(
     result
 }
 
+/// The names of the store's files. Fails if the directory holds no store.
 pub(crate) fn files_of_store(directory: &Directory) -> Result<Vec<String>, WalError> {
     let names = directory.list()?;
     let is_ours =

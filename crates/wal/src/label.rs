@@ -1,4 +1,8 @@
-//! The label of a state on disk: the facts that `slimcluster recover` cannot read from the machine's own files.
+//! The *label* of an on-disk state machine: a small file beside its state, with its last applied command, its files and
+//! any known damage.
+//!
+//! `slimcluster recover` cannot read a machine's own files. It uses the label to check that the state agrees with the
+//! log (rule 55). An *image* is a full copy of the state from another node, and may be ahead of this node's log.
 //!
 //! A node needs no label to run. Release 0.1.2 neither reads nor writes one, so a label may be missing or outdated.
 
@@ -27,12 +31,12 @@ pub(crate) struct Label {
     pub is_image: bool,
     #[prost(string, optional, tag = "3")]
     pub damage: Option<String>,
-    /// The files of the state that are neither empty nor passing.
+    /// The files of the state that are neither empty nor transient.
     #[prost(string, repeated, tag = "4")]
     pub files: Vec<String>,
     /// One item for each recovery since the state was last opened.
     #[prost(message, repeated, tag = "5")]
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostEntries>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -43,9 +47,9 @@ pub(crate) struct Position {
     index: u64,
 }
 
-/// The entries of the former cluster that a recovered log lacks.
+/// Describes the entries that a recovery has lost: those after the entry `after`, with a term below `below_term`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct Lost {
+pub(crate) struct LostEntries {
     #[prost(message, required, tag = "1")]
     pub after: Position,
     #[prost(uint64, tag = "2")]
@@ -60,6 +64,7 @@ impl Label {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             file => file?.take(frame::FILE_BYTES_MAX as u64).read_to_end(&mut bytes)?,
         };
+        // Encoding the body again checks magic, length and checksum in one comparison.
         let is_framed = |body: &&[u8]| frame::encode(MAGIC, body).is_ok_and(|frame| frame == bytes);
         Ok(bytes.get(frame::HEADER_BYTES..).filter(is_framed).and_then(|body| Label::decode(body).ok()))
     }
@@ -114,7 +119,7 @@ impl Labeller {
         let Some(last) = self.open_at.map(Position::from) else { return Ok(()) };
         let folder = self.files.folder();
         let found = files_in(folder).map_err(|error| disk_error(folder, &error))?;
-        let is_lasting = |(name, bytes): &(String, u64)| *bytes > 0 && !is_passing(name);
+        let is_lasting = |(name, bytes): &(String, u64)| *bytes > 0 && !is_transient(name);
         let mut files: Vec<_> = found.into_iter().filter(is_lasting).map(|(name, _)| name).collect();
         if files.len() > FILES_MAX {
             files.clear();
@@ -161,7 +166,7 @@ impl Drop for Labeller {
 }
 
 /// A machine deletes numbered and temporary files at any time, so their absence proves nothing.
-fn is_passing(name: &str) -> bool {
+fn is_transient(name: &str) -> bool {
     name.contains(|letter: char| letter.is_ascii_digit()) || name.ends_with(".new") || name.contains(".tmp")
 }
 
@@ -181,7 +186,7 @@ pub(crate) fn files_in(folder: &Path) -> io::Result<Vec<(String, u64)>> {
         // Another thread of the machine may delete files meanwhile.
         crate::machine_files::unless_missing(looked)?;
     }
-    // A machine works without its notes, so they say nothing about its state.
+    // A `.note` file holds only hints that a machine can do without, so it says nothing about the state.
     files.retain(|(name, _)| !name.ends_with(".note"));
     files.sort();
     Ok(files)

@@ -1,11 +1,12 @@
-//! The durable log of SlimCluster.
+//! The write-ahead log (WAL) of SlimCluster: the durable storage of Raft.
 //!
 //! **This is an inner crate, and its interface has no promises.** Any release may change any item. Depend on
 //! `slimcluster` instead: the items that it re-exports from here are stable under its paths.
 //!
-//! One directory holds everything that a node needs after a restart: its identity, its term and vote, and its log. One
-//! [`Wal`] writes the whole directory. A `Wal` belongs to one thread and is synchronous: when [`Wal::write`] returns,
-//! the batch is durable. Any thread can read through a [`WalReader`], which never waits for a sync of the writer.
+//! One directory, the *store*, holds everything that a node needs after a restart: its identity, its term and vote, and
+//! its log. One [`Wal`] writes the whole directory. A `Wal` belongs to one thread and is synchronous: when
+//! [`Wal::write`] returns, the batch is durable. Any thread can read through a [`WalReader`], which never waits for a
+//! sync of the writer.
 //!
 //! * `identity` names the node and its cluster. Each change replaces it: new file, sync, rename, directory sync.
 //! * `hardstate` holds Raft's term and vote in two slots. Each write goes to the older slot.
@@ -27,11 +28,11 @@
 // `wal/src/wal.rs` appends. When the log is opened, `wal/src/scan.rs` distinguishes a torn end from corruption.
 // `wal/src/snapshots.rs` keeps the newest two snapshots, which `snapshots/kept.rs` in the core relies on.
 pub mod disk;
-mod moving;
+mod move_path;
 mod removal;
 mod std_disk;
 
-mod device;
+mod directory;
 mod error;
 pub mod file_system;
 mod frame;

@@ -1,4 +1,4 @@
-//! The files of one state machine on disk, beside the log:
+//! The files of one on-disk state machine, beside the log. An *image* is a full copy of its state as one file.
 //!
 //! | Name | Contents |
 //! |---|---|
@@ -17,11 +17,11 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use slimcluster_core::machine::disk::{DiskError, Incoming};
 
-use crate::device::STEP_BYTES;
-use crate::moving::move_path;
+use crate::directory::STEP_BYTES;
+use crate::move_path::move_path;
 use crate::std_disk::create_directory;
 
-/// A name is also a part of a topic.
+/// The limit is low because the name is also part of the topic under which nodes exchange messages about the machine.
 const NAME_BYTES_MAX: usize = 40;
 
 #[derive(Clone, Debug)]
@@ -36,7 +36,9 @@ impl MachineFiles {
     pub fn new(parent: &Path, name: &str) -> Result<Self, String> {
         let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_plain) {
-            return Err(format!("its name is also a folder, so use 1 to {NAME_BYTES_MAX} of a-z, 0-9, '-' and '_'"));
+            return Err(format!(
+                "its name is also used as a folder name, so use 1 to {NAME_BYTES_MAX} of a-z, 0-9, '-' and '_'"
+            ));
         }
         Ok(MachineFiles { parent: parent.to_owned(), own: parent.join(name), is_temporary: false })
     }
@@ -57,7 +59,10 @@ impl MachineFiles {
             Ok(FolderLock { folder, to_delete: self.is_temporary.then(|| self.parent.clone()) })
         });
         locked.map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock => DiskError::Full(format!("{} is still in use", self.own.display())),
+            ErrorKind::WouldBlock => DiskError::Full(format!(
+                "{} is still locked by another node, or by one that has not finished stopping",
+                self.own.display()
+            )),
             _ => disk_error(&self.own, &error),
         })
     }
@@ -127,6 +132,7 @@ impl Drop for FolderLock {
     }
 }
 
+/// The file `NAME.incoming`, which receives the image of another node.
 pub struct IncomingFile {
     path: PathBuf,
     file: Option<File>,

@@ -1,8 +1,9 @@
-//! Deliberate bugs of the store (`slimcluster_core::mutants`). They exist only with the feature `mutants`.
+//! Deliberate bugs of the log, for mutation tests: each one must make a test fail (see `slimcluster_core::mutants`).
+//! They exist only with the feature `mutants`.
 
 /// The deliberate bug of a store, if any. Without the feature, the struct is empty.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Planted {
+pub(crate) struct PlantedBug {
     #[cfg(feature = "mutants")]
     pub mutant: Option<slimcluster_core::mutants::Mutant>,
 }

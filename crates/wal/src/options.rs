@@ -1,11 +1,11 @@
-//! The options of a store.
+//! The options of the write-ahead log. A *store* is the set of files with a node's identity, log and snapshots.
 
 use slimcluster_core::NodeId;
 #[cfg(feature = "mutants")]
 use slimcluster_core::mutants::Mutant;
 use slimcluster_core::types::StoreId;
 
-use crate::mutants::Planted;
+use crate::mutants::PlantedBug;
 
 /// Sizes and limits of a store. The sizes may differ from one open to the next.
 #[derive(Clone, Debug)]
@@ -23,11 +23,11 @@ pub struct Options {
 }
 
 impl Options {
-    pub(crate) fn planted(&self) -> Planted {
+    pub(crate) fn planted(&self) -> PlantedBug {
         #[cfg(feature = "mutants")]
-        return Planted { mutant: self.mutant };
+        return PlantedBug { mutant: self.mutant };
         #[cfg(not(feature = "mutants"))]
-        Planted::default()
+        PlantedBug::default()
     }
 }
 

@@ -1,11 +1,12 @@
-//! The file of known peers. With it, a node finds its cluster again without seeds, and notices old copies of peers.
+//! The file of known peers. With their addresses, a node finds its cluster again without seeds. It also has the last
+//! known process start of each peer, which reveals a peer that runs on an old copy of its data directory.
 
 use prost::Message as _;
 use slimcluster_core::storage::KnownPeer;
 use slimcluster_core::types::COUNTER_MAX;
 use slimcluster_core::{Generation, NodeId, Nonce};
 
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::error::WalError;
 use crate::frame;
 

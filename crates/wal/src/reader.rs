@@ -1,4 +1,6 @@
-//! Reads runs (consecutive entries of one term) back from the log.
+//! Reads entries back from the log on disk, for example for a follower that is behind. The entries come as *runs*:
+//! consecutive entries of one term. A reader works on any thread, and shares only the index and the open files with the
+//! writer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
@@ -9,25 +11,27 @@ use slimcluster_core::types::StoreId;
 use slimcluster_core::{GroupId, Index, Run};
 
 use crate::WalError;
-use crate::device::{StoreFile, Window};
-use crate::index::{RunIndex, Stretch};
+use crate::directory::{ReadBuffer, StoreFile};
+use crate::index::{Extent, RunIndex};
 use crate::mutants::mutant;
 use crate::record::{self, RecordKind};
 
 /// A fetch reads this much at a time. The index is accurate to 64 KiB, so most fetches take one system call.
-const REACH: usize = 64 << 10;
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// State shared by the writer and the readers. The lock is held for look-ups only, never while the disk works.
 #[derive(Default)]
 pub(crate) struct Shared {
-    pub live: RwLock<Live>,
+    pub live: RwLock<LiveSegments>,
+    /// The failure that has stopped the store, if any.
     pub poisoned: OnceLock<String>,
     /// The segment in which a reader has last met damage, and the reason. The writer takes it for its repair.
     pub unreadable: Mutex<Option<(u64, String)>>,
 }
 
+/// The index of the log, and the open file of each segment by its number.
 #[derive(Default)]
-pub(crate) struct Live {
+pub(crate) struct LiveSegments {
     pub index: RunIndex,
     pub files: BTreeMap<u64, StoreFile>,
 }
@@ -55,65 +59,66 @@ impl WalReader {
         if group != GroupId::DEFAULT || first > last {
             return Ok(fetched);
         }
-        let mut gathering = Gathering { next: first, last, bytes_left: bytes_max, runs: Vec::new() };
-        for (stretch, file) in self.covering(first, last, bytes_max as u64) {
-            let wants_more = self.read_stretch(&stretch, &file, &mut gathering).inspect_err(|error| {
+        let mut collector = RunCollector { next: first, last, bytes_left: bytes_max, runs: Vec::new() };
+        for (extent, file) in self.covering(first, last, bytes_max as u64) {
+            let wants_more = self.read_extent(&extent, &file, &mut collector).inspect_err(|error| {
                 *self.shared.unreadable.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some((stretch.segment, error.without_remedy()));
+                    Some((extent.segment, error.without_remedy()));
             })?;
             if !wants_more {
                 break;
             }
         }
-        fetched.runs = gathering.runs;
+        fetched.runs = collector.runs;
         Ok(fetched)
     }
 
     /// Copies the matching parts of the index and their file handles, so that the lock is free while the disk works.
-    fn covering(&self, first: Index, last: Index, bytes_max: u64) -> Vec<(Stretch, StoreFile)> {
+    fn covering(&self, first: Index, last: Index, bytes_max: u64) -> Vec<(Extent, StoreFile)> {
         let live = self.shared.live.read().unwrap_or_else(PoisonError::into_inner);
-        let stretches = live.index.covering(first, last, bytes_max);
-        stretches.iter().filter_map(|stretch| Some((*stretch, live.files.get(&stretch.segment)?.clone()))).collect()
+        let extents = live.index.covering(first, last, bytes_max);
+        extents.iter().filter_map(|extent| Some((*extent, live.files.get(&extent.segment)?.clone()))).collect()
     }
 
     /// Returns false when no more entries are needed. Needs no lock, because even a truncation overwrites no records.
-    fn read_stretch(&self, stretch: &Stretch, file: &StoreFile, gathering: &mut Gathering) -> Result<bool, WalError> {
-        let mut window = Window::new(file, stretch.end, REACH);
-        let mut offset = stretch.offset;
-        while gathering.next <= stretch.last && gathering.next <= gathering.last {
+    fn read_extent(&self, extent: &Extent, file: &StoreFile, collector: &mut RunCollector) -> Result<bool, WalError> {
+        let mut window = ReadBuffer::new(file, extent.end, READ_AHEAD_BYTES);
+        let mut offset = extent.offset;
+        while collector.next <= extent.last && collector.next <= collector.last {
             let read = if mutant!(file.planted, FetchNotVerified) { record::parse } else { record::read };
             let found = read(&mut window, offset)?
-                .filter(|(header, _)| header.store == self.store && header.use_number == stretch.segment);
+                .filter(|(header, _)| header.store == self.store && header.use_number == extent.segment);
             let Some((header, body)) = found else {
-                return Err(file.damaged(offset, "a record of the log no longer verifies"));
+                return Err(file.damaged(offset, "a log record has a wrong checksum or header"));
             };
             if header.kind == RecordKind::Splice as u8 {
                 let run = Run::decode(Bytes::copy_from_slice(body))
                     .map_err(|error| file.damaged(offset, error.to_string()))?;
-                if run.first() > gathering.next {
-                    return Err(file.damaged(offset, format!("entry {} is missing", gathering.next)));
+                if run.first() > collector.next {
+                    return Err(file.damaged(offset, format!("entry {} is missing", collector.next)));
                 }
-                let wanted = run.slice(gathering.next, stretch.last.min(gathering.last));
+                let wanted = run.slice(collector.next, extent.last.min(collector.last));
                 if let Some(run) = wanted
-                    && !gathering.add(run)
+                    && !collector.add(run)
                 {
                     return Ok(false);
                 }
             }
             offset = header.end();
         }
-        Ok(gathering.next <= gathering.last)
+        Ok(collector.next <= collector.last)
     }
 }
 
-struct Gathering {
+/// Collects the runs of one fetch, up to its limit of bytes.
+struct RunCollector {
     next: Index,
     last: Index,
     bytes_left: usize,
     runs: Vec<Run>,
 }
 
-impl Gathering {
+impl RunCollector {
     /// Adds as much of `run` as fits, and at least one entry in total. Returns false when no more fits.
     fn add(&mut self, run: Run) -> bool {
         let fits = run.encoded_len() <= self.bytes_left;

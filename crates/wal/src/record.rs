@@ -1,10 +1,14 @@
-//! The log is a sequence of records. The header of a record names its store, segment, offset and the record before it,
-//! so that recovery recognises stale or misplaced bytes.
+//! The format of log records. The log is a sequence of records in *segment* files. The records that are written with
+//! one fsync form a *batch*.
+//!
+//! Each header names the record's store (the id of the data directory), segment, offset and batch, and has the checksum
+//! of the record before it. So recovery recognises bytes that are misplaced, or left over in a reused file.
+//! `docs/extend/wal-format.md` has the layout.
 
 use bytes::{BufMut, BytesMut};
 use slimcluster_core::types::StoreId;
 
-use crate::device::Window;
+use crate::directory::ReadBuffer;
 use crate::error::WalError;
 
 pub(crate) const HEADER_BYTES: usize = 64;
@@ -43,11 +47,13 @@ pub(crate) struct Header {
     pub crc: u32,
     pub length: u32,
     pub store: StoreId,
+    /// The number of the segment. It tells this record from those of an earlier use of the same file.
     pub use_number: u64,
     pub offset: u64,
     pub batch: u64,
     /// The number of the last write to `hardstate`. If that file holds an older number, the file is damaged.
     pub hard_state_number: u64,
+    /// The checksum of the record before this one.
     pub previous: u32,
     pub kind: u8,
     pub flags: u8,
@@ -56,7 +62,7 @@ pub(crate) struct Header {
 impl Header {
     /// Splits the bytes into fields without verifying them.
     pub fn parse(bytes: &[u8]) -> Option<Header> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         Some(Header {
             crc: fields.u32()?,
             length: fields.u32()?,
@@ -92,7 +98,7 @@ pub(crate) fn size_of_record(body: usize) -> u64 {
 }
 
 /// The record at `offset`, if its checksum holds and its header names this offset.
-pub(crate) fn read<'w>(window: &'w mut Window<'_>, offset: u64) -> Result<Option<(Header, &'w [u8])>, WalError> {
+pub(crate) fn read<'w>(window: &'w mut ReadBuffer<'_>, offset: u64) -> Result<Option<(Header, &'w [u8])>, WalError> {
     let Some((header, _)) = parse(window, offset)? else {
         return Ok(None);
     };
@@ -109,7 +115,7 @@ pub(crate) fn read<'w>(window: &'w mut Window<'_>, offset: u64) -> Result<Option
 
 /// The header and the body at `offset`, if the header names this offset and the record fits into the file. Nothing else
 /// is verified.
-pub(crate) fn parse<'w>(window: &'w mut Window<'_>, offset: u64) -> Result<Option<(Header, &'w [u8])>, WalError> {
+pub(crate) fn parse<'w>(window: &'w mut ReadBuffer<'_>, offset: u64) -> Result<Option<(Header, &'w [u8])>, WalError> {
     let Some(header) = window.bytes(offset, HEADER_BYTES)?.and_then(Header::parse) else {
         return Ok(None);
     };
@@ -140,7 +146,7 @@ impl RecordWriter {
         start: u64,
         store: StoreId,
         use_number: u64,
-        link: Link,
+        link: ChainLink,
         hard_state_number: u64,
     ) -> Self {
         let batch = link.next_batch();
@@ -152,6 +158,7 @@ impl RecordWriter {
     pub fn push(&mut self, kind: RecordKind, last: bool, put: impl FnOnce(&mut BytesMut)) -> Result<u64, WalError> {
         let at = self.buffer.len();
         let offset = self.start + at as u64;
+        // The checksum and the length are filled in below, once the body is known.
         self.buffer.put_u64_le(0);
         self.buffer.put_slice(&self.store.to_bytes());
         self.buffer.put_u64_le(self.use_number);
@@ -164,7 +171,8 @@ impl RecordWriter {
         self.buffer.put_u16_le(0);
         put(&mut self.buffer);
         let body = self.buffer.len() - at - HEADER_BYTES;
-        let length = u32::try_from(body).map_err(|_| WalError::Invariant(format!("a record of {body} bytes")))?;
+        let length = u32::try_from(body)
+            .map_err(|_| WalError::Invariant(format!("a log record of {body} bytes exceeds the limit of 4 GiB")))?;
         self.buffer.resize(at + size_of_record(body) as usize, 0);
         let Some(record) = self.buffer.get_mut(at..) else {
             return Err(WalError::Invariant("a record outside of its buffer".to_owned()));
@@ -187,34 +195,35 @@ impl RecordWriter {
 
 /// The last record of the log. The next record must contain the checksum of this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct ChainLink {
     pub crc: u32,
     pub batch: u64,
     /// Whether the record ended its batch.
     pub complete: bool,
 }
 
-impl Link {
-    pub const START: Link = Link { crc: 0, batch: 0, complete: true };
+impl ChainLink {
+    pub const START: ChainLink = ChainLink { crc: 0, batch: 0, complete: true };
 
     /// The batch of the next record. After a crash, only this batch can be torn.
     pub fn next_batch(&self) -> u64 {
         if self.complete { self.batch + 1 } else { self.batch }
     }
 
+    /// The last batch that is complete.
     pub fn complete_batch(&self) -> u64 {
         self.next_batch() - 1
     }
 
-    pub fn after(header: &Header) -> Link {
-        Link { crc: header.crc, batch: header.batch, complete: header.is_last() }
+    pub fn after(header: &Header) -> ChainLink {
+        ChainLink { crc: header.crc, batch: header.batch, complete: header.is_last() }
     }
 }
 
 /// Takes little-endian fields from the front of a slice that may be too short.
-pub(crate) struct Fields<'a>(pub &'a [u8]);
+pub(crate) struct FieldReader<'a>(pub &'a [u8]);
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     pub fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (head, rest) = self.0.split_first_chunk::<N>()?;
         self.0 = rest;

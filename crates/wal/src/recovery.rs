@@ -1,4 +1,9 @@
-//! Opens a store: creates a new one, or recovers the one that an earlier process left.
+//! Crash recovery: opens the *store* (the files with a node's identity, log and snapshots) that an earlier process
+//! left, or creates a new one.
+//!
+//! Opening has two phases. [`find`] reads and verifies everything, and changes nothing, so that a damaged store stays
+//! as it is. [`take_over`] then cuts off a *torn tail*, the rest of a write that a crash interrupted, and starts the
+//! writer. To repair damage, [`open`] creates a new store beside the damaged one (see `stores.rs`).
 //!
 //! Recovered data may exist only in the page cache, because the earlier process may have ended before its sync. So
 //! recovery syncs every file that it keeps, and the directory, before the caller learns what it found.
@@ -12,21 +17,21 @@ use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 use slimcluster_core::storage::{Baseline, Damaged, Identity, KnownPeer, LogSummary, Phase, Recovered};
 use slimcluster_core::{Generation, GroupId, HardState};
 
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::error::WalError;
 use crate::hard_state::{self, HardStateFile};
 use crate::identity::{self, IdentityFile};
 use crate::inspect::Seen;
 use crate::mutants::mutant;
 use crate::options::{FreshIds, Options};
-use crate::reader::{Live, Shared};
-use crate::record::{Link, RecordKind, RecordWriter};
+use crate::reader::{LiveSegments, Shared};
+use crate::record::{ChainLink, RecordKind, RecordWriter};
 use crate::replay::Replay;
-use crate::scan::{self, End, SegmentFile};
+use crate::scan::{self, LogEnd, SegmentFile};
 use crate::segment::{self, Checkpoint};
-use crate::snapshots::{Beginning, Kept, Newest};
+use crate::snapshots::{Beginning, NewestSnapshot, SnapshotFile};
 use crate::stores::{self, DAMAGED_MAX, Stores};
-use crate::wal::{Closed, Current, Next, Parts, Wal};
+use crate::wal::{ClosedSegment, CurrentSegment, NextSegment, StoreState, Wal};
 use crate::{Disk, peers, snapshots, spare};
 
 /// Room for a header, a checkpoint and some records.
@@ -42,7 +47,9 @@ pub(crate) fn open(
 ) -> Result<(Wal, Recovered), WalError> {
     if options.segment_bytes < SEGMENT_BYTES_MIN {
         let bytes = options.segment_bytes;
-        return Err(WalError::Invariant(format!("segments of {bytes} bytes, the least is {SEGMENT_BYTES_MIN}")));
+        return Err(WalError::Invariant(format!(
+            "a log segment of {bytes} bytes is below the minimum of {SEGMENT_BYTES_MIN} bytes"
+        )));
     }
     let directory = Directory::new(disk, options.planted());
     directory.lock()?;
@@ -52,6 +59,7 @@ pub(crate) fn open(
     let mut phase = Phase::Fresh;
     let mut stores = in_use.into_iter();
     let mut store = stores.next().unwrap_or_else(|| next.clone());
+    // Use the oldest store that is not damaged. If there is none, a repair creates a new one.
     let found = loop {
         let damage = match find_or_create(&store, &options, cluster_id, fresh, phase) {
             Err(WalError::Damaged(damage)) => damage,
@@ -63,7 +71,7 @@ pub(crate) fn open(
             return Err(WalError::DamagedAgain(damage));
         }
         if beside.store == next.store {
-            stores::keep_evidence(&store)?;
+            stores::sync_damaged_store(&store)?;
         }
         let report;
         (report, phase) = stores::describe(&store, &damage);
@@ -71,7 +79,7 @@ pub(crate) fn open(
         damaged.push(std::mem::replace(&mut store, beside));
     };
     half_given_up.iter().try_for_each(stores::give_up)?;
-    let (wal, mut recovered) = keep(store, options, found, damaged)?;
+    let (wal, mut recovered) = take_over(store, options, found, damaged)?;
     recovered.damaged.extend(reported);
     Ok((wal, recovered))
 }
@@ -83,7 +91,7 @@ fn find_or_create(
     cluster_id: &str,
     fresh: FreshIds,
     phase: Phase,
-) -> Result<Contents, WalError> {
+) -> Result<StoreContents, WalError> {
     let names = directory.list()?;
     if !names.iter().any(|name| name == identity::NAME) {
         create(directory, options, cluster_id, fresh, phase, &names)?;
@@ -96,15 +104,17 @@ fn find_or_create(
     find(directory, &directory.list()?, options.tail_bytes_max, &mut |_| {})
 }
 
-pub(crate) struct Contents {
+/// The verified contents of a store.
+pub(crate) struct StoreContents {
     pub identity: IdentityFile,
     pub hard_state: HardStateFile,
     pub segments: Vec<SegmentFile>,
     pub replay: Replay,
-    pub end: End,
+    pub end: LogEnd,
     /// The newest valid snapshot is last, the previous one before it.
-    pub snapshots: Vec<Kept>,
-    /// The log must begin anew after the newest snapshot.
+    pub snapshots: Vec<SnapshotFile>,
+    /// A crash has interrupted the installation of a snapshot from the leader. The log must be discarded, and start
+    /// again after that snapshot.
     pub begins_anew: bool,
     /// `None` if the file is missing or damaged.
     pub peers: Option<Vec<KnownPeer>>,
@@ -118,7 +128,7 @@ pub(crate) fn find(
     names: &[String],
     tail_bytes_max: usize,
     visit: &mut dyn FnMut(Seen<'_>),
-) -> Result<Contents, WalError> {
+) -> Result<StoreContents, WalError> {
     if !names.iter().any(|name| name == identity::NAME) {
         return Err(directory.damaged(identity::NAME, 0, "the file is missing"));
     }
@@ -135,7 +145,7 @@ pub(crate) fn find(
     let beginning = snapshots::read_beginning(directory, names)?;
     let is_whole = beginning.is_none();
     if is_whole && segments.first().is_some_and(|segment| segment.number != 1) {
-        return Err(directory.damaged(&segment::name(1), 0, "the head of the log is missing"));
+        return Err(directory.damaged(&segment::name(1), 0, "the first file of the log is missing"));
     }
     let (log, void_batch) = match beginning {
         None => (identity.identity.phase.founding_log(GroupId::DEFAULT), 0),
@@ -165,26 +175,34 @@ pub(crate) fn find(
     let log_batch = if ignored { 0 } else { hard_state.log_batch().max(identity.log_batch) };
     if end.link.complete_batch() < log_batch {
         let name = segments.get(end.at).map_or("", |segment| segment.file.name());
-        let what = format!("the log ends with batch {}, but batch {log_batch} was synced", end.link.complete_batch());
+        let what = format!(
+            "the log has lost data: it ends with write batch {}, but batch {log_batch} was synced",
+            end.link.complete_batch()
+        );
         return Err(directory.damaged(name, end.offset, what));
     }
     let number = replay.hard_state_number.max(identity.hard_state_number);
     if hard_state.number() < number {
-        let what = format!("the newest term and vote are write {}, but write {number} was synced", hard_state.number());
+        let what = format!(
+            "the term and vote are outdated: the file has update {}, but update {number} was synced",
+            hard_state.number()
+        );
         return Err(hard_state.file().damaged(0, what));
     }
     let mut skipped = Vec::new();
     let mut snapshots = snapshots::newest(directory, store, names, &mut skipped)?;
     let holds = |baseline: &Baseline| replay.log.term_at(baseline.last.index) == Some(baseline.last.term);
-    // The process ended before the log began anew after a snapshot of another node.
+    // A snapshot from the leader replaces the whole log. A crash may have come between keeping that snapshot and
+    // discarding the old log. Then `beginning` already declares the old batches void, or the snapshot is marked as
+    // ahead of a log that still lacks its last entry.
     let base = replay.log.base();
-    let is_void = !replay.is_joined && end.link.complete_batch() <= void_batch;
-    let begins_after = snapshots.pop_if(|Kept { baseline, is_ahead, .. }| {
+    let is_void = !replay.continues_baseline && end.link.complete_batch() <= void_batch;
+    let begins_after = snapshots.pop_if(|SnapshotFile { baseline, is_ahead, .. }| {
         if is_void { baseline.last >= base } else { *is_ahead && baseline.last.index > base.index && !holds(baseline) }
     });
     if let Some(newest) = begins_after {
         sometimes(Situation::DiedBeforeTheLogBegan);
-        return Ok(Contents {
+        return Ok(StoreContents {
             identity,
             hard_state,
             segments,
@@ -196,11 +214,13 @@ pub(crate) fn find(
             skipped,
         });
     }
-    if !replay.is_joined {
-        let what = format!("the log does not continue {}, where it should begin", replay.log.base());
+    if !replay.continues_baseline {
+        let what =
+            format!("the log should begin after entry {}, but its entries do not follow that one", replay.log.base());
         return Err(directory.damaged(segments.first().map_or("", |segment| segment.file.name()), 0, what));
     }
     let last = snapshots.last().map(|newest| newest.baseline.last);
+    // The log was compacted, so a valid snapshot must cover the deleted entries.
     if last.is_none_or(|last| last.index < replay.log.base().index) && !is_whole {
         let examined = snapshots::examine(directory, store, names)?;
         let mut damaged = examined.iter().rev().filter_map(|kept| Some((&*kept.name, *kept.baseline.as_ref().err()?)));
@@ -218,25 +238,30 @@ pub(crate) fn find(
     // A snapshot is complete only after the log was synced up to its last entry.
     if let Some(last) = last.filter(|last| replay.log.term_at(last.index) != Some(last.term)) {
         let name = segments.get(end.at).map_or("", |segment| segment.file.name());
-        let what = format!("the log ends with {}, but a snapshot covers it up to {last}", replay.log.last());
+        let what = format!(
+            "the log has lost data: it ends with entry {}, but a snapshot covers it up to entry {last}",
+            replay.log.last()
+        );
         return Err(directory.damaged(name, end.offset, what));
     }
     // After a snapshot of another node, the log does not reach back to the snapshot before.
     snapshots.retain(|kept| holds(&kept.baseline));
-    Ok(Contents { identity, hard_state, segments, replay, end, snapshots, begins_anew: false, peers, skipped })
+    Ok(StoreContents { identity, hard_state, segments, replay, end, snapshots, begins_anew: false, peers, skipped })
 }
 
 /// Cuts a torn tail, syncs all files that were found, and raises the generation (the number of this process start).
-fn keep(
+fn take_over(
     directory: Directory,
     options: Options,
-    found: Contents,
+    found: StoreContents,
     damaged: Vec<Directory>,
 ) -> Result<(Wal, Recovered), WalError> {
-    let Contents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew, peers, mut skipped } =
+    let StoreContents { mut identity, hard_state, segments, replay, end, snapshots, begins_anew, peers, mut skipped } =
         found;
+    // Keep the segments up to the end of the log, and the prepared one after them. Zero all bytes after the end, so
+    // that a later recovery cannot mistake them for records.
     let mut kept: Vec<&SegmentFile> = Vec::new();
-    let mut live = Live { index: replay.index, files: Default::default() };
+    let mut live = LiveSegments { index: replay.index, files: Default::default() };
     let mut current = None;
     let mut next = None;
     let mut closed = VecDeque::new();
@@ -253,11 +278,11 @@ fn keep(
         let after = replay.ends.get(&number).copied().unwrap_or_default();
         if at < end.at {
             let used = replay.used.get(&number).copied().unwrap_or_default();
-            closed.push_back(Closed { number, length, used, after });
+            closed.push_back(ClosedSegment { number, length, used, after });
         } else if at == end.at {
-            current = Some(Current { number, file: file.clone(), length, used: end.offset, after });
+            current = Some(CurrentSegment { number, file: file.clone(), length, used: end.offset, after });
         } else if current.as_ref().is_some_and(|current| current.number + 1 == segment.number) {
-            next = Some(Next { number: segment.number, file: file.clone(), length });
+            next = Some(NextSegment { number: segment.number, file: file.clone(), length });
         } else {
             directory.remove(file.name())?;
             continue;
@@ -297,11 +322,11 @@ fn keep(
         peers: peers.or_else(|| damaged.iter().rev().find_map(|store| peers::read(store).ok()?)).unwrap_or_default(),
         damaged: skipped.collect(),
     };
-    let kept = snapshots::Sizes::found(&directory, &names, recovered.snapshots.last())?;
-    let newest_snapshot = Newest::default();
+    let kept = snapshots::KeptSnapshots::found(&directory, &names, recovered.snapshots.last())?;
+    let newest_snapshot = NewestSnapshot::default();
     newest_snapshot.set(newest);
     let shared = Shared { live: live.into(), ..Shared::default() };
-    let mut wal = Wal::assemble(Parts {
+    let mut wal = Wal::assemble(StoreState {
         directory,
         damaged,
         options,
@@ -350,7 +375,7 @@ fn create(
     let mut buffer = BytesMut::new();
     header.encode(&mut buffer);
     let checkpoint = Checkpoint::new(HardState::default(), &LogSummary::default());
-    let mut writer = RecordWriter::new(buffer, 0, fresh.store, number, Link::START, hard_state.number());
+    let mut writer = RecordWriter::new(buffer, 0, fresh.store, number, ChainLink::START, hard_state.number());
     writer.push(RecordKind::Checkpoint, true, |body| checkpoint.encode(body))?;
     first.write_all(&writer.buffer, 0)?;
     first.sync()?;

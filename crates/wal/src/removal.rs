@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use rustix::fs::{FlockOperation, Mode, OFlags};
 
-use crate::device::STEP_BYTES;
+use crate::directory::STEP_BYTES;
 
 /// Further files are freed at once, so that a fast writer cannot pile up removed files.
 const WAITING_MAX: usize = 16;
@@ -25,8 +25,9 @@ pub(crate) fn protect(file: &File) {
 /// Frees the removed files of one directory, one file after the other, so that their steps do not add up.
 #[derive(Default)]
 pub(crate) struct Removals {
-    /// Each file that is not freed yet has a clone.
-    turn: Arc<Mutex<()>>,
+    /// Only the holder of this lock shrinks its file. Each file that is not freed yet has a clone of the `Arc`, so the
+    /// reference count is the length of the queue.
+    shrink_lock: Arc<Mutex<()>>,
 }
 
 impl Removals {
@@ -35,17 +36,19 @@ impl Removals {
         // Open the directory again. A copy of its descriptor could take a sync error away from the store.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let reopen = || rustix::fs::openat(directory, ".", flags, Mode::empty()).ok().map(File::from);
-        let is_gradual = Arc::strong_count(&self.turn) <= WAITING_MAX && wants_steps(&file).unwrap_or(false);
+        let is_gradual =
+            Arc::strong_count(&self.shrink_lock) <= WAITING_MAX && needs_gradual_removal(&file).unwrap_or(false);
         let directory = is_gradual.then(reopen).flatten();
-        let turn = Arc::clone(&self.turn);
+        let shrink_lock = Arc::clone(&self.shrink_lock);
         let _ = std::thread::Builder::new().spawn(move || {
-            let _ = directory.map(|directory| shrink(&file, &directory, &turn));
+            let _ = directory.map(|directory| shrink(&file, &directory, &shrink_lock));
             drop(file);
         });
     }
 }
 
-fn wants_steps(file: &File) -> io::Result<bool> {
+/// Whether the file should be freed gradually.
+fn needs_gradual_removal(file: &File) -> io::Result<bool> {
     let metadata = file.metadata()?;
     // A hard link, such as one of a backup, still needs the bytes.
     Ok(metadata.nlink() == 0 && metadata.len() > STEP_BYTES && has_room(file, metadata.len())?)
@@ -57,12 +60,12 @@ fn has_room(file: &File, bytes: u64) -> io::Result<bool> {
     Ok(counts.f_bavail.saturating_mul(counts.f_frsize) > bytes)
 }
 
-fn shrink(file: &File, directory: &File, turn: &Mutex<()>) -> io::Result<()> {
+fn shrink(file: &File, directory: &File, shrink_lock: &Mutex<()>) -> io::Result<()> {
     // Wait for all readers. See `protect`.
     rustix::fs::flock(file, FlockOperation::LockExclusive)?;
     // Otherwise a power loss could bring the name back with a shorter file, which is damage.
     directory.sync_all()?;
-    let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+    let _shrinking = shrink_lock.lock().unwrap_or_else(PoisonError::into_inner);
     let length = file.metadata()?.len();
     for step in (0..length.div_ceil(STEP_BYTES)).rev() {
         if !has_room(file, length)? {

@@ -1,4 +1,9 @@
-//! Rebuilds the state of the log from its records.
+//! Rebuilds the log's state in memory when a node starts, from the records that `scan.rs` finds: the summary of its
+//! terms, the index of its entries, and its newest entries.
+//!
+//! The *baseline* is the position after which the log begins. After a compaction, the oldest remaining segment may
+//! still have entries from before it, which are skipped. Each run of entries carries a hash of all entries before it
+//! (the *chain*), which proves that it continues the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,14 +16,15 @@ use crate::error::WalError;
 use crate::index::{Location, RunIndex};
 use crate::mutants::mutant;
 use crate::record::RecordKind;
-use crate::scan::Found;
+use crate::scan::ScannedRecord;
 use crate::segment::Checkpoint;
 
 pub(crate) struct Replay {
     pub log: LogSummary,
     /// Whether the records so far continue the baseline of `log`. If the log does not begin with the founding, the
     /// first segments may have entries before the baseline, and entries that were later replaced.
-    pub is_joined: bool,
+    pub continues_baseline: bool,
+    /// The log was never compacted, so it begins with the cluster's first entry.
     is_whole: bool,
     /// For each segment, the end of the log when it was begun.
     pub ends: BTreeMap<u64, Index>,
@@ -28,6 +34,7 @@ pub(crate) struct Replay {
     pub tail: Tail,
     /// The highest number of a write to `hardstate` that any record names.
     pub hard_state_number: u64,
+    /// The last record is an empty one, so the log needs no further idle record (see `Wal::idle`).
     pub ends_empty: bool,
 }
 
@@ -37,7 +44,7 @@ impl Replay {
         let tail = Tail { runs: VecDeque::new(), bytes: 0, bytes_max: tail_bytes_max };
         Replay {
             log,
-            is_joined: is_whole,
+            continues_baseline: is_whole,
             is_whole,
             ends: BTreeMap::new(),
             used: BTreeMap::new(),
@@ -52,19 +59,19 @@ impl Replay {
     fn after_baseline(&mut self, run: Run) -> Option<Run> {
         let base = self.log.base().index;
         if run.first() > base.next() {
-            return self.is_joined.then_some(run);
+            return if self.continues_baseline { Some(run) } else { None };
         }
         // The run replaces everything after the baseline, and perhaps more.
         let chain = if run.first() == base.next() { Some(run.header().chain) } else { run.chain_at(base) };
-        self.is_joined = chain == Some(self.log.baseline().chain);
+        self.continues_baseline = chain == Some(self.log.baseline().chain);
         self.log = LogSummary::new(self.log.baseline().clone());
         self.index.clear();
         self.tail.clear();
-        run.slice(base.next(), run.last()).filter(|_| self.is_joined)
+        if self.continues_baseline { run.slice(base.next(), run.last()) } else { None }
     }
 
     /// Adds a record. A record that contradicts earlier records counts as damage, even if its checksum is valid.
-    pub fn record(&mut self, found: &Found<'_>) -> Result<(), WalError> {
+    pub fn record(&mut self, found: &ScannedRecord<'_>) -> Result<(), WalError> {
         let damaged = |what: String| Err(found.file.damaged(found.header.offset, what));
         self.used.insert(found.segment, found.header.end());
         self.ends_empty = found.kind == RecordKind::Empty;
@@ -72,21 +79,26 @@ impl Replay {
         match found.kind {
             RecordKind::Checkpoint => {
                 let Some(checkpoint) = Checkpoint::decode(found.body) else {
-                    return damaged("the checkpoint cannot be read".to_owned());
+                    return damaged("the checkpoint record at the start of this log file cannot be read".to_owned());
                 };
                 let log = &self.log;
-                if !self.is_joined {
-                    self.is_joined = (checkpoint.last, checkpoint.chain) == (log.last(), log.chain());
+                if !self.continues_baseline {
+                    self.continues_baseline = (checkpoint.last, checkpoint.chain) == (log.last(), log.chain());
                 }
                 self.ends.insert(found.segment, checkpoint.last.index);
                 // Compare only a log with entries. The start of an empty log may have changed since the checkpoint.
                 if log.last() != log.base() && (checkpoint.last, checkpoint.chain) != (log.last(), log.chain()) {
-                    return damaged(format!("the log stands at {}, the checkpoint at {}", log.last(), checkpoint.last));
+                    return damaged(format!(
+                        "the previous log file ends with entry {}, but this one continues another history, after \
+                         entry {}",
+                        log.last(),
+                        checkpoint.last
+                    ));
                 }
             }
             RecordKind::Empty => {
                 if !found.body.is_empty() {
-                    return damaged("an empty batch that is not empty".to_owned());
+                    return damaged("a log record that must be empty has contents".to_owned());
                 }
             }
             RecordKind::Splice => {
@@ -116,7 +128,9 @@ impl Replay {
                     self.tail.splice(run);
                 }
             }
-            RecordKind::Relocated => return damaged("a relocated run, which this build does not write".to_owned()),
+            RecordKind::Relocated => {
+                return damaged("a log record is of the kind `Relocated`, which no release writes".to_owned());
+            }
         }
         Ok(())
     }
@@ -125,7 +139,7 @@ impl Replay {
 /// Adds `run` to `log` in place of all entries from its first index on. The run must continue the log's hash chain.
 pub(crate) fn splice(log: &mut LogSummary, run: &Run) -> Result<(), String> {
     if run.group() != GroupId::DEFAULT {
-        return Err(format!("a run of group {}, which this build does not keep", run.group()));
+        return Err(format!("it has entries of Raft group {}, which this build does not support", run.group()));
     }
     if run.first() == log.last().index.next() && run.header().chain != log.chain() {
         return Err(format!("{run:?} does not continue the history of the log before it"));

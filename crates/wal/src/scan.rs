@@ -1,4 +1,5 @@
-//! Reads the log from its oldest segment to its end, and distinguishes a torn end from damage.
+//! Reads the log from its oldest *segment* (file) to its end, and distinguishes a torn end from damage. A *batch* is
+//! the group of records that were written with one fsync.
 //!
 //! The log ends at the first record that is invalid or does not continue the record before it. Batch k+1 is written
 //! only after batch k is synced. So if a valid record of a later batch follows anywhere, the batch at the end of the
@@ -6,14 +7,14 @@
 
 use slimcluster_core::types::StoreId;
 
-use crate::device::{Directory, StoreFile, Window};
+use crate::directory::{Directory, ReadBuffer, StoreFile};
 use crate::error::WalError;
 use crate::mutants::mutant;
-use crate::record::{self, ALIGNMENT, Header, Link, RecordKind};
+use crate::record::{self, ALIGNMENT, ChainLink, Header, RecordKind};
 use crate::segment;
 
 /// A scan reads this much at a time. That takes few system calls and little memory.
-const REACH: usize = 256 << 10;
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
 pub(crate) struct SegmentFile {
     pub number: u64,
@@ -21,7 +22,8 @@ pub(crate) struct SegmentFile {
     pub length: u64,
 }
 
-pub(crate) struct Found<'a> {
+/// A valid record, and the segment that it is in.
+pub(crate) struct ScannedRecord<'a> {
     pub segment: u64,
     pub file: &'a StoreFile,
     pub header: Header,
@@ -29,18 +31,20 @@ pub(crate) struct Found<'a> {
     pub body: &'a [u8],
 }
 
+/// Where the log ends, and what follows there.
 #[derive(Debug)]
-pub(crate) struct End {
+pub(crate) struct LogEnd {
     /// The position of the log's last segment in the list of segments.
     pub at: usize,
     pub offset: u64,
-    pub link: Link,
+    pub link: ChainLink,
     /// The positions of the segments with bytes after the end of the log: of a torn write, or of an earlier use.
     pub dirty: Vec<usize>,
     /// The first record of a torn write begins after the end of the log.
     pub is_torn: bool,
 }
 
+/// Opens the segments among `names`, the oldest first.
 pub(crate) fn segments(directory: &Directory, names: &[String]) -> Result<Vec<SegmentFile>, WalError> {
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name)).collect();
     numbers.sort_unstable();
@@ -59,14 +63,14 @@ pub(crate) fn log(
     directory: &Directory,
     store: StoreId,
     segments: &[SegmentFile],
-    visit: &mut dyn FnMut(Found<'_>) -> Result<(), WalError>,
-) -> Result<End, WalError> {
-    let mut end: Option<End> = None;
+    visit: &mut dyn FnMut(ScannedRecord<'_>) -> Result<(), WalError>,
+) -> Result<LogEnd, WalError> {
+    let mut end: Option<LogEnd> = None;
     // Earlier segments may have been deleted.
     let first = segments.first().map_or(1, |segment| segment.number);
     let mut expected = first;
     for (at, segment) in segments.iter().enumerate() {
-        let mut window = Window::new(&segment.file, segment.length, REACH);
+        let mut window = ReadBuffer::new(&segment.file, segment.length, READ_AHEAD_BYTES);
         let Some(header) = segment::Header::read(&segment.file, &mut window)? else {
             break;
         };
@@ -86,7 +90,7 @@ pub(crate) fn log(
         expected += 1;
         let link = match &end {
             Some(end) => end.link,
-            None if first == 1 => Link::START,
+            None if first == 1 => ChainLink::START,
             None => link_before(&mut window)?,
         };
         let Some(found) = segment_records(segment, &header, at, link, &mut window, visit)? else {
@@ -96,8 +100,14 @@ pub(crate) fn log(
     }
     let Some(mut end) = end else {
         // The first segment was durable before the identity existed, so no crash explains this.
-        return Err(directory.damaged(&segment::name(first), 0, "the head of the log is missing or cannot be read"));
+        return Err(directory.damaged(
+            &segment::name(first),
+            0,
+            "the first file of the log is missing or cannot be read",
+        ));
     };
+    // Search everything after the end. A record of a later batch proves damage. Any other bytes are a torn write or old
+    // contents, which recovery zeroes.
     for (at, segment) in segments.iter().enumerate().skip(end.at) {
         let from = if at == end.at { end.offset } else { 0 };
         let torn = end.link.next_batch();
@@ -107,7 +117,8 @@ pub(crate) fn log(
         if let Some(later) = rest.found {
             let ending = &segments.get(end.at).map_or(segment, |segment| segment).file;
             let what = format!(
-                "batch {torn} does not verify here, but {} holds the later batch {} at offset {}",
+                "write batch {torn} is corrupt here, and no crash explains that: {} holds the later batch {} at \
+                 offset {}",
                 segment.file.name(),
                 later.batch,
                 later.offset
@@ -120,7 +131,7 @@ pub(crate) fn log(
                 return Err(segment.file.damaged(0, "the log ends before this segment, which is not empty"));
             }
             end.dirty.push(at);
-            let mut window = Window::new(&segment.file, segment.length, record::HEADER_BYTES);
+            let mut window = ReadBuffer::new(&segment.file, segment.length, record::HEADER_BYTES);
             let first = record::parse(&mut window, from.max(segment::HEADER_BYTES as u64))?;
             end.is_torn |= first.is_some_and(|(header, _)| header.store == store && header.batch == torn);
         }
@@ -129,9 +140,9 @@ pub(crate) fn log(
 }
 
 /// The link to the first record of a segment. Nothing can verify it, because the segment before was deleted.
-fn link_before(window: &mut Window<'_>) -> Result<Link, WalError> {
+fn link_before(window: &mut ReadBuffer<'_>) -> Result<ChainLink, WalError> {
     let head = record::read(window, segment::HEADER_BYTES as u64)?;
-    Ok(head.map_or(Link::START, |(header, _)| Link {
+    Ok(head.map_or(ChainLink::START, |(header, _)| ChainLink {
         crc: header.previous,
         batch: header.batch.saturating_sub(1),
         complete: true,
@@ -143,10 +154,10 @@ fn segment_records(
     segment: &SegmentFile,
     head: &segment::Header,
     at: usize,
-    mut link: Link,
-    window: &mut Window<'_>,
-    visit: &mut dyn FnMut(Found<'_>) -> Result<(), WalError>,
-) -> Result<Option<End>, WalError> {
+    mut link: ChainLink,
+    window: &mut ReadBuffer<'_>,
+    visit: &mut dyn FnMut(ScannedRecord<'_>) -> Result<(), WalError>,
+) -> Result<Option<LogEnd>, WalError> {
     let start = segment::HEADER_BYTES as u64;
     let mut offset = start;
     loop {
@@ -159,20 +170,21 @@ fn segment_records(
         let Some((header, body)) = record else {
             break;
         };
-        let Some(kind) = RecordKind::from_u8(header.kind).filter(|_| !header.is_unknown()) else {
+        let known_kind = if header.is_unknown() { None } else { RecordKind::from_u8(header.kind) };
+        let Some(kind) = known_kind else {
             return Err(segment.file.damaged(offset, "a record of a kind that this build does not know"));
         };
         if (kind == RecordKind::Checkpoint) != (offset == start) {
-            return Err(segment.file.damaged(offset, "a checkpoint stands at the head of a segment and nowhere else"));
+            return Err(segment.file.damaged(offset, "the checkpoint record of this log file is missing or misplaced"));
         }
-        visit(Found { segment: segment.number, file: &segment.file, header, kind, body })?;
-        link = Link::after(&header);
+        visit(ScannedRecord { segment: segment.number, file: &segment.file, header, kind, body })?;
+        link = ChainLink::after(&header);
         offset = header.end();
     }
-    Ok((offset > start).then_some(End { at, offset, link, dirty: Vec::new(), is_torn: false }))
+    Ok((offset > start).then_some(LogEnd { at, offset, link, dirty: Vec::new(), is_torn: false }))
 }
 
-pub(crate) struct Searched {
+pub(crate) struct SearchResult {
     pub found: Option<Header>,
     /// Whether any byte was not zero.
     pub is_dirty: bool,
@@ -184,13 +196,13 @@ pub(crate) fn search(
     segment: &SegmentFile,
     from: u64,
     wanted: &mut dyn FnMut(&Header) -> bool,
-) -> Result<Searched, WalError> {
-    let mut ahead = Window::new(&segment.file, segment.length, REACH);
-    let mut closer = Window::new(&segment.file, segment.length, record::HEADER_BYTES);
-    let mut searched = Searched { found: None, is_dirty: false };
+) -> Result<SearchResult, WalError> {
+    let mut ahead = ReadBuffer::new(&segment.file, segment.length, READ_AHEAD_BYTES);
+    let mut closer = ReadBuffer::new(&segment.file, segment.length, record::HEADER_BYTES);
+    let mut searched = SearchResult { found: None, is_dirty: false };
     let mut position = from;
     while position < segment.length {
-        let length = (segment.length - position).min(REACH as u64) as usize;
+        let length = (segment.length - position).min(READ_AHEAD_BYTES as u64) as usize;
         let Some(chunk) = ahead.bytes(position, length)? else {
             break;
         };

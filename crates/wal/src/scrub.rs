@@ -1,4 +1,5 @@
-//! Verifies the files of an open store, a little at a time (rule 60).
+//! The *scrub*: a background check that reads the files of a running node, a little at a time, to find damage early
+//! (rule 60). A *segment* is one file of the log.
 //!
 //! A node may run for months without reading its old files. Damage would then show at the worst moment: when a peer has
 //! lost its disk and needs them, or when all nodes restart after a power loss. So the scrub reads everything that the
@@ -18,9 +19,9 @@ use slimcluster_core::Index;
 use slimcluster_core::snapshots::PIECE_BYTES;
 use slimcluster_core::storage::LatentDamage;
 
-use crate::device::{StoreFile, Window, is_forbidden, or_full};
+use crate::directory::{ReadBuffer, StoreFile, is_forbidden, retryable_if_full};
 use crate::identity::IdentityFile;
-use crate::record::{self, Link};
+use crate::record::{self, ChainLink};
 use crate::{Wal, WalError, segment, snapshots};
 
 /// A commit may wait for one step, and an SSD reads this much in about a millisecond.
@@ -31,10 +32,11 @@ const FOLIO_BYTES_MAX: u64 = 2 << 20;
 #[derive(Default)]
 pub(crate) struct Scrub {
     /// The rest of the present pass. New files wait for the next one, so a busy log cannot keep the scrub to itself.
-    plan: VecDeque<Step>,
+    plan: VecDeque<ScrubStep>,
     passes: u64,
     /// The newest segment with damage. Segments are freed in order, so the older ones go before it.
     segment: Option<(u64, String)>,
+    /// The newest snapshot with damage, and the reason.
     pub snapshot: Option<(Index, String)>,
     /// The damage that the caller knows of.
     reported: Option<LatentDamage>,
@@ -50,17 +52,18 @@ impl Scrub {
         let end = unused.end.min(start + STEP_BYTES as u64);
         // The read brings the pages back. Otherwise each of the next writes would have to read its page first.
         file.drop_cached(start..end)?;
-        Window::new(file, end, STEP_BYTES).bytes(start, 1).map(drop)
+        ReadBuffer::new(file, end, STEP_BYTES).bytes(start, 1).map(drop)
     }
 
     /// Whether the file of this segment may have damage, and so must not be used again.
-    pub fn distrusts(&self, segment: u64) -> bool {
+    pub fn may_be_damaged(&self, segment: u64) -> bool {
         self.segment.as_ref().is_some_and(|(damaged, _)| segment <= *damaged)
     }
 }
 
+/// One bounded read: a small file, or a part of a segment or of a snapshot.
 #[derive(Clone, Copy)]
-enum Step {
+enum ScrubStep {
     Identity,
     HardState,
     Beginning,
@@ -68,7 +71,7 @@ enum Step {
     Segment {
         number: u64,
         offset: u64,
-        link: Option<Link>,
+        link: Option<ChainLink>,
     },
     Snapshot {
         index: Index,
@@ -83,11 +86,11 @@ impl Wal {
     /// failed sync, a failed rename, or a failed write of the log poisons the store.
     pub fn verify(&mut self) -> Result<Option<LatentDamage>, WalError> {
         self.check_poison()?;
-        let stepped = match self.take_step().map_err(or_full) {
+        let stepped = match self.take_step().map_err(retryable_if_full) {
             Err(error) if leaves_files_in_doubt(&error) => return self.poison_on_error(Err(error)),
             stepped => stepped,
         };
-        let unrepaired = self.unrepaired().map_err(or_full);
+        let unrepaired = self.unrepaired().map_err(retryable_if_full);
         let damage = match (self.poison_on_error(unrepaired)?, stepped) {
             (unrepaired, Ok(repaired)) => unrepaired.or(repaired),
             // The error will come again. News about damage goes first, because the node acts on it.
@@ -104,7 +107,7 @@ impl Wal {
             self.parts.scrub.passes += 1;
         }
         let Some(&step) = self.parts.scrub.plan.front() else { return Ok(None) };
-        let (next, repaired) = match self.read(step).map_err(or_full) {
+        let (next, repaired) = match self.read(step).map_err(retryable_if_full) {
             Ok(next) => (next, None),
             // A lack of file descriptors says nothing about the file.
             Err(error) if error.is_retryable() => return Err(error),
@@ -120,25 +123,26 @@ impl Wal {
         Ok(repaired)
     }
 
-    /// A single file of another user would stop the next open, so it is replaced like a damaged one. But if the whole
-    /// directory has a wrong owner, the node must not ask for a snapshot. The repair of a small file just fails then.
-    fn waits_for_access(&self, step: Step) -> bool {
-        matches!(step, Step::Segment { .. } | Step::Snapshot { .. })
+    /// Whether a permission error concerns the whole directory, so that only an operator can help. The node must not
+    /// ask for a snapshot then. A single file of another user is different: it would stop the next open, so it is
+    /// replaced like a damaged one. For the small files, that repair is always tried, and may just fail.
+    fn waits_for_access(&self, step: ScrubStep) -> bool {
+        matches!(step, ScrubStep::Segment { .. } | ScrubStep::Snapshot { .. })
             && IdentityFile::read(&self.parts.directory).is_err()
     }
 
     /// Writes a small file again, and returns that repair. Damage in another file is only noted.
-    fn on_damage(&mut self, step: Step, reason: String) -> Result<Option<LatentDamage>, WalError> {
+    fn on_damage(&mut self, step: ScrubStep, reason: String) -> Result<Option<LatentDamage>, WalError> {
         let parts = &mut self.parts;
         match step {
-            Step::Identity => self.write_identity()?,
-            Step::HardState => parts.hard_state.replace(&parts.directory)?,
-            Step::Beginning => snapshots::write_beginning(&parts.directory, parts.log.baseline(), 0)?,
-            Step::Segment { number, .. } => {
+            ScrubStep::Identity => self.write_identity()?,
+            ScrubStep::HardState => parts.hard_state.replace(&parts.directory)?,
+            ScrubStep::Beginning => snapshots::write_beginning(&parts.directory, parts.log.baseline(), 0)?,
+            ScrubStep::Segment { number, .. } => {
                 parts.scrub.segment = parts.scrub.segment.take().max(Some((number, reason)));
                 return Ok(None);
             }
-            Step::Snapshot { index, .. } => {
+            ScrubStep::Snapshot { index, .. } => {
                 parts.scrub.snapshot = parts.scrub.snapshot.take().max(Some((index, reason)));
                 return Ok(None);
             }
@@ -146,41 +150,46 @@ impl Wal {
         Ok(Some(LatentDamage::new(reason, Index(0))))
     }
 
-    fn plan_pass(&self) -> VecDeque<Step> {
+    fn plan_pass(&self) -> VecDeque<ScrubStep> {
         let numbers = self.oldest_segment()..=self.parts.current.number + u64::from(self.parts.next.is_some());
-        let segments = numbers.map(|number| Step::Segment { number, offset: 0, link: None });
-        let snapshots = self.parts.kept.indices().map(|index| Step::Snapshot { index, piece: 0 });
-        segments.chain(snapshots).chain([Step::Identity, Step::HardState, Step::Beginning]).collect()
+        let segments = numbers.map(|number| ScrubStep::Segment { number, offset: 0, link: None });
+        let snapshots = self.parts.kept.indices().map(|index| ScrubStep::Snapshot { index, piece: 0 });
+        segments.chain(snapshots).chain([ScrubStep::Identity, ScrubStep::HardState, ScrubStep::Beginning]).collect()
     }
 
     /// Returns the next step in the same file. A file that the store has deleted since the plan is skipped.
-    fn read(&self, step: Step) -> Result<Option<Step>, WalError> {
+    fn read(&self, step: ScrubStep) -> Result<Option<ScrubStep>, WalError> {
         let parts = &self.parts;
         match step {
-            Step::Identity => drop(IdentityFile::read(&parts.directory)?),
-            Step::HardState => parts.hard_state.verify(&parts.directory)?,
-            Step::Beginning if self.oldest_segment() > 1 => {
+            ScrubStep::Identity => drop(IdentityFile::read(&parts.directory)?),
+            ScrubStep::HardState => parts.hard_state.verify(&parts.directory)?,
+            ScrubStep::Beginning if self.oldest_segment() > 1 => {
                 snapshots::read_beginning(&parts.directory, &[snapshots::BEGINNING.to_owned()])?;
             }
-            Step::Segment { number, .. } if number > parts.current.number => {
+            ScrubStep::Segment { number, .. } if number > parts.current.number => {
                 if let Some(next) = &parts.next {
                     parts.scrub.read_unused(&next.file, 0..next.length)?;
                 }
             }
-            Step::Segment { number, offset, link } if number >= self.oldest_segment() => {
+            ScrubStep::Segment { number, offset, link } if number >= self.oldest_segment() => {
                 return self.read_records(number, offset, link);
             }
-            Step::Snapshot { index, piece } if parts.kept.indices().any(|kept| kept == index) => {
+            ScrubStep::Snapshot { index, piece } if parts.kept.indices().any(|kept| kept == index) => {
                 let has_more = snapshots::verify_piece(&parts.directory, parts.identity.store, index, piece)?;
-                return Ok(if has_more { Some(Step::Snapshot { index, piece: piece + 1 }) } else { None });
+                return Ok(if has_more { Some(ScrubStep::Snapshot { index, piece: piece + 1 }) } else { None });
             }
-            Step::Beginning | Step::Segment { .. } | Step::Snapshot { .. } => {}
+            ScrubStep::Beginning | ScrubStep::Segment { .. } | ScrubStep::Snapshot { .. } => {}
         }
         Ok(None)
     }
 
     /// Also reads the records of freed and replaced entries, because an open stops at the first one that is invalid.
-    fn read_records(&self, number: u64, mut offset: u64, mut link: Option<Link>) -> Result<Option<Step>, WalError> {
+    fn read_records(
+        &self,
+        number: u64,
+        mut offset: u64,
+        mut link: Option<ChainLink>,
+    ) -> Result<Option<ScrubStep>, WalError> {
         let parts = &self.parts;
         let store = parts.identity.store;
         let used = parts.closed.iter().find(|closed| closed.number == number).map_or(parts.current.used, |it| it.used);
@@ -189,13 +198,13 @@ impl Wal {
         if offset == 0 {
             self.drop_records_from_cache(number, &file, used)?;
         }
-        let mut window = Window::new(&file, used, STEP_BYTES);
+        let mut window = ReadBuffer::new(&file, used, STEP_BYTES);
         if offset == 0 {
             let length = file.len()?;
             let is_right =
                 |header: segment::Header| (header.store, header.number) == (store, number) && header.length <= length;
             if !segment::Header::read(&file, &mut window)?.is_some_and(is_right) {
-                return Err(file.damaged(0, "its header does not verify"));
+                return Err(file.damaged(0, "its header is corrupt, or does not match the file"));
             }
             offset = segment::HEADER_BYTES as u64;
         }
@@ -203,12 +212,12 @@ impl Wal {
             let header = record::read(&mut window, offset)?.map(|(header, _)| header).filter(|header| {
                 (header.store, header.use_number) == (store, number) && link.is_none_or(|it| it.crc == header.previous)
             });
-            let header = header.ok_or_else(|| file.damaged(offset, "a record of the log no longer verifies"))?;
-            link = Some(Link::after(&header));
+            let header = header.ok_or_else(|| file.damaged(offset, "a log record has a wrong checksum or header"))?;
+            link = Some(ChainLink::after(&header));
             offset = header.end();
         }
         if offset < used {
-            return Ok(Some(Step::Segment { number, offset, link }));
+            return Ok(Some(ScrubStep::Segment { number, offset, link }));
         }
         parts.scrub.read_unused(&file, used..file.len()?).map(|()| None)
     }
@@ -220,7 +229,7 @@ impl Wal {
         // An append to a page that is not cached must read it first. So most of the unused part stays in the cache,
         // and the pages for the next appends come back at once.
         file.drop_cached(0..used.next_multiple_of(FOLIO_BYTES_MAX))?;
-        Window::new(file, file.len()?, STEP_BYTES).bytes(used, 1).map(drop)
+        ReadBuffer::new(file, file.len()?, STEP_BYTES).bytes(used, 1).map(drop)
     }
 
     /// Notes the failures of readers. Only a closed segment can be freed, so this also ends a damaged current one.
@@ -229,13 +238,15 @@ impl Wal {
         let of_readers = self.parts.shared.unreadable.lock().unwrap_or_else(PoisonError::into_inner).take();
         let scrub = &mut self.parts.scrub;
         scrub.segment = scrub.segment.take().max(of_readers).filter(|(number, _)| *number >= oldest);
-        if !scrub.distrusts(self.parts.current.number) {
+        if !scrub.may_be_damaged(self.parts.current.number) {
             return Ok(());
         }
         // Without space for the next segment, the next step tries again.
         self.try_to_close_segment()
     }
 
+    /// The known damage in segments and snapshots, with the entry that a new snapshot must reach so that the damaged
+    /// files can be deleted.
     fn unrepaired(&mut self) -> Result<Option<LatentDamage>, WalError> {
         self.close_damaged_segment()?;
         let scrub = &self.parts.scrub;

@@ -1,4 +1,5 @@
-//! A segment is one file of the log. It starts with a checkpoint: the state of the log before this file.
+//! A *segment* is one preallocated file of the log. This file has its name, its size, its header, and its first record:
+//! the *checkpoint*, which describes the log before this segment.
 
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
@@ -7,9 +8,9 @@ use slimcluster_core::storage::LogSummary;
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{GroupId, HardState, Index, LogId, Term};
 
-use crate::device::{StoreFile, Window};
+use crate::directory::{ReadBuffer, StoreFile};
 use crate::error::WalError;
-use crate::record::Fields;
+use crate::record::FieldReader;
 
 /// The first record follows this header. The header has the same layout in every format version.
 pub(crate) const HEADER_BYTES: usize = 64;
@@ -63,7 +64,7 @@ impl Header {
     }
 
     /// Returns `None` if the header is missing or damaged. A valid header of an unknown version is an error.
-    pub fn read(file: &StoreFile, window: &mut Window<'_>) -> Result<Option<Header>, WalError> {
+    pub fn read(file: &StoreFile, window: &mut ReadBuffer<'_>) -> Result<Option<Header>, WalError> {
         let Some(bytes) = window.bytes(0, HEADER_BYTES)? else {
             return Ok(None);
         };
@@ -73,7 +74,7 @@ impl Header {
         if crc32c::crc32c(covered) != u32::from_le_bytes(*crc) {
             return Ok(None);
         }
-        let mut fields = Fields(covered);
+        let mut fields = FieldReader(covered);
         let parsed = (|| {
             let magic = fields.take::<8>()?;
             let version = fields.u32()?;
@@ -94,8 +95,10 @@ impl Header {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub hard_state: HardState,
+    /// The entry after which the log began, and the hash of all entries up to it.
     pub base: LogId,
     pub base_chain: u64,
+    /// The last entry before this segment, and the hash of all entries up to it.
     pub last: LogId,
     pub chain: u64,
 }

@@ -1,6 +1,11 @@
-//! Snapshots of the state machines, one file each: a frame with the baseline, then a frame for each piece.
+//! The snapshot files. Each snapshot is one file of *frames* (blocks with a checksum). The first frame has
+//! the *baseline*: the position of the snapshot in the log, and the configuration there. Each further frame has one
+//! piece of the contents.
 //!
-//! A file gets its final name only when it is complete. The newest two files are kept, in case one is damaged.
+//! A snapshot is written as `snapshot-N.new`. It is *kept*, and so counts, once it is synced and renamed to
+//! `snapshot-N`. The newest two are kept, in case one is damaged.
+//!
+//! This file also writes `beginning`, which says where the log starts after its oldest segments were deleted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,11 +21,11 @@ use slimcluster_core::storage::{self, Baseline, StorageError};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{Index, LogId};
 
-use crate::device::{Directory, StoreFile, WeakDirectory, is_forbidden, or_full};
+use crate::directory::{Directory, StoreFile, WeakDirectory, is_forbidden, retryable_if_full};
 use crate::error::WalError;
 use crate::frame;
 use crate::mutants::mutant;
-use crate::record::Fields;
+use crate::record::FieldReader;
 use crate::{spare, stores};
 
 const PREFIX: &str = "snapshot-";
@@ -57,14 +62,15 @@ pub(crate) fn unfinished(names: &[String]) -> impl Iterator<Item = Index> {
 }
 
 /// A snapshot as its file describes it.
-pub(crate) struct Kept {
+pub(crate) struct SnapshotFile {
     pub file: StoreFile,
     pub baseline: Baseline,
-    /// The log lacked the last entry of this snapshot when the snapshot was kept.
+    /// The log lacked the last entry of this snapshot when the snapshot was kept. So it came from the leader, and
+    /// replaces the log.
     pub is_ahead: bool,
 }
 
-impl Kept {
+impl SnapshotFile {
     /// The name and the last command of each machine on disk.
     pub fn last_commands_on_disk(&self, store: StoreId) -> Result<Vec<(String, LogId)>, String> {
         let snapshot = StoredSnapshot { file: self.file.clone(), store, index: self.baseline.last.index };
@@ -82,7 +88,7 @@ pub(crate) fn newest(
     store: StoreId,
     names: &[String],
     skipped: &mut Vec<String>,
-) -> Result<Vec<Kept>, WalError> {
+) -> Result<Vec<SnapshotFile>, WalError> {
     let mut indices: Vec<Index> = names.iter().filter_map(|name| index(name)).collect();
     indices.sort_unstable();
     let open = |index: Index| {
@@ -110,7 +116,7 @@ pub(crate) fn newest(
 pub struct SnapshotSummary {
     pub name: String,
     pub bytes: u64,
-    /// Where the file is damaged, otherwise. A node then uses another snapshot, or the whole log.
+    /// The error is the offset at which the file is damaged. A node then uses another snapshot, or the whole log.
     pub baseline: Result<Baseline, u64>,
 }
 
@@ -140,17 +146,18 @@ pub(crate) fn verify_piece(directory: &Directory, store: StoreId, index: Index, 
         file.drop_cache()?;
     }
     if piece == 0 && frame::read(file, BASELINE, 0)?.and_then(|head| snapshot.described_by(&head)).is_none() {
-        return Err(file.damaged(0, "the baseline of the snapshot does not verify"));
+        return Err(file.damaged(0, "the header of the snapshot is corrupt"));
     }
     let bytes =
-        snapshot.piece(piece)?.ok_or_else(|| file.damaged(offset, "a piece of the snapshot does not verify"))?;
+        snapshot.piece(piece)?.ok_or_else(|| file.damaged(offset, "a piece of the snapshot is corrupt or missing"))?;
     Ok(bytes.len() == PIECE_BYTES)
 }
 
 /// Where the log begins.
 pub(crate) struct Beginning {
     pub baseline: Baseline,
-    /// If the log ends with this batch or an earlier one, all its entries are void.
+    /// The last write batch before a snapshot of the leader replaced the log, or 0. If the log still ends with this
+    /// batch or an earlier one, all its entries are void.
     pub void_batch: u64,
 }
 
@@ -174,17 +181,17 @@ pub(crate) fn read_beginning(directory: &Directory, names: &[String]) -> Result<
     beginning.map(Some).ok_or_else(|| file.damaged(0, "the beginning of the log cannot be read"))
 }
 
-/// The snapshots that a store keeps.
+/// The index and the size of each snapshot that the store keeps.
 #[derive(Default)]
-pub(crate) struct Sizes(BTreeMap<Index, u64>);
+pub(crate) struct KeptSnapshots(BTreeMap<Index, u64>);
 
-impl Sizes {
+impl KeptSnapshots {
     /// `newest` is the newest valid snapshot. Later ones are damaged, and go with the next snapshot.
     pub fn found(directory: &Directory, names: &[String], newest: Option<&Baseline>) -> Result<Self, WalError> {
         let is_valid = |index: &Index| newest.is_some_and(|newest| *index <= newest.last.index);
         let valid = names.iter().filter_map(|name| index(name)).filter(is_valid);
         let measured = valid.map(|index| Ok((index, directory.open(&name(index))?.len()?)));
-        Ok(Sizes(measured.collect::<Result<_, WalError>>()?))
+        Ok(KeptSnapshots(measured.collect::<Result<_, WalError>>()?))
     }
 
     pub fn indices(&self) -> impl Iterator<Item = Index> {
@@ -211,7 +218,7 @@ impl Sizes {
             self.0.pop_first();
         }
         let is_old = |name: &&String| index(name).is_some_and(|index| !self.0.contains_key(&index));
-        match names.iter().filter(is_old).try_for_each(|name| directory.give_up(name)) {
+        match names.iter().filter(is_old).try_for_each(|name| directory.remove_if_exists(name)) {
             // The new snapshot counts already, and the next one deletes these files.
             Err(error) if is_forbidden(&error) => Ok(()),
             removed => removed,
@@ -220,8 +227,8 @@ impl Sizes {
 }
 
 /// Deletes a snapshot that is not complete.
-pub(crate) fn give_up(directory: &Directory, index: Index) -> Result<(), WalError> {
-    directory.give_up(&unfinished_name(index))
+pub(crate) fn delete_incomplete(directory: &Directory, index: Index) -> Result<(), WalError> {
+    directory.remove_if_exists(&unfinished_name(index))
 }
 
 /// Fails unless the last piece of a snapshot that is not kept yet was written.
@@ -239,7 +246,10 @@ pub(crate) fn complete(directory: &Directory, baseline: &Baseline, is_ahead: boo
     let record = HeadRecord { baseline: baseline.encode(), is_ahead };
     let frame = frame::encode(BASELINE, &record.encode_to_vec())?;
     if frame.len() as u64 > BASELINE_BYTES {
-        return Err(WalError::Invariant(format!("a baseline of {} bytes", frame.len())));
+        return Err(WalError::Invariant(format!(
+            "a snapshot header of {} bytes exceeds the limit of {BASELINE_BYTES} bytes",
+            frame.len()
+        )));
     }
     let file = directory.open(&unfinished_name(index))?;
     file.write_all(&frame, 0)?;
@@ -255,18 +265,18 @@ pub(crate) fn delete_unfinished(directory: &Directory, names: &[String]) -> Resu
     let kept = names.iter().filter_map(|name| index(name)).max();
     let spared = unfinished(names).max().filter(|newest| Some(*newest) > kept);
     let mut given_up = unfinished(names).filter(|index| Some(*index) != spared);
-    given_up.try_for_each(|index| directory.give_up(&unfinished_name(index)))
+    given_up.try_for_each(|index| directory.remove_if_exists(&unfinished_name(index)))
 }
 
 /// The file of the newest snapshot. It stays open, because the state machines need it even if no file descriptor is
 /// free.
 #[derive(Clone, Default)]
-pub(crate) struct Newest {
+pub(crate) struct NewestSnapshot {
     file: Arc<Mutex<Option<(Index, StoreFile)>>>,
     naming: Arc<Mutex<()>>,
 }
 
-impl Newest {
+impl NewestSnapshot {
     /// After damage, the apply thread may begin a snapshot anew while the log's thread keeps the earlier one with the
     /// same index. Both take this lock, so that the file which was synced is the one that gets the final name.
     pub fn lock_names(&self) -> MutexGuard<'_, ()> {
@@ -288,11 +298,11 @@ impl Newest {
 pub struct Snapshots {
     directory: WeakDirectory,
     store: StoreId,
-    newest: Newest,
+    newest: NewestSnapshot,
 }
 
 impl Snapshots {
-    pub(crate) fn new(directory: &Directory, store: StoreId, newest: Newest) -> Self {
+    pub(crate) fn new(directory: &Directory, store: StoreId, newest: NewestSnapshot) -> Self {
         Snapshots { directory: directory.downgrade(), store, newest }
     }
 
@@ -303,7 +313,7 @@ impl Snapshots {
         if let Err(error) = &result {
             spare::make_room(&directory, error);
             // If this fails too, the file is deleted after the next snapshot.
-            let _ = give_up(&directory, index);
+            let _ = delete_incomplete(&directory, index);
         }
         result
     }
@@ -339,12 +349,13 @@ impl Snapshots {
 
 impl SnapshotStore for Snapshots {
     fn write(&self, index: Index, piece: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        Ok(Snapshots::write(self, index, piece, bytes).map_err(or_full)?)
+        Ok(Snapshots::write(self, index, piece, bytes).map_err(retryable_if_full)?)
     }
 
     fn open(&self, index: Index) -> Result<Arc<dyn Snapshot>, StorageError> {
         let directory = self.directory.upgrade()?;
-        let file = self.newest.get(index).map_or_else(|| directory.open(&name(index)).map_err(or_full), Ok)?;
+        let file =
+            self.newest.get(index).map_or_else(|| directory.open(&name(index)).map_err(retryable_if_full), Ok)?;
         Ok(Arc::new(StoredSnapshot { file, store: self.store, index }))
     }
 
@@ -354,7 +365,7 @@ impl SnapshotStore for Snapshots {
     }
 
     fn open_unfinished(&self, index: Index) -> Result<Arc<dyn Snapshot>, StorageError> {
-        let file = self.directory.upgrade()?.open(&unfinished_name(index)).map_err(or_full)?;
+        let file = self.directory.upgrade()?.open(&unfinished_name(index)).map_err(retryable_if_full)?;
         // After a failed sync, the cache may hold what the disk does not.
         file.drop_cache()?;
         Ok(Arc::new(StoredSnapshot { file, store: self.store, index }))
@@ -370,7 +381,7 @@ struct StoredSnapshot {
 impl StoredSnapshot {
     /// Reads the whole snapshot. Returns the offset of the first damage, if there is one. Fails if a newer build wrote
     /// it.
-    fn verify(&self) -> Result<Result<Kept, u64>, WalError> {
+    fn verify(&self) -> Result<Result<SnapshotFile, u64>, WalError> {
         let head = frame::unless_newer(frame::read(&self.file, BASELINE, 0))?;
         let mut offset = BASELINE_BYTES;
         for number in 0.. {
@@ -383,17 +394,17 @@ impl StoredSnapshot {
         Ok(head.and_then(|head| self.described_by(&head)).ok_or(0))
     }
 
-    fn described_by(&self, head: &[u8]) -> Option<Kept> {
+    fn described_by(&self, head: &[u8]) -> Option<SnapshotFile> {
         let HeadRecord { baseline, is_ahead } = HeadRecord::decode(head).ok()?;
         let baseline = Baseline::decode(&baseline)?;
-        (baseline.last.index == self.index).then(|| Kept { file: self.file.clone(), baseline, is_ahead })
+        (baseline.last.index == self.index).then(|| SnapshotFile { file: self.file.clone(), baseline, is_ahead })
     }
 
     fn piece(&self, piece: u64) -> Result<Option<Bytes>, WalError> {
         let offset = piece.checked_mul(FRAME_BYTES).and_then(|offset| offset.checked_add(BASELINE_BYTES));
         let Some(offset) = offset else { return Ok(None) };
         let Some(body) = frame::read(&self.file, PIECE, offset)? else { return Ok(None) };
-        let mut fields = Fields(&body);
+        let mut fields = FieldReader(&body);
         let place = (fields.take().map(StoreId::from_bytes), fields.u64(), fields.u64());
         let is_here = place == (Some(self.store), Some(self.index.0), Some(piece));
         Ok(is_here.then(|| Bytes::from(body).slice(PLACE_BYTES..)))
@@ -402,7 +413,7 @@ impl StoredSnapshot {
 
 impl Snapshot for StoredSnapshot {
     fn read(&self, piece: u64) -> Result<Bytes, StorageError> {
-        let damaged = || self.file.damaged(0, format!("piece {piece} of the snapshot does not verify"));
+        let damaged = || self.file.damaged(0, format!("piece {piece} of the snapshot is corrupt or missing"));
         Ok(self.piece(piece)?.ok_or_else(damaged)?)
     }
 

@@ -1,10 +1,11 @@
-//! A spare is the file of a freed segment, which becomes a later segment. That saves filling a new file with zeros.
+//! Recycles log files. A *spare* is the file of a freed segment (one file of the log), which is renamed to become a
+//! later segment. That saves filling a new file with zeros.
 //!
 //! The store can always do without them. So any thread that finds the disk full deletes the spares.
 
 use slimcluster_core::situations::{Situation, sometimes};
 
-use crate::device::{Directory, StoreFile, is_missing, lacks_space};
+use crate::directory::{Directory, StoreFile, is_missing, lacks_space};
 use crate::error::WalError;
 use crate::segment;
 
@@ -26,7 +27,8 @@ impl Spares {
     /// syncs the directory.
     pub fn keep(&mut self, directory: &Directory, segment: &str) -> Result<(), WalError> {
         let may_stay = self.is_empty() || directory.may_have_room(FREE_BYTES_MIN);
-        let Some(name) = NAMES.get(self.0.len()).filter(|_| may_stay) else { return directory.remove(segment) };
+        let free_name = if may_stay { NAMES.get(self.0.len()) } else { None };
+        let Some(name) = free_name else { return directory.remove(segment) };
         match directory.rename(segment, name) {
             Err(error) if lacks_space(&error) => directory.remove(segment),
             renamed => renamed.map(|()| self.0.push(name)),
@@ -58,7 +60,7 @@ fn reuse(directory: &Directory, spare: &str, segment: &str) -> Result<Option<Sto
             sometimes(Situation::SegmentReused);
             Ok(Some(file))
         }
-        Err(error) if is_missing(&error) || lacks_space(&error) => directory.give_up(spare).map(|()| None),
+        Err(error) if is_missing(&error) || lacks_space(&error) => directory.remove_if_exists(spare).map(|()| None),
         Err(error) => Err(error),
     }
 }
@@ -67,6 +69,6 @@ fn reuse(directory: &Directory, spare: &str, segment: &str) -> Result<Option<Sto
 pub(crate) fn make_room(directory: &Directory, error: &WalError) {
     if lacks_space(error) {
         // If this fails, the next full disk or the next open tries again.
-        let _ = NAMES.iter().try_for_each(|name| directory.give_up(name));
+        let _ = NAMES.iter().try_for_each(|name| directory.remove_if_exists(name));
     }
 }

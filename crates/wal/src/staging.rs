@@ -1,9 +1,12 @@
-//! Builds a store in a folder of the data directory, and moves it up when it is whole. So an interrupted restore leaves
-//! no half store, and a node without a cluster may use the directory meanwhile.
+//! Makes the restore of a backup atomic. The new *store* (a node's identity, log and snapshots) is built in a subfolder
+//! of the data directory, and moved up when it is complete. So an interrupted restore leaves no partial store, and a
+//! node without a cluster may use the directory meanwhile.
 //!
-//! The folder is named `restore.incoming` while it grows, and `restore.import` from the moment at which it counts.
-//! An operator's restore also leaves the file `restore.begun` until then. No node starts beside that file: it would
-//! serve an empty state, or the one that the operator has given up.
+//! The folder is named `restore.incoming` while it is written. Its rename to `restore.import` is the commit point:
+//! after a crash, the next start finishes the move.
+//!
+//! An operator's restore also creates the file `restore.begun`, until the move is done. No node starts while that file
+//! exists, because it would serve an empty state, or the one that the operator wanted to replace.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,18 +16,18 @@ use std::sync::Arc;
 use slimcluster_core::storage::Phase;
 
 use crate::backup::BackupError;
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::identity::IdentityFile;
 use crate::inspect::inspect_store;
 use crate::machine_files::unless_missing;
-use crate::mutants::Planted;
+use crate::mutants::PlantedBug;
 use crate::stores::{self, Stores};
 use crate::{Disk, StdDisk, snapshots};
 
-const GROWING: &str = "restore.incoming";
+const INCOMING: &str = "restore.incoming";
 const BEGUN: &str = "restore.begun";
-const WHOLE: &str = "restore.import";
-pub(crate) const NAMES: [&str; 3] = [GROWING, BEGUN, WHOLE];
+const COMMITTED: &str = "restore.import";
+pub(crate) const NAMES: [&str; 3] = [INCOMING, BEGUN, COMMITTED];
 
 /// Dropping this value deletes the unfinished store.
 #[derive(Debug)]
@@ -39,11 +42,11 @@ pub struct Staging {
 pub fn is_blank(directory: &Path) -> Result<bool, BackupError> {
     let locked = Stores::lock(open(directory)?)?;
     move_up(directory).map_err(at(directory))?;
-    clear(&directory.join(GROWING))?;
+    clear(&directory.join(INCOMING))?;
     Ok(has_no_data(&Stores::of(&locked.next)?))
 }
 
-/// Sets or removes the mark of a restore. Returns whether it was set before.
+/// Creates or removes the file `restore.begun`. Returns whether it existed before.
 pub fn mark(directory: &Path, is_begun: bool) -> Result<bool, BackupError> {
     let _locked = Stores::lock(open(directory)?)?;
     let path = directory.join(BEGUN);
@@ -53,9 +56,10 @@ pub fn mark(directory: &Path, is_begun: bool) -> Result<bool, BackupError> {
     Ok(was_begun)
 }
 
-/// The trace of an unfinished restore that keeps a node from starting here. A restore that counts is completed.
+/// The file or folder of an unfinished restore that keeps a node from starting here, if there is one. This first
+/// completes a restore that has passed its commit point.
 pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
-    let [whole, begun, growing] = [WHOLE, BEGUN, GROWING].map(|name| directory.join(name));
+    let [whole, begun, growing] = [COMMITTED, BEGUN, INCOMING].map(|name| directory.join(name));
     if !(whole.exists() || begun.exists() || growing.exists()) {
         return Ok(None);
     }
@@ -77,8 +81,8 @@ pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
 
 impl Staging {
     pub fn begin(directory: &Path) -> Result<Staging, BackupError> {
-        let next = Stores::of(&Directory::new(open(directory)?, Planted::default()))?.next;
-        let growing = directory.join(GROWING);
+        let next = Stores::of(&Directory::new(open(directory)?, PlantedBug::default()))?.next;
+        let growing = directory.join(INCOMING);
         clear(&growing)?;
         open(&growing)?;
         // A new store takes the number after those that were given up.
@@ -90,15 +94,15 @@ impl Staging {
 
     /// The place for the new store.
     pub fn disk(&self) -> Result<Arc<dyn Disk>, BackupError> {
-        open(&self.directory.join(GROWING))
+        open(&self.directory.join(INCOMING))
     }
 
-    /// Makes the new store that of the directory, unless that has got data meanwhile.
+    /// Moves the new store into the data directory. Fails if that directory has got data meanwhile.
     pub fn commit(self) -> Result<(), BackupError> {
         self.commit_if(has_no_data)
     }
 
-    /// Like [`Staging::commit`], and gives up a store with data. Its files stay in a folder.
+    /// Like [`Staging::commit`], but also replaces a store with data. Its files move into a folder `given-up-N`.
     pub fn replace(self) -> Result<(), BackupError> {
         self.commit_if(|_| true)
     }
@@ -110,7 +114,7 @@ impl Staging {
             return Err(BackupError::NotEmpty { directory: directory.display().to_string() });
         }
         stores.in_use.iter().try_for_each(stores::give_up)?;
-        let renamed = fs::rename(directory.join(GROWING), directory.join(WHOLE));
+        let renamed = fs::rename(directory.join(INCOMING), directory.join(COMMITTED));
         renamed.and_then(|()| move_up(directory)).map_err(at(directory))
     }
 }
@@ -118,7 +122,7 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         // The next start deletes a folder that stays.
-        let _ = clear(&self.directory.join(GROWING));
+        let _ = clear(&self.directory.join(INCOMING));
     }
 }
 
@@ -130,7 +134,8 @@ fn has_no_data(stores: &Stores) -> bool {
     })
 }
 
-/// Without a snapshot, the log is short enough to read.
+/// Whether the store has nothing but the first entry of its cluster. Snapshots are checked first, because without one,
+/// the log is short enough to read.
 fn has_only_founding(store: &Directory) -> bool {
     store.list().is_ok_and(|names| names.iter().all(|name| snapshots::index(name).is_none()))
         && inspect_store(store, &mut |_| {}).is_ok_and(|found| found.log.last().index.0 <= 1)
@@ -145,8 +150,9 @@ fn clear(folder: &Path) -> Result<(), BackupError> {
     unless_missing(fs::remove_dir_all(folder)).map_err(at(folder))
 }
 
+/// Moves the files of a committed restore into the data directory.
 fn move_up(directory: &Path) -> io::Result<()> {
-    let whole = directory.join(WHOLE);
+    let whole = directory.join(COMMITTED);
     if !whole.try_exists()? {
         return Ok(());
     }
@@ -154,9 +160,11 @@ fn move_up(directory: &Path) -> io::Result<()> {
     names.retain(|name| name.to_str().and_then(stores::split).is_some());
     // A program without backups may have begun a store of its own since a crash.
     if let Some(name) = names.iter().find(|name| directory.join(name).exists()) {
-        let text = format!("{name:?} is also in the folder {WHOLE} of an interrupted restore: move that folder away");
+        let text =
+            format!("{name:?} is also in the folder {COMMITTED} of an interrupted restore: move that folder away");
         return Err(io::Error::other(text));
     }
+    // Each step is durable before the next one: the commit, the moved files, and the removal of `restore.begun`.
     File::open(directory)?.sync_all()?;
     names.iter().try_for_each(|name| fs::rename(whole.join(name), directory.join(name)))?;
     File::open(directory)?.sync_all()?;
@@ -196,13 +204,13 @@ mod tests {
             identity(staging.disk(), 7);
             std::mem::forget(staging);
             if let Some(moved) = moved {
-                fs::rename(data.path().join(GROWING), data.path().join(WHOLE)).unwrap();
-                for entry in fs::read_dir(data.path().join(WHOLE)).unwrap().flatten().take(moved) {
+                fs::rename(data.path().join(INCOMING), data.path().join(COMMITTED)).unwrap();
+                for entry in fs::read_dir(data.path().join(COMMITTED)).unwrap().flatten().take(moved) {
                     fs::rename(entry.path(), data.path().join(entry.file_name())).unwrap();
                 }
             }
             is_blank(data.path()).unwrap();
-            assert!(!data.path().join(GROWING).exists() && !data.path().join(WHOLE).exists());
+            assert!(!data.path().join(INCOMING).exists() && !data.path().join(COMMITTED).exists());
             assert_eq!(identity(open(data.path()), 8).node, NodeId(if moved.is_some() { 7 } else { 8 }));
         }
     }

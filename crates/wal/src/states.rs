@@ -1,4 +1,9 @@
-//! Compares the states on disk of a stopped node with its log. After a recovery, no peer can repair them (rule 55).
+//! Checks, before a disaster recovery, that each on-disk state machine of a stopped node agrees with its log.
+//! Afterwards, no peer is left to repair it (rule 55).
+//!
+//! A state must include the last command that the snapshot covers, and no command that the log lacks. This crate cannot
+//! read a machine's own files, so it relies on the *label*, a small file that names the state's last command (see
+//! `label.rs`). An *image* is a full copy of a state from another node.
 
 use std::collections::BTreeMap;
 use std::{fs, io};
@@ -7,12 +12,13 @@ use slimcluster_core::machine::disk::DiskError;
 use slimcluster_core::storage::LogSummary;
 use slimcluster_core::{Index, LogId, Term};
 
-use crate::device::Directory;
-use crate::label::{Label, Lost, files_in};
+use crate::directory::Directory;
+use crate::label::{Label, LostEntries, files_in};
 use crate::machine_files::unless_missing;
-use crate::recovery::Contents;
+use crate::recovery::StoreContents;
 use crate::{MachineFiles, disk_error, snapshots, stores};
 
+/// The files of one on-disk state machine, and the verdict on them.
 #[derive(Clone, Debug)]
 pub struct StateOnDisk {
     pub name: String,
@@ -24,6 +30,7 @@ pub struct StateOnDisk {
     log: LogSummary,
 }
 
+/// Whether a state agrees with the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Agreement {
     Agrees,
@@ -31,6 +38,7 @@ pub enum Agreement {
     Unlabelled,
     /// The state has a flaw or no label, but all its commands follow the snapshot. So the node can apply them again.
     Rebuildable,
+    /// The state must not be used, and the log cannot rebuild it.
     Flawed(Flaw),
 }
 
@@ -52,12 +60,16 @@ pub enum Flaw {
 }
 
 /// Judges each state that has files, or that the newest snapshot needs. `names` are the files of the store.
-pub(crate) fn examine(directory: &Directory, names: &[String], found: &Contents) -> Result<Vec<StateOnDisk>, String> {
+pub(crate) fn examine(
+    directory: &Directory,
+    names: &[String],
+    found: &StoreContents,
+) -> Result<Vec<StateOnDisk>, String> {
     let store = found.identity.identity.store;
     let Some(parent) = directory.path_of(&stores::folder_of_machines(directory.store, store)) else {
         return Ok(Vec::new());
     };
-    let unread = |error| format!("cannot read the files in {}: {error}", parent.display());
+    let read_error = |error| format!("cannot read the files in {}: {error}", parent.display());
     let newest = found.snapshots.last();
     let needs = newest.map_or(Ok(Vec::new()), |kept| kept.last_commands_on_disk(store))?;
     let mut needs: BTreeMap<String, LogId> = needs.into_iter().collect();
@@ -68,19 +80,20 @@ pub(crate) fn examine(directory: &Directory, names: &[String], found: &Contents)
         }
         Ok(())
     });
-    unless_missing(listed).map_err(unread)?;
+    unless_missing(listed).map_err(read_error)?;
 
-    let anew = newest.filter(|_| found.begins_anew).map(|kept| LogSummary::new(kept.baseline.clone()));
+    // If the next start discards the log for a snapshot of the leader, compare with the log as it will be then.
+    let anew = if found.begins_anew { newest.map(|kept| LogSummary::new(kept.baseline.clone())) } else { None };
     let log = anew.as_ref().unwrap_or(&found.replay.log);
     // A node imports its images before it keeps a snapshot of the leader.
     let receives_snapshot = snapshots::unfinished(names).any(|index| index > log.last().index);
     let mut states = Vec::new();
     for (name, needed) in needs {
         let Ok(files) = MachineFiles::new(&parent, &name) else { continue };
-        let label = Label::read(&files).map_err(unread)?;
+        let label = Label::read(&files).map_err(read_error)?;
         // An interrupted recovery leaves a label that says nothing about the state.
         let known = label.as_ref().filter(|label| label.lost.is_empty() || describes_state(label));
-        let agreement = match flaw(&files, known, needed, log, receives_snapshot).map_err(unread)? {
+        let agreement = match flaw(&files, known, needed, log, receives_snapshot).map_err(read_error)? {
             None if known.is_some() => Agreement::Agrees,
             _ if needed == LogId::default() => Agreement::Rebuildable,
             None => Agreement::Unlabelled,
@@ -95,6 +108,7 @@ fn describes_state(label: &Label) -> bool {
     label.damage.is_some() || LogId::from(label.last) != LogId::default()
 }
 
+/// The first reason why the state must not be used, if there is one.
 fn flaw(
     files: &MachineFiles,
     label: Option<&Label>,
@@ -112,6 +126,8 @@ fn flaw(
         return Ok((has_part || has_image || receives_snapshot).then_some(Flaw::InTransfer));
     };
     let last = LogId::from(label.last);
+    // The label is written before an image replaces the state. If a crash came in between, the label and the files
+    // describe different states.
     let is_about_other_files = if label.is_image { has_part } else { has_image };
     Ok(if let Some(reason) = &label.damage {
         Some(Flaw::Damaged(reason.clone()))
@@ -123,7 +139,7 @@ fn flaw(
         // A machine may replace its files by others, as a compaction does.
         let has_new_file = present.iter().any(|(name, bytes)| *bytes > 0 && !label.files.contains(name));
         let gone = label.files.iter().find(|listed| present.iter().all(|(name, _)| name != *listed));
-        gone.filter(|_| !has_new_file).cloned().map(Flaw::LacksFile)
+        if has_new_file { None } else { gone.cloned().map(Flaw::LacksFile) }
     })
 }
 
@@ -155,7 +171,7 @@ impl StateOnDisk {
             self.files.give_up()
         } else {
             let mut label = self.label.clone();
-            label.lost.push(Lost { after: last.into(), below_term: term.0 });
+            label.lost.push(LostEntries { after: last.into(), below_term: term.0 });
             label.write(&self.files)
         };
         prepared.map_err(|error| disk_error(self.files.folder(), &error))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags};
 
 use crate::disk::{Disk, DiskFile};
-use crate::moving::move_path;
+use crate::move_path::move_path;
 use crate::removal::{self, Removals};
 
 /// A directory that only its owner can read.

@@ -1,5 +1,8 @@
-//! A directory has more than one store while a node repairs damage (rule 20). The files of the second store begin with
-//! `2.`, those of the third with `3.`. A store that was given up is in the folder `given-up-N`, and is never deleted.
+//! Finds the stores in a data directory. A *store* is one set of a node's files: identity, log and snapshots.
+//!
+//! A directory usually has one store. To repair damage, the node creates another one beside it, and fills that from its
+//! peers (rule 20). The files of the second store begin with `2.`, those of the third with `3.`. A store that is no
+//! longer used is *given up*: it moves into the folder `given-up-N`, and is never deleted.
 //!
 //! The oldest store that can be read counts. So if a faulty build has seen damage where there is none, the previous
 //! build continues with the old store.
@@ -10,16 +13,17 @@ use std::sync::Arc;
 use slimcluster_core::storage::{Damaged, Phase};
 use slimcluster_core::types::StoreId;
 
-use crate::device::Directory;
+use crate::directory::Directory;
 use crate::error::{Damage, WalError};
 use crate::identity::{self, IdentityFile};
-use crate::mutants::Planted;
+use crate::mutants::PlantedBug;
 use crate::{Disk, hard_state, peers, segment, snapshots, spare, staging};
 
 const GIVEN_UP: &str = "given-up-";
 /// The folder of the state machines on disk. The log never reads it, but gives it up with the store.
 const MACHINES: &str = "machines";
-/// If one new store after the other is damaged, the disk or the build is faulty.
+/// The most damaged stores that a repair accepts. If one new store after the other is damaged, the disk or the build is
+/// faulty.
 pub(crate) const DAMAGED_MAX: usize = 3;
 
 pub(crate) fn full_name(store: u32, name: &str) -> String {
@@ -65,7 +69,7 @@ pub(crate) struct Stores {
 
 impl Stores {
     pub fn lock(disk: Arc<dyn Disk>) -> Result<Stores, WalError> {
-        let directory = Directory::new(disk, Planted::default());
+        let directory = Directory::new(disk, PlantedBug::default());
         directory.lock()?;
         Stores::of(&directory)
     }
@@ -91,7 +95,7 @@ impl Stores {
 
 /// Syncs the files of a damaged store. The batch that shows the damage may be only in the page cache. After a power
 /// loss, the store would then look sound again, and its node would vote without an entry that it has acknowledged.
-pub(crate) fn keep_evidence(store: &Directory) -> Result<(), WalError> {
+pub(crate) fn sync_damaged_store(store: &Directory) -> Result<(), WalError> {
     for name in store.list()? {
         // A file that cannot be synced must not prevent the repair.
         let _ = store.open(&name).and_then(|file| file.sync());

@@ -1,4 +1,17 @@
-//! The writer: it appends batches, prepares segments and reports the space left.
+//! The writer of the log. It appends batches, prepares and frees segments, keeps snapshots, and reports the space left.
+//!
+//! A *batch* is a group of records that share one write and one fsync (group commit). A *segment* is one preallocated
+//! file of the log. The *store* is the whole set of a node's files.
+//!
+//! Invariants:
+//!
+//! 1. A batch is written only after the batch before it is synced. So a crash can tear only the last batch, and
+//!    `scan.rs` can tell that from damage.
+//! 2. A batch never spans two segments, and its space is allocated before anything is written. So a full disk leaves no
+//!    partial batch, and the caller can retry.
+//! 3. A new term or vote is synced before the entries that come with it.
+//! 4. A failed write or sync of the log *poisons* the store: all later calls fail. The page cache may then hold bytes
+//!    that the disk never got, so only a restart can find out what is durable.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -10,16 +23,18 @@ use slimcluster_core::snapshots::LOG_PER_SNAPSHOT;
 use slimcluster_core::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
 use slimcluster_core::{GroupId, HardState, Index, Run};
 
-use crate::device::{Directory, StoreFile, is_forbidden, is_missing, lacks_descriptor, or_full, or_later};
+use crate::directory::{
+    Directory, StoreFile, is_forbidden, is_missing, lacks_descriptor, retryable_if_full, retryable_if_full_or_denied,
+};
 use crate::hard_state::HardStateFile;
 use crate::identity::IdentityFile;
 use crate::index::Location;
 use crate::mutants::mutant;
 use crate::reader::Shared;
-use crate::record::{self, Link, RecordKind, RecordWriter};
+use crate::record::{self, ChainLink, RecordKind, RecordWriter};
 use crate::scrub::Scrub;
 use crate::segment::{self, Checkpoint};
-use crate::snapshots::{Newest, Sizes};
+use crate::snapshots::{KeptSnapshots, NewestSnapshot};
 use crate::{
     Disk, FreshIds, Options, Snapshots, WalError, WalReader, peers, recovery, replay, snapshots, spare, stores,
 };
@@ -42,14 +57,16 @@ pub enum Space {
 
 /// The writer of a store. One thread owns it, and every call is synchronous.
 pub struct Wal {
-    pub(crate) parts: Parts,
+    pub(crate) parts: StoreState,
     buffer: BytesMut,
     last_batch_bytes: u64,
+    /// Why the next segment could not be allocated, for as long as that is so.
     full: Option<String>,
 }
 
 // Invariant: `link` describes the last record. Everything up to that record is synced, and `log` summarises it.
-pub(crate) struct Parts {
+/// The open files of a store, and their state in memory. Recovery builds this.
+pub(crate) struct StoreState {
     pub directory: Directory,
     /// The damaged stores beside this one.
     pub damaged: Vec<Directory>,
@@ -59,20 +76,23 @@ pub(crate) struct Parts {
     pub format: u32,
     pub hard_state: HardStateFile,
     pub log: LogSummary,
-    pub link: Link,
-    pub current: Current,
-    pub next: Option<Next>,
+    pub link: ChainLink,
+    pub current: CurrentSegment,
+    pub next: Option<NextSegment>,
     pub spares: spare::Spares,
     /// The segments before the current one, oldest first.
-    pub closed: VecDeque<Closed>,
+    pub closed: VecDeque<ClosedSegment>,
     pub shared: Arc<Shared>,
-    pub kept: Sizes,
-    pub newest_snapshot: Newest,
+    /// The snapshots that count.
+    pub kept: KeptSnapshots,
+    pub newest_snapshot: NewestSnapshot,
+    /// No empty batch follows the newest data yet; see [`Wal::idle`].
     pub needs_idle_record: bool,
     pub scrub: Scrub,
 }
 
-impl Parts {
+impl StoreState {
+    /// Whether the oldest segment has only entries that the snapshot at `baseline` covers.
     fn is_oldest_covered(&self, baseline: &Baseline) -> bool {
         let second = self.closed.get(1).map_or(self.current.after, |second| second.after);
         // A new leader may have cut the log back since then.
@@ -82,7 +102,7 @@ impl Parts {
     /// Removes one segment and syncs. After a power loss, a gap in the log must always mean damage. So a segment whose
     /// file cannot be removed stays the oldest one.
     fn free_oldest(&mut self, wants_spare: bool) -> Result<(), WalError> {
-        let Some(&Closed { number, length, .. }) = self.closed.front() else { return Ok(()) };
+        let Some(&ClosedSegment { number, length, .. }) = self.closed.front() else { return Ok(()) };
         sometimes(Situation::LogFreed);
         let mut live = self.shared.live.write().unwrap_or_else(PoisonError::into_inner);
         live.index.forget(number);
@@ -91,9 +111,9 @@ impl Parts {
         let is_usual = length == segment::length(self.current.number + 1, self.options.segment_bytes);
         // A reader that still has the file would mistake new records for damage.
         let is_unread = file.is_some_and(|file| !file.is_shared());
-        if self.scrub.distrusts(number) {
+        if self.scrub.may_be_damaged(number) {
             // The damage may be that the file is missing.
-            self.directory.give_up(&segment::name(number))?;
+            self.directory.remove_if_exists(&segment::name(number))?;
         } else if is_unread && wants_spare && is_usual {
             self.spares.keep(&self.directory, &segment::name(number))?;
         } else {
@@ -104,17 +124,18 @@ impl Parts {
     }
 
     /// Makes a spare file the next segment, or else creates an empty file. The caller syncs the directory.
-    fn begin_next(&mut self) -> Result<Next, WalError> {
+    fn begin_next(&mut self) -> Result<NextSegment, WalError> {
         let number = self.current.number + 1;
         let name = segment::name(number);
         Ok(match self.spares.take(&self.directory, &name)? {
-            Some(file) => Next { number, length: file.len()?, file },
-            None => Next { number, length: 0, file: self.directory.create(&name)? },
+            Some(file) => NextSegment { number, length: file.len()?, file },
+            None => NextSegment { number, length: 0, file: self.directory.create(&name)? },
         })
     }
 }
 
-pub(crate) struct Current {
+/// The segment to which batches are appended.
+pub(crate) struct CurrentSegment {
     pub number: u64,
     pub file: StoreFile,
     pub length: u64,
@@ -123,7 +144,8 @@ pub(crate) struct Current {
     pub after: Index,
 }
 
-pub(crate) struct Closed {
+/// An earlier segment. The fields are those of [`CurrentSegment`].
+pub(crate) struct ClosedSegment {
     pub number: u64,
     pub length: u64,
     pub used: u64,
@@ -131,16 +153,17 @@ pub(crate) struct Closed {
 }
 
 /// The segment after the current one. Its first `length` bytes have their space, and are synced.
-pub(crate) struct Next {
+pub(crate) struct NextSegment {
     pub number: u64,
     pub file: StoreFile,
     pub length: u64,
 }
 
+/// The segment to which a batch goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
-    Current,
-    Next,
+enum Destination {
+    CurrentSegment,
+    NextSegment,
 }
 
 enum Body<'a> {
@@ -159,7 +182,7 @@ impl Wal {
         cluster_id: &str,
         fresh: FreshIds,
     ) -> Result<(Wal, Recovered), WalError> {
-        recovery::open(disk, options, cluster_id, fresh, false).map_err(or_full)
+        recovery::open(disk, options, cluster_id, fresh, false).map_err(retryable_if_full)
     }
 
     /// Like [`Wal::open`], but creates a new store beside a damaged one. [`Recovered::damaged`] says so at each open,
@@ -170,17 +193,17 @@ impl Wal {
         cluster_id: &str,
         fresh: FreshIds,
     ) -> Result<(Wal, Recovered), WalError> {
-        recovery::open(disk, options, cluster_id, fresh, true).map_err(or_full)
+        recovery::open(disk, options, cluster_id, fresh, true).map_err(retryable_if_full)
     }
 
     /// Moves each damaged store into a folder. Fails like [`Wal::write`].
     pub fn give_up_damaged(&mut self) -> Result<(), WalError> {
         self.check_poison()?;
-        let result = self.parts.damaged.iter().try_for_each(stores::give_up).map_err(or_later);
+        let result = self.parts.damaged.iter().try_for_each(stores::give_up).map_err(retryable_if_full_or_denied);
         self.poison_on_error(result)
     }
 
-    pub(crate) fn assemble(parts: Parts) -> Wal {
+    pub(crate) fn assemble(parts: StoreState) -> Wal {
         Wal { parts, buffer: BytesMut::new(), last_batch_bytes: 0, full: None }
     }
 
@@ -256,7 +279,12 @@ impl Wal {
         } else if bytes >= bytes_max {
             sometimes(Situation::LogAtItsLimit);
             let path = self.parts.directory.path();
-            Space::Full { why: format!("the log in {path} has reached its limit: {bytes} of {bytes_max} bytes") }
+            Space::Full {
+                why: format!(
+                    "the log in {path} has reached its limit: {bytes} of {bytes_max} bytes, and shrinks only after a \
+                     snapshot succeeds"
+                ),
+            }
         } else {
             Space::Free
         }
@@ -286,22 +314,25 @@ impl Wal {
         let newest = self.parts.newest_snapshot.clone();
         let _names = newest.lock_names();
         snapshots::check_written(&self.parts.directory, self.parts.identity.store, baseline.last.index)
-            .map_err(or_full)?;
+            .map_err(retryable_if_full)?;
         let raised = self.raise_format(self.snapshots().version_of_unfinished(baseline.last.index));
         self.poison_on_error(raised)?;
         let parts = &mut self.parts;
         let is_ahead = parts.log.term_at(baseline.last.index) != Some(baseline.last.term);
         let completed = snapshots::complete(&parts.directory, baseline, is_ahead);
-        let completed = completed.inspect_err(|error| spare::make_room(&parts.directory, error)).map_err(or_full);
+        let completed =
+            completed.inspect_err(|error| spare::make_room(&parts.directory, error)).map_err(retryable_if_full);
         if completed.as_ref().is_err_and(|error| !error.is_retryable()) {
             // After a failed sync, another one would succeed although the bytes are lost.
-            let _ = snapshots::give_up(&parts.directory, baseline.last.index);
+            let _ = snapshots::delete_incomplete(&parts.directory, baseline.last.index);
         }
         let file = completed?;
         let index = baseline.last.index;
         let damaged = parts.scrub.snapshot.as_ref().map_or(Index(0), |(damaged, _)| *damaged);
-        let result =
-            file.len().and_then(|bytes| parts.kept.add(&parts.directory, index, bytes, damaged)).map_err(or_later);
+        let result = file
+            .len()
+            .and_then(|bytes| parts.kept.add(&parts.directory, index, bytes, damaged))
+            .map_err(retryable_if_full_or_denied);
         if result.is_ok() {
             parts.scrub.snapshot.take_if(|(damaged, _)| *damaged <= index);
             parts.newest_snapshot.set(Some((index, file)));
@@ -329,7 +360,7 @@ impl Wal {
         let begun = snapshots::write_beginning(&self.parts.directory, baseline, 0);
         // On a full disk, the next snapshot may need the space.
         let wants_spare = self.full.is_none();
-        let result = begun.and_then(|()| self.parts.free_oldest(wants_spare)).map_err(or_later);
+        let result = begun.and_then(|()| self.parts.free_oldest(wants_spare)).map_err(retryable_if_full_or_denied);
         self.poison_on_error(result)?;
         Ok(self.parts.is_oldest_covered(baseline))
     }
@@ -337,7 +368,7 @@ impl Wal {
     /// Replaces the file of known peers. Fails like [`Wal::write`].
     pub fn remember_peers(&mut self, peers: &[KnownPeer]) -> Result<(), WalError> {
         self.check_poison()?;
-        let result = peers::replace(&self.parts.directory, peers).map_err(or_later);
+        let result = peers::replace(&self.parts.directory, peers).map_err(retryable_if_full_or_denied);
         self.poison_on_error(result)
     }
 
@@ -347,13 +378,16 @@ impl Wal {
         let mut bodies = Vec::new();
         for write in batch {
             if write.group != GroupId::DEFAULT {
-                return Err(WalError::Invariant(format!("a write of group {}", write.group)));
+                return Err(WalError::Invariant(format!(
+                    "a write for Raft group {}, which this build does not support",
+                    write.group
+                )));
             }
             if let Some(identity) = &write.identity {
                 // Make the earlier parts of the batch durable before the identity.
                 self.append(&bodies, hard_state.take())?;
                 bodies.clear();
-                self.adopt(identity).map_err(or_later)?;
+                self.adopt(identity).map_err(retryable_if_full_or_denied)?;
             }
             hard_state = write.hard_state.or(hard_state);
             if let Some(baseline) = &write.begins_after {
@@ -371,7 +405,7 @@ impl Wal {
     fn raise_format(&mut self, needed: Option<u32>) -> Result<(), WalError> {
         // The store must not refuse its own build. Apply halts at data that asks for more.
         if let Some(format) = needed.filter(|format| (self.parts.format + 1..=FORMAT_MAX).contains(format)) {
-            self.replace_identity(&self.parts.identity, format).map_err(or_later)?;
+            self.replace_identity(&self.parts.identity, format).map_err(retryable_if_full_or_denied)?;
             self.parts.format = format;
         }
         Ok(())
@@ -381,15 +415,16 @@ impl Wal {
     /// does it again.
     pub(crate) fn begin_after(&mut self, baseline: &Baseline) -> Result<(), WalError> {
         let parts = &mut self.parts;
-        snapshots::write_beginning(&parts.directory, baseline, parts.link.complete_batch()).map_err(or_later)?;
+        snapshots::write_beginning(&parts.directory, baseline, parts.link.complete_batch())
+            .map_err(retryable_if_full_or_denied)?;
         parts.log = LogSummary::new(baseline.clone());
         parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).index.clear();
         // The new segment may need the space of the old ones.
         while !parts.closed.is_empty() {
-            parts.free_oldest(false).map_err(or_later)?;
+            parts.free_oldest(false).map_err(retryable_if_full_or_denied)?;
         }
         self.close_segment()?;
-        self.parts.free_oldest(false).map_err(or_later)
+        self.parts.free_oldest(false).map_err(retryable_if_full_or_denied)
     }
 
     /// Continues the log in the next segment, although the current one has room.
@@ -399,7 +434,7 @@ impl Wal {
         if let Some(reason) = &self.full {
             return Err(WalError::Full { directory: self.parts.directory.path(), reason: reason.clone() });
         }
-        self.append_to(Room::Next, &[Body::Empty])
+        self.append_to(Destination::NextSegment, &[Body::Empty])
     }
 
     /// Like [`Wal::close_segment`], if the disk has room. Otherwise the current segment goes on taking writes.
@@ -420,12 +455,17 @@ impl Wal {
     pub(crate) fn adopt(&mut self, identity: &Identity) -> Result<(), WalError> {
         let parts = &self.parts;
         if identity.store != parts.identity.store {
-            return Err(WalError::Invariant(format!("an identity of another store, {}", identity.store)));
+            return Err(WalError::Invariant(format!(
+                "the identity to write belongs to another data directory (id {})",
+                identity.store
+            )));
         }
         let founding = identity.phase.founding_log(GroupId::DEFAULT);
         let begins_anew = founding != parts.identity.phase.founding_log(GroupId::DEFAULT);
         if begins_anew && parts.log.last() != parts.log.base() {
-            return Err(WalError::Invariant("a new beginning for a log that is not empty".to_owned()));
+            return Err(WalError::Invariant(
+                "the node cannot join another cluster, because its log already has entries".to_owned(),
+            ));
         }
         // Replace the file first. If there is no space for it, nothing else has changed.
         self.replace_identity(identity, parts.format)?;
@@ -469,16 +509,16 @@ impl Wal {
         }
         // Find space first, so that nothing has changed if the disk is full.
         let size = bodies.iter().map(|body| record::size_of_record(body.len())).sum();
-        let room = if bodies.is_empty() { Room::Current } else { self.make_room(size)? };
+        let destination = if bodies.is_empty() { Destination::CurrentSegment } else { self.make_room(size)? };
         if let Some(state) = hard_state.filter(|state| *state != self.parts.hard_state.state()) {
             self.parts.hard_state.write(state, self.parts.link.complete_batch())?;
             self.parts.needs_idle_record = true;
         }
-        if bodies.is_empty() { Ok(()) } else { self.append_to(room, bodies) }
+        if bodies.is_empty() { Ok(()) } else { self.append_to(destination, bodies) }
     }
 
     /// Writes and syncs one batch of records.
-    fn append_to(&mut self, room: Room, bodies: &[Body<'_>]) -> Result<(), WalError> {
+    fn append_to(&mut self, destination: Destination, bodies: &[Body<'_>]) -> Result<(), WalError> {
         let size: u64 = bodies.iter().map(|body| record::size_of_record(body.len())).sum();
         let before = Checkpoint::new(self.parts.hard_state.state(), &self.parts.log);
         for body in bodies {
@@ -490,7 +530,7 @@ impl Wal {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
         buffer.reserve(size as usize + segment::HEADER_BYTES + segment::CHECKPOINT_BYTES_MAX as usize);
-        let (mut writer, start) = self.batch_writer(room, buffer, &before)?;
+        let (mut writer, start) = self.batch_writer(destination, buffer, &before)?;
         let locations = self.lay_out(&mut writer, bodies)?;
 
         let current = &mut self.parts.current;
@@ -498,7 +538,7 @@ impl Wal {
         current.file.sync()?;
         self.last_batch_bytes = size;
         current.used = start + writer.buffer.len() as u64;
-        self.parts.link = Link { crc: writer.last_crc(), batch: self.parts.link.next_batch(), complete: true };
+        self.parts.link = ChainLink { crc: writer.last_crc(), batch: self.parts.link.next_batch(), complete: true };
         if writer.buffer.capacity() <= BUFFER_BYTES_MAX {
             self.buffer = writer.buffer;
         }
@@ -512,7 +552,7 @@ impl Wal {
     /// Returns a writer for the batch and the offset where the batch goes. Moves to the next segment if necessary.
     fn batch_writer(
         &mut self,
-        room: Room,
+        destination: Destination,
         mut buffer: BytesMut,
         before: &Checkpoint,
     ) -> Result<(RecordWriter, u64), WalError> {
@@ -520,23 +560,24 @@ impl Wal {
         let store = parts.identity.store;
         let link = parts.link;
         let hard_state_number = parts.hard_state.number();
-        if room == Room::Current {
+        if destination == Destination::CurrentSegment {
             let start = parts.current.used;
             let number = parts.current.number;
             return Ok((RecordWriter::new(buffer, start, store, number, link, hard_state_number), start));
         }
-        let Some(Next { number, file, length }) = parts.next.take() else {
+        let Some(NextSegment { number, file, length }) = parts.next.take() else {
             return Err(WalError::Invariant("the next segment was not prepared".to_owned()));
         };
-        let Current { number: before_it, length: its_length, used, after, .. } = parts.current;
-        parts.closed.push_back(Closed { number: before_it, length: its_length, used, after });
-        parts.current = Current { number, file, length, used: 0, after: before.last.index };
+        let CurrentSegment { number: closed_number, length: closed_length, used, after, .. } = parts.current;
+        parts.closed.push_back(ClosedSegment { number: closed_number, length: closed_length, used, after });
+        parts.current = CurrentSegment { number, file, length, used: 0, after: before.last.index };
         segment::Header { store, use_number: number, number, length }.encode(&mut buffer);
         let mut writer = RecordWriter::new(buffer, 0, store, number, link, hard_state_number);
         writer.push(RecordKind::Checkpoint, false, |body| before.encode(body))?;
         Ok((writer, 0))
     }
 
+    /// Encodes the records of a batch, and returns where their entries will be.
     fn lay_out(&self, writer: &mut RecordWriter, bodies: &[Body<'_>]) -> Result<Vec<Location>, WalError> {
         let segment = self.parts.current.number;
         let mut locations = Vec::with_capacity(bodies.len());
@@ -557,17 +598,17 @@ impl Wal {
     }
 
     /// Finds space for records of `size` bytes. Returns [`WalError::Full`] if there is no space for a new segment.
-    fn make_room(&mut self, size: u64) -> Result<Room, WalError> {
+    fn make_room(&mut self, size: u64) -> Result<Destination, WalError> {
         let current = &self.parts.current;
         if size <= current.length.saturating_sub(current.used) {
-            return Ok(Room::Current);
+            return Ok(Destination::CurrentSegment);
         }
         // A batch never spans segments. If it is larger than a segment, it gets a segment of its own size.
         let least = segment::HEADER_BYTES as u64 + segment::CHECKPOINT_BYTES_MAX + size;
         let usual = segment::length(current.number + 1, self.parts.options.segment_bytes);
         self.extend_next(usual.max(least.next_multiple_of(4096)))?;
         match &self.full {
-            None => Ok(Room::Next),
+            None => Ok(Destination::NextSegment),
             Some(reason) => Err(WalError::Full { directory: self.parts.directory.path(), reason: reason.clone() }),
         }
     }
@@ -575,16 +616,16 @@ impl Wal {
     /// Fills the next segment with zeros until it has `goal` bytes. If the disk is full or the directory takes no new
     /// file, removes the file and stores the reason in `full`.
     fn extend_next(&mut self, goal: u64) -> Result<(), WalError> {
-        let claimed = self.claim_next(goal);
+        let claimed = self.allocate_next(goal);
         sometimes_if(claimed.as_ref().is_err_and(lacks_descriptor), Situation::NoDescriptorForSegment);
         let has_no_file = claimed.as_ref().is_err_and(is_forbidden);
-        match claimed.map_err(or_later) {
+        match claimed.map_err(retryable_if_full_or_denied) {
             Err(WalError::Full { reason, .. }) => {
                 self.full = Some(reason);
                 let number = self.parts.current.number + 1;
                 self.parts.next = None;
                 self.parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.remove(&number);
-                if has_no_file { Ok(()) } else { self.parts.directory.give_up(&segment::name(number)) }
+                if has_no_file { Ok(()) } else { self.parts.directory.remove_if_exists(&segment::name(number)) }
             }
             Ok(()) => {
                 self.full = None;
@@ -594,10 +635,11 @@ impl Wal {
         }
     }
 
-    fn claim_next(&mut self, goal: u64) -> Result<(), WalError> {
+    /// Creates the next segment if necessary, and allocates and syncs its first `goal` bytes.
+    fn allocate_next(&mut self, goal: u64) -> Result<(), WalError> {
         let parts = &mut self.parts;
         let is_new = parts.next.is_none();
-        let Next { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
+        let NextSegment { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
         if self.last_batch_bytes >= LARGE_BATCH_BYTES {
             file.allocate(length, goal)?;
         } else {
@@ -609,7 +651,7 @@ impl Wal {
             }
             parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.insert(number, file.clone());
         }
-        parts.next = Some(Next { number, file, length: length.max(goal) });
+        parts.next = Some(NextSegment { number, file, length: length.max(goal) });
         Ok(())
     }
 

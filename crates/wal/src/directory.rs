@@ -1,4 +1,10 @@
-//! A layer over [`Disk`] that completes short reads and writes. Its errors name the file and the operation.
+//! File access for one *store*: the set of files with a node's identity, log and snapshots.
+//!
+//! [`Directory`] and [`StoreFile`] wrap the [`Disk`] traits. They complete short reads and writes, and their errors
+//! name the file and the operation. A data directory has several stores during a repair, so they also add the store's
+//! prefix to each name (see `stores.rs`).
+//!
+//! The functions at the end decide which I/O errors may be retried. All others stop the store.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -9,7 +15,7 @@ use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, WalError};
-use crate::mutants::{Planted, mutant};
+use crate::mutants::{PlantedBug, mutant};
 use crate::spare;
 use crate::stores::{full_name, split};
 
@@ -22,19 +28,21 @@ pub(crate) const STEP_BYTES: u64 = 4 << 20;
 /// The files of one store.
 #[derive(Clone)]
 pub(crate) struct Directory {
+    /// The number of the store within the data directory, usually 1.
     pub store: u32,
     disk: Arc<dyn Disk>,
     path: Arc<str>,
-    pub planted: Planted,
+    /// A deliberate bug for mutation tests, if any.
+    pub planted: PlantedBug,
 }
 
-/// Does not keep the directory locked.
+/// A reference to a [`Directory`] that does not keep it locked.
 #[derive(Clone)]
 pub(crate) struct WeakDirectory {
     store: u32,
     disk: Weak<dyn Disk>,
     path: Arc<str>,
-    planted: Planted,
+    planted: PlantedBug,
 }
 
 impl WeakDirectory {
@@ -57,7 +65,7 @@ impl Directory {
         }
     }
 
-    pub fn new(disk: Arc<dyn Disk>, planted: Planted) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, planted: PlantedBug) -> Self {
         let path = disk.describe().into();
         Directory { disk, path, planted, store: 1 }
     }
@@ -117,7 +125,7 @@ impl Directory {
     }
 
     /// Removes a file for which there was no space, if the file exists. Checking first would take a file descriptor.
-    pub fn give_up(&self, name: &str) -> Result<(), WalError> {
+    pub fn remove_if_exists(&self, name: &str) -> Result<(), WalError> {
         self.remove(name).or_else(|error| if is_missing(&error) { Ok(()) } else { Err(error) })
     }
 
@@ -128,9 +136,10 @@ impl Directory {
     /// Replaces the whole file durably. A crash leaves the old or the new bytes. A full disk leaves the old bytes.
     pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), WalError> {
         let new = format!("{name}.new");
-        let written = self.write_new(&new, bytes).inspect_err(|error| spare::make_room(self, error)).map_err(or_full);
+        let written =
+            self.write_new(&new, bytes).inspect_err(|error| spare::make_room(self, error)).map_err(retryable_if_full);
         if matches!(written, Err(WalError::Full { .. })) {
-            self.give_up(&new)?;
+            self.remove_if_exists(&new)?;
         }
         written?;
         self.rename(&new, name)?;
@@ -151,6 +160,7 @@ impl Directory {
         self.disk.move_into(&self.full(name), folder, name).map_err(|error| self.failed("move", name, error))
     }
 
+    /// The name of a file on the disk, with the prefix of this store.
     pub fn full(&self, name: &str) -> String {
         full_name(self.store, name)
     }
@@ -189,7 +199,7 @@ pub(crate) struct StoreFile {
     directory: Arc<str>,
     name: Arc<str>,
     file: Arc<dyn DiskFile>,
-    pub planted: Planted,
+    pub planted: PlantedBug,
 }
 
 impl StoreFile {
@@ -306,18 +316,18 @@ impl StoreFile {
 }
 
 /// A read buffer for scanning a file forward with few system calls.
-pub(crate) struct Window<'a> {
+pub(crate) struct ReadBuffer<'a> {
     file: &'a StoreFile,
     end: u64,
-    reach: usize,
+    read_ahead: usize,
     start: u64,
     bytes: Vec<u8>,
 }
 
-impl<'a> Window<'a> {
-    /// Covers the first `end` bytes of `file` and reads at least `reach` bytes at a time, up to `end`.
-    pub fn new(file: &'a StoreFile, end: u64, reach: usize) -> Self {
-        Window { file, end, reach, start: 0, bytes: Vec::new() }
+impl<'a> ReadBuffer<'a> {
+    /// Covers the first `end` bytes of `file` and reads at least `read_ahead` bytes at a time, up to `end`.
+    pub fn new(file: &'a StoreFile, end: u64, read_ahead: usize) -> Self {
+        ReadBuffer { file, end, read_ahead, start: 0, bytes: Vec::new() }
     }
 
     pub fn end(&self) -> u64 {
@@ -330,9 +340,9 @@ impl<'a> Window<'a> {
             return Ok(None);
         };
         if offset < self.start || wanted > self.start + self.bytes.len() as u64 {
-            let reach = (length.max(self.reach) as u64).min(self.end - offset) as usize;
-            if self.bytes.len() != reach {
-                self.bytes = vec![0; reach];
+            let read_ahead = (length.max(self.read_ahead) as u64).min(self.end - offset) as usize;
+            if self.bytes.len() != read_ahead {
+                self.bytes = vec![0; read_ahead];
             }
             let count = self.file.read_full(&mut self.bytes, offset)?;
             self.bytes.truncate(count);
@@ -345,7 +355,7 @@ impl<'a> Window<'a> {
 
 /// Turns a temporary lack of space, file descriptors or memory into [`WalError::Full`], so that the caller can try
 /// again. A failed sync never becomes `Full`, because it may have lost bytes that were written long before.
-pub(crate) fn or_full(error: WalError) -> WalError {
+pub(crate) fn retryable_if_full(error: WalError) -> WalError {
     let WalError::Io { directory, operation: "create" | "list" | "move" | "open" | "write", source, .. } = &error
     else {
         return error;
@@ -356,14 +366,14 @@ pub(crate) fn or_full(error: WalError) -> WalError {
     WalError::Full { directory: directory.clone(), reason: error.to_string() }
 }
 
-/// Like [`or_full`], for a running store. Wrong permissions then count as a passing state too, because the open files
-/// still work, and an operator can correct the permissions without a restart.
-pub(crate) fn or_later(error: WalError) -> WalError {
+/// Like [`retryable_if_full`], for a running store. Wrong permissions then count as temporary too, because the open
+/// files still work, and an operator can correct the permissions without a restart.
+pub(crate) fn retryable_if_full_or_denied(error: WalError) -> WalError {
     match &error {
         WalError::Io { directory, .. } if is_forbidden(&error) => {
             WalError::Full { directory: directory.clone(), reason: error.to_string() }
         }
-        _ => or_full(error),
+        _ => retryable_if_full(error),
     }
 }
 
@@ -381,7 +391,7 @@ pub(crate) fn is_missing(error: &WalError) -> bool {
     matches!(error, WalError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
 }
 
-/// A failed sync never counts, as in [`or_full`].
+/// A failed sync never counts, as in [`retryable_if_full`].
 pub(crate) fn lacks_space(error: &WalError) -> bool {
     let WalError::Io { source, operation, .. } = error else { return false };
     *operation != "sync" && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)

@@ -1,4 +1,5 @@
-//! Moves folders, also on overlayfs, which refuses to rename one that comes from a lower layer.
+//! Moves a file or a folder. On overlayfs, as in containers, a folder from a lower layer cannot be renamed, so it is
+//! then moved file by file.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -14,7 +15,7 @@ pub(crate) fn move_path(from: &Path, to: &Path) -> io::Result<()> {
         Ok(target) if is_folder && target.is_dir() => move_contents(from, to),
         Ok(_) => {
             let folder = to.parent().unwrap_or(to).display();
-            Err(io::Error::other(format!("{folder} has such a file already: move that folder elsewhere")))
+            Err(io::Error::other(format!("{folder} already has a file of this name: move that folder elsewhere")))
         }
         Err(_) => match fs::rename(from, to) {
             Err(error) if is_folder && error.kind() == ErrorKind::CrossesDevices => move_contents(from, to),
@@ -46,7 +47,7 @@ mod tests {
         }
         move_path(&path("from"), &path("to")).unwrap();
         assert!(!path("from").exists());
-        assert!(move_path(&path("other"), &path("to")).unwrap_err().to_string().contains("such a file"));
+        assert!(move_path(&path("other"), &path("to")).unwrap_err().to_string().contains("already has a file"));
         let texts = ["to/inner/rest", "to/inner/moved"].map(|name| fs::read_to_string(path(name)).unwrap());
         assert_eq!(texts, ["from/inner/rest", "to/inner/moved"]);
     }
