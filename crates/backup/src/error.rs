@@ -10,6 +10,7 @@ pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
 pub enum BackupError {
     /// The target is full, refuses, or does not answer.
     #[error("{0}")]
+    #[doc(alias = "target")]
     Place(String),
     /// The backup is encrypted with another key.
     #[error("{0}")]

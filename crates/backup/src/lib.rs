@@ -1,4 +1,4 @@
-//! Backups that make themselves: by a schedule, encrypted and incremental, in a folder or on S3.
+//! Scheduled, encrypted and incremental backups of a cluster, to a folder or to S3.
 //!
 //! ```no_run
 //! # async fn example() -> slimcluster::Result<()> {
@@ -17,18 +17,21 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// From the top: `start` and `tools` are the calls of users, with their `settings`. `scheduling`, `shipping` and
-// `restoring` work beside a node, each on a `thread`. `repository` makes the objects, and `place` stores them in the
-// backup target. This is a separate crate so that no other library compiles an S3 client.
+// Code map. `start` and `tools` are the calls of users, and `settings` is their configuration. `scheduling` (backups),
+// `shipping` (the log) and `restoring` work beside a node, each on a `thread`. `repository` defines the stored objects,
+// and `store` puts them into the backup target. Begin with `repository/mod.rs`, which has the design and its
+// invariants.
+//
+// This is a separate crate so that no other library compiles an S3 client.
 mod boxed;
 mod error;
-mod place;
 mod repository;
 mod restoring;
 mod scheduling;
 mod settings;
 mod shipping;
 mod start;
+mod store;
 mod thread;
 mod tools;
 

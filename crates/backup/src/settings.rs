@@ -7,10 +7,10 @@ use std::time::Duration;
 use slimcluster::{StartError, settings};
 
 use crate::error::Result;
-use crate::place::{Address, Patience};
 use crate::repository::{Keep, Key, Repository};
+use crate::store::{RetryPolicy, TargetAddress};
 
-pub(crate) const PLACE: &str = "SLIMCLUSTER_BACKUP";
+pub(crate) const TARGET: &str = "SLIMCLUSTER_BACKUP";
 pub(crate) const SCHEDULE: &str = "SLIMCLUSTER_BACKUP_SCHEDULE";
 pub(crate) const RESTORE_AFTER: &str = "SLIMCLUSTER_BACKUP_RESTORE_AFTER";
 pub(crate) const START_EMPTY: &str = "SLIMCLUSTER_BACKUP_START_EMPTY";
@@ -18,13 +18,13 @@ const KEEP: &str = "SLIMCLUSTER_BACKUP_KEEP";
 const LOG: &str = "SLIMCLUSTER_BACKUP_LOG";
 const KEY: &str = "SLIMCLUSTER_BACKUP_KEY";
 const KEY_FILE: &str = "SLIMCLUSTER_BACKUP_KEY_FILE";
-pub(crate) const VARIABLES: [&str; 8] = [PLACE, SCHEDULE, RESTORE_AFTER, START_EMPTY, KEEP, LOG, KEY, KEY_FILE];
+pub(crate) const VARIABLES: [&str; 8] = [TARGET, SCHEDULE, RESTORE_AFTER, START_EMPTY, KEEP, LOG, KEY, KEY_FILE];
 
-/// Each backup reads the manifests of all others.
+/// The number of kept backups is limited, because each backup reads the manifests of all others.
 const KEEP_MAX: usize = 1_000;
-/// A restore lists the objects of the log, and each day may have 86,400.
-const REACH: RangeInclusive<Duration> = Duration::from_secs(3_600)..=Duration::from_secs(35 * 86_400);
-/// A shorter silence may be an election.
+/// The allowed recovery windows. A restore lists the objects of the log, and each day may have 86,400.
+const RECOVERY_WINDOWS: RangeInclusive<Duration> = Duration::from_secs(3_600)..=Duration::from_secs(35 * 86_400);
+/// The bounds of `restore_after`. A shorter time without a heartbeat may just be an election.
 const SILENCE_MIN: Duration = Duration::from_secs(4);
 const SILENCE_MAX: Duration = Duration::from_secs(86_400);
 
@@ -33,10 +33,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(86_400);
 #[must_use]
 #[non_exhaustive]
 pub struct Backups {
-    pub(crate) address: Address,
+    pub(crate) address: TargetAddress,
     pub(crate) schedule: String,
     pub(crate) keep: Keep,
-    pub(crate) log_reach: Option<Duration>,
+    /// The recovery window. `None` turns log shipping off.
+    pub(crate) recovery_window: Option<Duration>,
     pub(crate) restore_after: Option<Duration>,
     pub(crate) starts_empty: bool,
     pub(crate) is_from_variables: bool,
@@ -64,15 +65,15 @@ impl Backups {
     /// A variable is missing or wrong. The error names it and the remedy.
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<Option<Backups>, StartError> {
         let given = |name| variable(name).filter(|text| !settings::clean(text).is_empty());
-        let Some(place) = given(PLACE) else {
+        let Some(place) = given(TARGET) else {
             let stray = [SCHEDULE, KEEP, LOG, RESTORE_AFTER].into_iter().find(|name| given(name).is_some());
-            return stray.map_or(Ok(None), |name| Err(missing(PLACE, format!("{name} needs a folder or a bucket"))));
+            return stray.map_or(Ok(None), |name| Err(missing(TARGET, format!("{name} needs a folder or a bucket"))));
         };
         let keys = match (given(KEY), given(KEY_FILE)) {
             (Some(key), None) => checked_keys(KEY, Key::list(&key)),
             (None, Some(file)) => checked_keys(KEY_FILE, keys_in(&file)),
             (Some(_), Some(_)) => checked_keys(KEY, Err(format!("{KEY_FILE} is set too; set only one of them"))),
-            (None, None) => Err(missing(KEY, "give the key of the backups. `slimcluster key` prints a new one".into())),
+            (None, None) => Err(missing(KEY, "give the backup key. `slimcluster key` prints a new one".into())),
         };
         let mut backups = Backups::with_keys(&place, keys?)?;
         backups.is_from_variables = true;
@@ -89,8 +90,8 @@ impl Backups {
             };
         }
         if let Some(text) = given(LOG) {
-            let reach = settings::duration(&text).ok().filter(|reach| REACH.contains(reach));
-            backups = backups.ship_log(reach.ok_or_else(|| wrong_reach(text))?);
+            let reach = settings::duration(&text).ok().filter(|reach| RECOVERY_WINDOWS.contains(reach));
+            backups = backups.ship_log(reach.ok_or_else(|| wrong_recovery_window(text))?);
         }
         if let Some(text) = given(RESTORE_AFTER) {
             let time = settings::duration(&text);
@@ -120,7 +121,7 @@ impl Backups {
     /// Also sends the committed log to the target, about every second. [`Restore::at`](crate::Restore::at) then reaches
     /// each moment of the last `reach`: from an hour to 35 days.
     pub fn ship_log(self, reach: Duration) -> Self {
-        Backups { log_reach: Some(reach), ..self }
+        Backups { recovery_window: Some(reach), ..self }
     }
 
     /// Lets a cluster whose nodes all start with empty directories come back to its latest moment. That happens once
@@ -140,7 +141,7 @@ impl Backups {
     /// Gives S3 a value that replaces the environment variable of this name, such as `AWS_ENDPOINT_URL`.
     #[cfg(feature = "s3")]
     pub fn s3_variable(mut self, name: &str, value: &str) -> Self {
-        if let Address::S3(bucket) = &mut self.address {
+        if let TargetAddress::S3(bucket) = &mut self.address {
             bucket.variables.insert(name.to_owned(), value.to_owned());
         }
         self
@@ -149,12 +150,12 @@ impl Backups {
     fn with_keys(place: &str, keys: Vec<Key>) -> Result<Backups, StartError> {
         // A URL may have a secret before its host, or in its query.
         let shown = if place.contains("://") && place.contains(['@', '?']) { "(hidden)" } else { place };
-        let address = Address::parse(place).map_err(|problem| refused(PLACE, shown, problem))?;
+        let address = TargetAddress::parse(place).map_err(|problem| refused(TARGET, shown, problem))?;
         Ok(Backups {
             address,
             schedule: "0 3 * * *".to_owned(),
             keep: Keep::DEFAULT,
-            log_reach: None,
+            recovery_window: None,
             restore_after: None,
             starts_empty: false,
             is_from_variables: false,
@@ -172,8 +173,8 @@ impl Backups {
         if !(1..=KEEP_MAX).contains(&count) {
             return Err(refused(KEEP, given, format!("keep 1 to {KEEP_MAX} backups")));
         }
-        if let Some(reach) = self.log_reach.filter(|reach| !REACH.contains(reach)) {
-            return Err(wrong_reach(format!("{reach:?}")));
+        if let Some(reach) = self.recovery_window.filter(|reach| !RECOVERY_WINDOWS.contains(reach)) {
+            return Err(wrong_recovery_window(format!("{reach:?}")));
         }
         if self.starts_empty && self.restore_after.is_some() {
             return Err(refused(START_EMPTY, true, format!("{RESTORE_AFTER} is set too; set only one of them")));
@@ -185,11 +186,11 @@ impl Backups {
     }
 
     pub(crate) fn open(&self) -> Result<Repository> {
-        self.open_with(Patience::default())
+        self.open_with(RetryPolicy::default())
     }
 
-    pub(crate) fn open_with(&self, patience: Patience) -> Result<Repository> {
-        Ok(Repository::new(self.address.open(patience)?, self.address.to_string(), self.keys.clone()))
+    pub(crate) fn open_with(&self, retry_policy: RetryPolicy) -> Result<Repository> {
+        Ok(Repository::new(self.address.open(retry_policy)?, self.address.to_string(), self.keys.clone()))
     }
 }
 
@@ -199,7 +200,7 @@ impl fmt::Debug for Backups {
         fields.field("place", &self.address.to_string()).field("keys", &self.keys).field("schedule", &self.schedule);
         fields
             .field("keep", &self.keep)
-            .field("log", &self.log_reach)
+            .field("log", &self.recovery_window)
             .field("restore_after", &self.restore_after)
             .field("start_empty", &self.starts_empty)
             .finish()
@@ -222,8 +223,8 @@ fn ages_in(text: &str) -> Option<[u32; 3]> {
     Some(ages.map(Option::unwrap_or_default))
 }
 
-fn wrong_reach(value: String) -> StartError {
-    refused(LOG, value, "say how far back a restore shall reach each second: from 1h to 35d, such as 7d")
+fn wrong_recovery_window(value: String) -> StartError {
+    refused(LOG, value, "give the recovery window, which is how far back you can restore: from 1h to 35d, such as 7d")
 }
 
 fn keys_in(file: &str) -> Result<Vec<Key>, String> {
@@ -252,18 +253,18 @@ mod tests {
     const SECRET: &str = "abababababababababababababababababababababababababababababababab";
 
     fn read(more: &[(&str, &str)]) -> Result<Option<Backups>, StartError> {
-        let all = [more, &[(PLACE, "/mnt/backups"), (KEY, SECRET)]].concat();
+        let all = [more, &[(TARGET, "/mnt/backups"), (KEY, SECRET)]].concat();
         Backups::from_variables(|name| all.iter().find(|(known, _)| *known == name).map(|(_, it)| it.to_string()))
     }
 
     #[test]
     fn values_count_as_people_write_them() {
-        let typed = [(PLACE, "\"file:///mnt/backups/\"\r"), (KEEP, " '30'"), (RESTORE_AFTER, "1m"), (SCHEDULE, "")];
+        let typed = [(TARGET, "\"file:///mnt/backups/\"\r"), (KEEP, " '30'"), (RESTORE_AFTER, "1m"), (SCHEDULE, "")];
         let meant = Backups::new("/mnt/backups", SECRET).unwrap().keep(30).restore_after(Duration::from_secs(60));
         assert_eq!(format!("{:?}", read(&typed).unwrap().unwrap()), format!("{meant:?}"));
         let by_age = read(&[(KEEP, "12W, 30d"), (LOG, "2 days")]).unwrap().unwrap();
-        assert_eq!((by_age.keep.ages, by_age.log_reach), (Some([0, 30, 12]), Some(Duration::from_secs(172_800))));
-        assert!(read(&[(PLACE, "")]).unwrap().is_none());
+        assert_eq!((by_age.keep.ages, by_age.recovery_window), (Some([0, 30, 12]), Some(Duration::from_secs(172_800))));
+        assert!(read(&[(TARGET, "")]).unwrap().is_none());
     }
 
     #[test]
@@ -280,10 +281,10 @@ mod tests {
             (&[(RESTORE_AFTER, "1")], "from 4s to 24h"),
             (&[(START_EMPTY, "perhaps")], "give true or false"),
             (&[(START_EMPTY, "true"), (RESTORE_AFTER, "60s")], "set only one of them"),
-            (&[(PLACE, ""), (RESTORE_AFTER, "60s")], "SLIMCLUSTER_BACKUP is not set"),
-            (&[(PLACE, "https://s3.example/backups")], "AWS_ENDPOINT_URL"),
-            (&[(PLACE, "s3:/backups")], "s3://BUCKET/PREFIX"),
-            (&[(PLACE, "s3://me:abababab@backups")], "(hidden)"),
+            (&[(TARGET, ""), (RESTORE_AFTER, "60s")], "SLIMCLUSTER_BACKUP is not set"),
+            (&[(TARGET, "https://s3.example/backups")], "AWS_ENDPOINT_URL"),
+            (&[(TARGET, "s3:/backups")], "s3://BUCKET/PREFIX"),
+            (&[(TARGET, "s3://me:abababab@backups")], "(hidden)"),
             (&[(KEY, "")], "KEY is not set"),
             (&[(KEY, &SECRET[1..])], "64 hexadecimal digits"),
             (&[(KEY, ""), (KEY_FILE, SECRET)], "this is a key"),

@@ -1,13 +1,14 @@
-//! Starts a node with backups.
+//! Starts a node with backups. [`Backups`] is an extension of the node: before the start it guards or restores an empty
+//! data directory, and afterwards it starts the backup and log shipping tasks.
 
 use slimcluster::discovery::BoxFuture;
 use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, log, settings};
 
-use crate::settings::{PLACE, START_EMPTY, VARIABLES, refused, starts_empty};
+use crate::settings::{START_EMPTY, TARGET, VARIABLES, refused, starts_empty};
 use crate::{Backups, restoring, scheduling, shipping};
 
 /// `slimcluster dev` sets this if it deletes the data after each run.
-const OF_DEV: &str = "SLIM_DEV_STARTS_EMPTY";
+const DEV_STARTS_EMPTY: &str = "SLIM_DEV_STARTS_EMPTY";
 
 /// Starts a node like [`ClusterBuilder::start`], with the backups that the environment describes:
 ///
@@ -62,25 +63,26 @@ impl Extension for Backups {
                 log!(WARN, "{name} may have no effect, because this program describes its backups in code");
             }
             #[cfg(feature = "s3")]
-            if let crate::place::Address::S3(bucket) = &self.address {
+            if let crate::store::TargetAddress::S3(bucket) = &self.address {
                 bucket.ignored_variables().for_each(|name| log!(WARN, "{name} has no effect on backups"));
             }
-            // An operator needs this way on without a new build.
+            // The variable also applies to settings from code, so that an operator can start empty without a new build.
             let is_asked = !self.is_from_variables && starts_empty(settings::variable(START_EMPTY))?;
             let backups = if is_asked { self.clone().start_empty() } else { self.clone() };
             backups.check()?;
-            self.open().map_err(|error| refused(PLACE, &self.address, error))?;
+            self.open().map_err(|error| refused(TARGET, &self.address, error))?;
             match self.restore_after {
                 Some(silence) => restoring::start(self, silence, node).await,
                 None if backups.starts_empty => {
                     log!(
                         WARN,
-                        "nodes that lose all disks will found an empty cluster: remove {START_EMPTY} after this start"
+                        "nodes that lose all disks will bootstrap an empty cluster: remove {START_EMPTY} after this \
+                         start"
                     );
                     Ok(node.start().await?)
                 }
-                None if std::env::var_os(OF_DEV).is_some() => Ok(node.start().await?),
-                None => Ok(node.with(restoring::Guard(backups)).start().await?),
+                None if std::env::var_os(DEV_STARTS_EMPTY).is_some() => Ok(node.start().await?),
+                None => Ok(node.with(restoring::BootstrapGuard(backups)).start().await?),
             }
         })
     }
@@ -88,7 +90,7 @@ impl Extension for Backups {
     fn attach(&self, cluster: Cluster) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let context = scheduling::start(self.clone(), &cluster)?;
-            self.log_reach.map_or(Ok(()), |reach| shipping::start(context, reach))
+            self.recovery_window.map_or(Ok(()), |reach| shipping::start(context, reach))
         })
     }
 }

@@ -1,4 +1,7 @@
-//! Encryption keeps a core busy, and a folder may hang. So this crate never works on the runtime of the program.
+//! Runs the work of this crate on threads of its own, each with its own tokio runtime.
+//!
+//! Encryption keeps a core busy, and a folder may hang. On the runtime of the user's program, either would delay its
+//! requests.
 
 use std::time::Duration;
 
@@ -15,8 +18,9 @@ pub(crate) fn spawn(work: impl AsyncFnOnce() + Send + 'static) -> Result<()> {
 
 fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> Result<()> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    // glibc gives each new thread the next of its arenas, and each arena keeps several MiB of freed chunks. With new
-    // threads for each backup, the process would grow in steps until it has used all arenas: eight for each core.
+    // Keep the blocking threads alive. glibc gives each new thread the next of its arenas, and each arena keeps several
+    // MiB of freed chunks. With new threads for each backup, the process would grow in steps until it has used all
+    // arenas: eight for each core.
     builder.enable_all().thread_name("backup").thread_keep_alive(Duration::from_secs(365 * 86_400));
     let run = move || match builder.build() {
         Ok(runtime) => {
@@ -37,10 +41,14 @@ pub(crate) async fn run<T: Send + 'static>(work: impl AsyncFnOnce() -> Result<T>
             () = answer.closed() => {}
         }
     })?;
-    answered.await.map_err(|_| BackupError::local("the thread for backups has ended; the log says why"))?
+    answered.await.map_err(|_| {
+        BackupError::local(
+            "the thread for backups has ended unexpectedly: see the earlier lines of this process's log output",
+        )
+    })?
 }
 
-/// Lets the service go first, before this thread and those that it starts. Only Linux has priorities for threads.
+/// Lowers the CPU priority of this thread and of those that it starts. Only Linux has priorities for threads.
 ///
 /// A debug build keeps its priority, because it mostly runs in tests. Beside a dozen busy threads for each core, this
 /// thread would get a hundredth of a core, and half a second of work would take a minute.

@@ -1,4 +1,5 @@
-//! The calls of operators. They need no node, and change no backup. Each one outlasts an outage of five minutes.
+//! The calls behind the operator's tools: list, verify, download and restore. They read the backup target directly,
+//! need no running node, and change no backup. Each retries for five minutes if the target is down.
 
 use std::fmt;
 use std::io::Write;
@@ -14,11 +15,11 @@ use tokio::time::timeout;
 
 use crate::boxed::SyncBoxFuture;
 use crate::error::{BackupError, Result};
-use crate::place::Patience;
 use crate::repository::{
-    Catalog, Contents, Date, Heartbeat, Manifest, Repository, Series, Silence, StoredBackup, StoredLog, Until,
+    Catalog, Contents, Date, Heartbeat, HeartbeatWatch, Manifest, Repository, Series, StoredBackup, StoredLog, Until,
 };
-use crate::restoring::Target;
+use crate::restoring::RestoreDestination;
+use crate::store::RetryPolicy;
 use crate::{Backups, restoring, thread};
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
@@ -119,7 +120,7 @@ impl Backups {
 
     fn list_boxed(&self) -> SyncBoxFuture<'_, Result<Vec<StoredBackup>>> {
         Box::pin(async move {
-            let repository = self.open_with(Patience::of_tools())?;
+            let repository = self.open_with(RetryPolicy::for_tools())?;
             thread::run(async move || Ok(Catalog::read(&repository, Series::Backups).await?.into_list())).await
         })
     }
@@ -142,7 +143,7 @@ impl Backups {
 
     fn stored_log(&self, verifies: bool) -> SyncBoxFuture<'_, Result<StoredLog>> {
         Box::pin(async move {
-            let repository = self.open_with(Patience::of_tools())?;
+            let repository = self.open_with(RetryPolicy::for_tools())?;
             thread::run(async move || repository.stored_log(verifies).await).await
         })
     }
@@ -153,7 +154,7 @@ impl Backups {
     /// # Errors
     /// Any [`BackupError`]. `out` may have a part of the file.
     pub async fn read(&self, name: Option<&str>, mut out: impl Write + Send + 'static) -> Result<Contents> {
-        let repository = self.open_with(Patience::of_tools())?;
+        let repository = self.open_with(RetryPolicy::for_tools())?;
         let name = name.map(str::to_owned);
         let unwritten = |error| BackupError::Local(format!("the backup cannot be written: {error}"));
         thread::run(async move || {
@@ -182,9 +183,9 @@ impl Backups {
     fn restore_boxed(&self, restore: Restore) -> SyncBoxFuture<'_, Result<Contents>> {
         Box::pin(async move {
             let Restore { directory, name, until, cluster_id, is_forced, replaces, progress } = restore;
-            let repository = self.open_with(Patience::of_tools())?;
+            let repository = self.open_with(RetryPolicy::for_tools())?;
             thread::run(async move || {
-                let find_route = async || repository.route(name.as_deref(), until).await;
+                let find_plan = async || repository.plan(name.as_deref(), until).await;
                 let is_new = !directory.exists();
                 if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? && !replaces {
                     let remedy = "move it aside with --replace, or name an empty directory";
@@ -194,28 +195,32 @@ impl Backups {
                     )));
                 }
                 let mark = |is_begun| StagedRestore::mark(&directory, is_begun).map_err(BackupError::local);
+                // The marker file keeps a node from starting on this directory, and bootstrapping an empty cluster, if
+                // the restore is interrupted.
                 let was_begun = mark(true)?;
                 let prepared = async {
-                    let route = find_route().await?;
-                    if is_forced || cluster_id.as_ref().is_some_and(|id| *id != route.manifest.origin.cluster_id) {
-                        return Ok((route, None));
+                    let plan = find_plan().await?;
+                    let is_clone = cluster_id.as_ref().is_some_and(|id| *id != plan.manifest.origin.cluster_id);
+                    if is_forced || is_clone {
+                        return Ok((plan, None));
                     }
-                    let silence = confirm_loss(&repository, &route.manifest).await?;
-                    // A stopping cluster may have shipped more.
-                    Ok((find_route().await?, Some(silence)))
+                    let silence = confirm_loss(&repository, &plan.manifest).await?;
+                    // Plan again, because a stopping cluster may have shipped more during the wait.
+                    Ok((find_plan().await?, Some(silence)))
                 };
-                // A refused call leaves everything as it was. A node on this directory may join the living cluster.
-                let (route, silence) = prepared.await.inspect_err(|error| {
+                // A refused call removes its marker again, so that a node on this directory can join the running
+                // cluster.
+                let (plan, silence) = prepared.await.inspect_err(|error| {
                     if !matches!(error, BackupError::Place(_)) && mark(was_begun).is_ok() && is_new {
                         let _ = std::fs::remove_dir(&directory);
                     }
                 })?;
-                let node = &route.manifest.origin.node;
-                let target = Target { directory, node: node.clone(), cluster_id, is_forced };
-                let (staged, reached) = restoring::stage(&repository, &route, target, &**progress.0).await?;
+                let node = &plan.manifest.origin.node;
+                let target = RestoreDestination { directory, node: node.clone(), cluster_id, is_forced };
+                let (staged, reached) = restoring::stage(&repository, &plan, target, &**progress.0).await?;
                 if let Some(silence) = silence {
-                    silence.check(&repository).await?;
-                    // The new cluster need not wait for the same silence again.
+                    silence.check_still_silent(&repository).await?;
+                    // Claim the target for the restored cluster, so that it need not wait for the same silence again.
                     Heartbeat::write(&repository, staged.uuid().0, node, None, Duration::ZERO).await?;
                 }
                 if replaces { staged.replace() } else { staged.commit() }.map_err(BackupError::local)?;
@@ -226,8 +231,9 @@ impl Backups {
     }
 }
 
-/// Nodes with expired credentials write no heartbeat, so this also tries their last known ports.
-async fn confirm_loss(repository: &Repository, chosen: &Manifest) -> Result<Silence> {
+/// Waits until the original cluster counts as gone. Nodes with expired credentials run but write no heartbeat, so this
+/// also tries the last known addresses of the voters.
+async fn confirm_loss(repository: &Repository, chosen: &Manifest) -> Result<HeartbeatWatch> {
     let newest = repository.find(None).await;
     let is_closed = async |address: &String| match timeout(ANSWERS_WITHIN, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Err(BackupError::Refused(format!(
@@ -236,5 +242,5 @@ async fn confirm_loss(repository: &Repository, chosen: &Manifest) -> Result<Sile
         _ => Ok(()),
     };
     try_join_all(newest.as_ref().unwrap_or(chosen).origin.addresses.iter().map(is_closed)).await?;
-    Silence::confirm(repository).await
+    HeartbeatWatch::wait_until_gone(repository).await
 }

@@ -1,17 +1,22 @@
-//! The ages of backups and bases, if any of their dates may be wrong.
+//! Computes the ages of backups for retention, although any of their dates may come from a wrong clock.
 //!
-//! Their order is certain, and so it corrects the dates. Each doubt makes a backup younger, so that it stays longer,
-//! but no doubt lasts: a backup from the year 2040 gets old together with its successor.
+//! The order of the backups is certain, because their names are numbered. So the order corrects the dates. In doubt, a
+//! backup counts as younger, and is kept longer. But it still expires: a backup that is wrongly dated 2040 counts as
+//! being as old as the next backup.
 
 use serde::{Deserialize, Serialize};
 
-use super::retention::{DAY, Facts, GRACE, HOUR};
+use super::retention::{BackupFacts, DAY, GRACE, HOUR};
 
-/// A running cluster makes a base each day, and usually a backup too.
+/// A longer time between two backups is suspicious, because a running cluster makes a base backup each day, and usually
+/// a backup too.
 const LEAP_MIN: u64 = DAY + 2 * HOUR;
 
-/// A long time between two backups: a pause, or a clock that has jumped. It makes nothing older until the new date has
-/// held for a week. Each manifest of that week repeats it, because the two backups themselves may be deleted.
+/// A suspected forward jump of the clock: a long time between two backups, in Unix seconds. The cluster may also just
+/// have been down.
+///
+/// Such a jump could expire all backups at once. So this time adds to no age until a week has passed. Each manifest of
+/// that week repeats the leap, because the two backups themselves may be deleted.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Leap {
     from: u64,
@@ -20,11 +25,11 @@ pub(crate) struct Leap {
 
 impl Leap {
     /// The leap that is still in doubt for a new backup at `time`, after the `earlier` ones.
-    pub(super) fn before(time: u64, earlier: &[Facts]) -> Option<Leap> {
+    pub(super) fn before(time: u64, earlier: &[BackupFacts]) -> Option<Leap> {
         let previous = earlier.iter().rfind(|it| it.time <= time)?;
         let own = Leap { from: previous.time, to: time };
-        let doubted = previous.details.and_then(|it| it.leap).filter(|leap| time.saturating_sub(leap.to) < GRACE);
-        doubted.into_iter().chain([own]).filter(|leap| leap.seconds() > LEAP_MIN).max_by_key(|leap| leap.seconds())
+        let suspected = previous.details.and_then(|it| it.leap).filter(|leap| time.saturating_sub(leap.to) < GRACE);
+        suspected.into_iter().chain([own]).filter(|leap| leap.seconds() > LEAP_MIN).max_by_key(|leap| leap.seconds())
     }
 
     fn seconds(self) -> u64 {
@@ -32,23 +37,25 @@ impl Leap {
     }
 }
 
-/// The time from which ages count. It is that of the backup before the newest one, so one date alone makes nothing old.
-pub(super) fn now(all: &[Facts]) -> Option<u64> {
+/// The time at which ages are measured. It is at most the date of the second-newest backup, so that one wrong date
+/// alone expires nothing.
+pub(super) fn now(all: &[BackupFacts]) -> Option<u64> {
     let [.., previous, new] = all else { return None };
-    let doubted = new.details.and_then(|details| details.leap).map_or(0, Leap::seconds);
-    Some(previous.time.min(new.time.saturating_sub(doubted)))
+    let suspected = new.details.and_then(|details| details.leap).map_or(0, Leap::seconds);
+    Some(previous.time.min(new.time.saturating_sub(suspected)))
 }
 
-/// Sets [`Facts::made_by`]. A date is wrong if it is later than the newest one, or earlier than a right one before it.
-pub(super) fn corrected(all: &[Facts]) -> Vec<Facts> {
+/// Sets [`BackupFacts::corrected_time`]. A date is wrong if it is later than the newest backup's, or earlier than a
+/// valid date before it. A backup with a wrong date gets the next valid one.
+pub(super) fn corrected(all: &[BackupFacts]) -> Vec<BackupFacts> {
     let newest = all.last().map_or(0, |new| new.time);
     let mut all = all.to_vec();
-    let (mut earliest, mut undated) = (0, 0);
+    let (mut last_valid_date, mut first_uncorrected) = (0, 0);
     for at in 0..all.len() {
-        if (earliest..=newest).contains(&all[at].time) {
-            earliest = all[at].time;
-            all[undated..=at].iter_mut().for_each(|facts| facts.made_by = earliest);
-            undated = at + 1;
+        if (last_valid_date..=newest).contains(&all[at].time) {
+            last_valid_date = all[at].time;
+            all[first_uncorrected..=at].iter_mut().for_each(|facts| facts.corrected_time = last_valid_date);
+            first_uncorrected = at + 1;
         }
     }
     all

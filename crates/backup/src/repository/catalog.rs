@@ -1,12 +1,15 @@
-//! The objects of one series at one moment, and which of them each backup needs.
+//! A listing of all manifests and chunks of one series (the backups, or the base backups).
+//!
+//! The catalog tells which backups are complete. It also does the mark phase of garbage collection: it finds the chunks
+//! that no manifest lists.
 
 use super::cipher::OVERHEAD_BYTES;
-use super::lines::Start;
 use super::manifest::{Chunk, Contents, Manifest, Name, Series};
 use super::objects::Repository;
-use super::retention::Facts;
+use super::recovery_lines::StartPoint;
+use super::retention::BackupFacts;
 use crate::error::{BackupError, Result};
-use crate::place::{Object, UNFINISHED};
+use crate::store::{Object, UNFINISHED};
 
 /// One item of [`Backups::list`](crate::Backups::list).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,21 +30,23 @@ pub(crate) struct Catalog {
     unfinished_manifests: Vec<String>,
 }
 
+/// One backup in the catalog.
 pub(super) struct Entry {
     pub name: Name,
     contents: Result<Contents>,
     /// `None` if the manifest cannot be read.
-    pub facts: Option<Facts>,
-    start: Option<Start>,
-    /// The sorted places of its chunks in the catalog. Paths would take much memory with many backups.
+    pub facts: Option<BackupFacts>,
+    start: Option<StartPoint>,
+    /// The sorted positions of its chunks in [`Catalog::chunks`]. Paths would take much memory with many backups.
     chunks: Vec<u32>,
 }
 
 impl Catalog {
     pub async fn read(repository: &Repository, series: Series) -> Result<Catalog> {
-        // In this order, a backup that appears meanwhile does not look incomplete.
-        let manifests = repository.place.list(series.manifests()).await?;
-        let chunks = repository.place.list(series.chunks()).await?;
+        // List the manifests first. A backup writes its manifest last, so one that finishes meanwhile does not look
+        // incomplete.
+        let manifests = repository.store.list(series.manifests()).await?;
+        let chunks = repository.store.list(series.chunks()).await?;
         let mut catalog = Catalog { series, backups: Vec::new(), chunks, unfinished_manifests: Vec::new() };
         for Object { path, .. } in manifests {
             if let Some(name) = Name::of_manifest(series, &path) {
@@ -64,11 +69,11 @@ impl Catalog {
     }
 
     /// The backups whose manifests can be read, the oldest first.
-    pub(super) fn readable(&self) -> impl Iterator<Item = (&Entry, Facts)> {
+    pub(super) fn readable(&self) -> impl Iterator<Item = (&Entry, BackupFacts)> {
         self.backups.iter().filter_map(|entry| Some((entry, entry.facts?)))
     }
 
-    pub(super) fn starts(&self) -> impl Iterator<Item = &Start> {
+    pub(super) fn starts(&self) -> impl Iterator<Item = &StartPoint> {
         self.backups.iter().filter_map(|entry| entry.start.as_ref())
     }
 
@@ -77,31 +82,36 @@ impl Catalog {
         of_chunks.chain(self.backups.iter().map(|it| it.name.number)).max().unwrap_or(0).saturating_add(1)
     }
 
-    pub(super) fn count_whole_without(&self, outdated: &[&Entry]) -> usize {
+    /// The number of complete backups that remain after those in `outdated` are deleted.
+    pub(super) fn count_complete_without(&self, outdated: &[&Entry]) -> usize {
         self.remaining(outdated).filter(|entry| entry.contents.is_ok()).count()
     }
 
-    /// The objects that no backup needs, without those in `outdated`, and with one of the chunks `new`.
+    /// The paths that can be deleted once the `outdated` backups are gone. The chunks in `new` are kept too.
     pub(super) fn garbage(&self, outdated: &[&Entry], new: &[Chunk]) -> Vec<String> {
         let mut is_needed = vec![false; self.chunks.len()];
         let listed = self.remaining(outdated).flat_map(|entry| entry.chunks.iter().copied());
-        listed.chain(new.iter().filter_map(|chunk| self.place_of(chunk))).for_each(|at| is_needed[at as usize] = true);
-        // A manifest that cannot be read may list any chunk up to its own.
-        let unknown_up_to = self.backups.iter().rfind(|entry| entry.facts.is_none()).map(|entry| entry.name.number);
-        let is_known =
-            |path: &String| Name::of_chunk(self.series, path).is_some_and(|name| Some(name.number) > unknown_up_to);
+        listed
+            .chain(new.iter().filter_map(|chunk| self.position_of(chunk)))
+            .for_each(|at| is_needed[at as usize] = true);
+        // An unreadable manifest may list any chunk of its own or of an earlier backup, so all of those are kept.
+        let newest_unreadable = self.backups.iter().rfind(|entry| entry.facts.is_none()).map(|entry| entry.name.number);
+        let is_after_unreadable =
+            |path: &String| Name::of_chunk(self.series, path).is_some_and(|name| Some(name.number) > newest_unreadable);
         let unlisted = self.chunks.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed);
         unlisted
             .map(|(chunk, _)| chunk.path.clone())
-            .filter(is_known)
+            .filter(is_after_unreadable)
             .chain(self.unfinished_manifests.clone())
             .collect()
     }
 
-    /// Whether nobody has touched the chunk since its last check, and all `outdated` backups have it too. If it has
-    /// hidden damage, none of them is better than the new one.
-    pub(super) fn vouches_for(&self, chunk: &Chunk, outdated: &[&Entry]) -> bool {
-        self.place_of(chunk).is_some_and(|at| {
+    /// Whether a new backup may share this chunk without reading it again.
+    ///
+    /// The object must be unchanged since its last verification. All `outdated` backups must list it too: if it has
+    /// hidden damage, the new backup then replaces no backup that is intact.
+    pub(super) fn may_skip_verification(&self, chunk: &Chunk, outdated: &[&Entry]) -> bool {
+        self.position_of(chunk).is_some_and(|at| {
             self.is_complete(chunk)
                 && self.chunks[at as usize].version == chunk.version
                 && outdated.iter().all(|entry| entry.chunks.binary_search(&at).is_ok())
@@ -117,19 +127,26 @@ impl Catalog {
             Some(chunk) => Err(BackupError::damaged(&chunk.path, "is missing or cut off")),
             None => Ok(manifest.contents()),
         };
-        let mut chunks: Vec<u32> = manifest.chunks.iter().filter_map(|chunk| self.place_of(chunk)).collect();
+        let mut chunks: Vec<u32> = manifest.chunks.iter().filter_map(|chunk| self.position_of(chunk)).collect();
         chunks.sort_unstable();
-        let start = Some(Start::of(name.clone(), &manifest, contents.is_ok()));
+        let start = Some(StartPoint::of(name.clone(), &manifest, contents.is_ok()));
         let Manifest { origin, time, index, details, .. } = manifest;
-        let facts = Facts { uuid: origin.uuid, time, made_by: time, index, details, is_whole: contents.is_ok() };
+        let facts = BackupFacts {
+            uuid: origin.uuid,
+            time,
+            corrected_time: time,
+            index,
+            details,
+            is_complete: contents.is_ok(),
+        };
         Entry { name, contents, facts: Some(facts), start, chunks }
     }
 
     fn is_complete(&self, chunk: &Chunk) -> bool {
-        self.place_of(chunk).is_some_and(|at| self.chunks[at as usize].bytes == chunk.bytes + OVERHEAD_BYTES as u64)
+        self.position_of(chunk).is_some_and(|at| self.chunks[at as usize].bytes == chunk.bytes + OVERHEAD_BYTES as u64)
     }
 
-    fn place_of(&self, chunk: &Chunk) -> Option<u32> {
+    fn position_of(&self, chunk: &Chunk) -> Option<u32> {
         self.chunks.binary_search_by(|object| object.path.cmp(&chunk.path)).ok().map(|at| at as u32)
     }
 }

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! HKDF derives the key of an object from its random salt and its path. So the nonce may be zero, and no object can
-//! stand in for another. The checksum tells damage from another key or a newer version.
+//! be swapped for another. The last four fields are the *label*. Its checksum distinguishes a damaged object from one
+//! that has another backup key or a newer format version.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -52,7 +53,7 @@ pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(V
     let Some(key) = keys.iter().find(|key| key.name == name) else {
         let known: Vec<String> = keys.iter().map(|key| key.name.to_string()).collect();
         return Err(BackupError::Key(format!(
-            "{path} needs the key {name}, not {}: correct SLIMCLUSTER_BACKUP_KEY, or list both as NEW,OLD",
+            "{path} needs the backup key {name}, not {}: correct SLIMCLUSTER_BACKUP_KEY, or list both as NEW,OLD",
             known.join(" or ")
         )));
     };
@@ -71,7 +72,8 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// Release 0.1.3 must still read the backups, and release 0.1.4 the bases and the log.
+/// The version in the label of an object. It is the lowest possible one, because release 0.1.3 must still read the
+/// backups, and release 0.1.4 the base backups and the log.
 fn version_of(path: &str) -> u32 {
     if path.starts_with("backups/") || path.starts_with("chunks/") { 1 } else { 2 }
 }

@@ -1,4 +1,4 @@
-//! The date that a leader has given to an entry of the log.
+//! The timestamp that the leader puts on a log entry, and the thresholds that detect a jump of its clock.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +15,7 @@ pub(crate) struct Date(pub u64);
 
 /// How the date has changed from one entry to a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum DateStep {
     Steady,
     /// The cluster was down, or a clock has jumped forward. The log does not tell which.
     Pause,
@@ -23,11 +23,12 @@ pub(super) enum Step {
     Setback,
 }
 
-/// Even an idle cluster ships a part within this time.
+/// A longer step forward is a [`DateStep::Pause`]. Even an idle cluster ships its log within this time.
 const PAUSE_MICROS: u64 = 120 * MICROS;
 /// The clocks of two leaders may differ by this much.
 pub(super) const SKEW_MICROS: u64 = MICROS;
-/// The lock of the shipper alone causes two entries per second.
+/// Adjacent entries of a running cluster are closer than this: renewing the lock for log shipping alone adds two
+/// entries per second.
 const SKIP_MICROS: u64 = 3 * MICROS;
 
 impl Date {
@@ -36,13 +37,13 @@ impl Date {
         next.0.saturating_sub(self.0) > SKIP_MICROS
     }
 
-    pub(super) fn step_to(self, next: Date) -> Step {
+    pub(super) fn step_to(self, next: Date) -> DateStep {
         if next.0.saturating_sub(self.0) > PAUSE_MICROS {
-            Step::Pause
+            DateStep::Pause
         } else if self.0.saturating_sub(next.0) > SKEW_MICROS {
-            Step::Setback
+            DateStep::Setback
         } else {
-            Step::Steady
+            DateStep::Steady
         }
     }
 

@@ -1,5 +1,11 @@
-//! A leader with a majority keeps writing to the target. So a restore notices a living cluster even from another
-//! network.
+//! Failure detection through the backup target: the heartbeat, and the wait for its absence.
+//!
+//! A leader with a majority rewrites the heartbeat at least every 15 s. A restore beside a running cluster would cause
+//! a split brain, so it first waits for *silence*: a time in which the heartbeat does not change. That works even if
+//! the cluster runs in another network.
+//!
+//! The observer measures the silence with its own monotonic clock, so the clocks of the hosts need not agree. Only
+//! [`HeartbeatWatch::is_cluster_gone`] also trusts the date in a heartbeat, if that is more than ten minutes old.
 
 use std::time::Duration;
 
@@ -13,18 +19,19 @@ use crate::error::{BackupError, Result};
 
 const PROBE: &str = "probe";
 /// A cluster counts as gone after this many missing heartbeats.
-pub(crate) const MISSED: u32 = 4;
-/// Each heartbeat is a request that S3 charges for.
+pub(crate) const MISSED_HEARTBEATS: u32 = 4;
+/// The longest interval between two heartbeats. It is long because S3 charges for each request.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// No working clock is this wrong.
+/// A heartbeat with an older date proves that its cluster is gone. No working clock is this wrong.
 const LONG_AGO_SECONDS: u64 = 600;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     node: String,
     time: u64,
     pause_ms: u64,
+    /// Makes each heartbeat differ from the one before.
     nonce: u32,
     /// Version 1 lacks these three.
     #[serde(default)]
@@ -36,28 +43,28 @@ pub(crate) struct Heartbeat {
     address: Option<u32>,
 }
 
-/// The time for which the heartbeat has not changed.
-pub(crate) struct Silence {
+/// One observed heartbeat, and the time for which it has not changed.
+pub(crate) struct HeartbeatWatch {
     last: Option<Vec<u8>>,
     since: Instant,
-    /// Why older releases cannot see the heartbeat that this process has written.
+    /// Set if this process wrote the heartbeat, and the store refused the overwrite. Older releases cannot see it then.
     pub(super) refusal: Option<BackupError>,
 }
 
 impl Heartbeat {
     /// The time between two heartbeats.
     pub fn pause(restore_after: Option<Duration>) -> Duration {
-        restore_after.map_or(PAUSE_MAX, |silence| PAUSE_MAX.min(silence / MISSED))
+        restore_after.map_or(PAUSE_MAX, |silence| PAUSE_MAX.min(silence / MISSED_HEARTBEATS))
     }
 
-    /// Returns the silence after this heartbeat.
+    /// Writes a heartbeat. The returned watch notices if another one replaces it.
     pub async fn write(
         repository: &Repository,
         uuid: u128,
         node: &str,
         address: Option<u32>,
         pause: Duration,
-    ) -> Result<Silence> {
+    ) -> Result<HeartbeatWatch> {
         let nonce = u32::from_le_bytes(random()?);
         let heartbeat = Heartbeat {
             node: node.to_owned(),
@@ -69,40 +76,43 @@ impl Heartbeat {
             address,
         };
         let bytes = serde_json::to_vec(&heartbeat).map_err(BackupError::local)?;
-        let refusal = repository.put_beat(bytes.clone()).await?;
-        Ok(Silence { last: Some(bytes), since: Instant::now(), refusal })
+        let refusal = repository.put_heartbeat(bytes.clone()).await?;
+        Ok(HeartbeatWatch { last: Some(bytes), since: Instant::now(), refusal })
     }
 }
 
-impl Silence {
-    pub async fn begin(repository: &Repository) -> Result<Silence> {
-        Ok(Silence { last: repository.last_beat().await?, since: Instant::now(), refusal: None })
+impl HeartbeatWatch {
+    /// Reads the current heartbeat, and starts to measure the silence.
+    pub async fn start(repository: &Repository) -> Result<HeartbeatWatch> {
+        Ok(HeartbeatWatch { last: repository.read_heartbeat().await?, since: Instant::now(), refusal: None })
     }
 
-    /// Waits until the cluster counts as gone.
-    pub async fn confirm(repository: &Repository) -> Result<Silence> {
+    /// Waits until the cluster counts as gone. Fails if it writes a heartbeat meanwhile.
+    pub async fn wait_until_gone(repository: &Repository) -> Result<HeartbeatWatch> {
+        // Silence proves nothing if the target rejects all writes, so test that with a probe object.
         let probe = format!("{PROBE}-{:08x}", u32::from_le_bytes(random()?));
-        repository.place.put(&probe, PROBE.into()).await.map_err(|error| {
-            let doubt = "the target takes no writes, so a living cluster would have no heartbeat";
+        repository.store.put(&probe, PROBE.into()).await.map_err(|error| {
+            let doubt = "the backup target takes no writes, so the restore cannot tell from heartbeats whether the \
+                         original cluster still runs";
             BackupError::Refused(format!("{doubt}. If all its nodes are stopped, give --force. {error}"))
         })?;
-        // It does no harm if it stays.
-        let _ = repository.place.delete(&probe).await;
-        let mut silence = Silence::begin(repository).await?;
-        while !silence.proves_loss() {
-            sleep(LOOK_EVERY).await;
+        // A probe that cannot be deleted does no harm.
+        let _ = repository.store.delete(&probe).await;
+        let mut silence = HeartbeatWatch::start(repository).await?;
+        while !silence.is_cluster_gone() {
+            sleep(POLL_INTERVAL).await;
             let asked = Instant::now();
-            silence.check(repository).await?;
-            // A living cluster is silent during an outage of the store, so that time does not count.
-            silence.since += asked.elapsed().saturating_sub(LOOK_EVERY);
+            silence.check_still_silent(repository).await?;
+            // A running cluster cannot write during an outage of the store, so a slow read does not count as silence.
+            silence.since += asked.elapsed().saturating_sub(POLL_INTERVAL);
         }
         Ok(silence)
     }
 
-    /// Fails if the silence has ended.
-    pub async fn check(&self, repository: &Repository) -> Result<()> {
-        let now = Silence::begin(repository).await?;
-        if now.continues(self) {
+    /// Fails if the heartbeat has changed.
+    pub async fn check_still_silent(&self, repository: &Repository) -> Result<()> {
+        let now = HeartbeatWatch::start(repository).await?;
+        if now.has_same_heartbeat(self) {
             return Ok(());
         }
         let node = now.node();
@@ -112,7 +122,7 @@ impl Silence {
         )))
     }
 
-    pub fn continues(&self, earlier: &Silence) -> bool {
+    pub fn has_same_heartbeat(&self, earlier: &HeartbeatWatch) -> bool {
         self.last == earlier.last
     }
 
@@ -121,30 +131,34 @@ impl Silence {
         self.heartbeat().map(|heartbeat| heartbeat.node).unwrap_or_default()
     }
 
-    /// Whether a leader at none of these addresses may still write its next heartbeat.
-    pub fn awaits_stranger(&self, known: &[u32]) -> bool {
-        let is_strange = self.heartbeat().and_then(|it| it.address).is_some_and(|address| !known.contains(&address));
-        is_strange && !self.proves_loss() && self.since.elapsed() < self.needed(Duration::ZERO) / MISSED * 3 / 2
+    /// Whether the heartbeat comes from none of the `known` addresses, and its writer may still be alive. That holds
+    /// for one and a half heartbeat intervals.
+    pub fn may_have_foreign_writer(&self, known: &[u32]) -> bool {
+        let is_foreign = self.heartbeat().and_then(|it| it.address).is_some_and(|address| !known.contains(&address));
+        is_foreign
+            && !self.is_cluster_gone()
+            && self.since.elapsed() < self.required_silence(Duration::ZERO) / MISSED_HEARTBEATS * 3 / 2
     }
 
     pub fn uuid(&self) -> Option<u128> {
         self.heartbeat()?.uuid
     }
 
-    /// Unlike an empty node at its start, this trusts the date of an old heartbeat.
-    pub fn proves_loss(&self) -> bool {
+    /// Whether the silence is long enough, or the heartbeat's date is long ago. An automatic restore does not use this,
+    /// because it must not depend on a clock.
+    pub fn is_cluster_gone(&self) -> bool {
         let is_old = |heartbeat: Heartbeat| unix_seconds().saturating_sub(heartbeat.time) > LONG_AGO_SECONDS;
-        self.heartbeat().is_some_and(is_old) || self.has_lasted(Duration::ZERO)
+        self.heartbeat().is_some_and(is_old) || self.is_silent_for(Duration::ZERO)
     }
 
-    pub fn has_lasted(&self, time: Duration) -> bool {
-        self.since.elapsed() >= self.needed(time)
+    pub fn is_silent_for(&self, time: Duration) -> bool {
+        self.since.elapsed() >= self.required_silence(time)
     }
 
-    /// This time, or more if the last writer has made long pauses.
-    pub fn needed(&self, time: Duration) -> Duration {
+    /// The silence to wait for: `time`, but at least [`MISSED_HEARTBEATS`] intervals of the last writer.
+    pub fn required_silence(&self, time: Duration) -> Duration {
         let pause = self.heartbeat().map_or(PAUSE_MAX, |it| PAUSE_MAX.min(Duration::from_millis(it.pause_ms)));
-        if self.last.is_some() { time.max(MISSED * pause) } else { time }
+        if self.last.is_some() { time.max(MISSED_HEARTBEATS * pause) } else { time }
     }
 
     fn heartbeat(&self) -> Option<Heartbeat> {

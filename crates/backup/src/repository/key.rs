@@ -1,4 +1,5 @@
-//! The keys of backups. They are written and named like the key of a cluster, so `slimcluster key` makes both.
+//! Parses backup keys. They have the same text form and the same short names as cluster keys, so `slimcluster key`
+//! generates both.
 
 use std::fmt;
 
@@ -13,7 +14,7 @@ pub(crate) struct Key {
     pub(super) secret: [u8; 32],
 }
 
-/// It is no secret.
+/// A short fingerprint that identifies a key in objects and messages. It is not secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyName(pub [u8; 4]);
 
@@ -39,7 +40,7 @@ impl Key {
         let problem = match (text.chars().count(), digits.len()) {
             (64, 64) => return Ok(Key::new(&std::array::from_fn(|at| digits[2 * at] << 4 | digits[2 * at + 1]))),
             _ if text.eq_ignore_ascii_case("none") => "backups are always encrypted, so remove `none`".to_owned(),
-            (64, valid) => format!("a key has only hexadecimal digits, but character {} is none", valid + 1),
+            (64, valid) => format!("a key has only hexadecimal digits, but character {} is not one", valid + 1),
             (length, _) => format!("a key has 64 hexadecimal digits, not {length} characters"),
         };
         Err(format!("{problem}; `slimcluster key` prints a key"))

@@ -1,4 +1,7 @@
-//! The name of a backup, and its description.
+//! The manifest, which describes one backup and lists its chunks, and the names of backups.
+//!
+//! A manifest is stored as JSON, and older releases read it. So fields may be added, but their stored names must not
+//! change. "Version" means the format version of the backup target.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,7 +17,7 @@ use crate::error::Result;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Series {
     Backups,
-    /// The backups from which the shipped log goes on.
+    /// Base backups: extra backups from which a restore replays the shipped log.
     Bases,
 }
 
@@ -45,36 +48,39 @@ pub(crate) struct Details {
     /// The date of the last entry.
     pub date: Date,
     pub is_scheduled: bool,
-    /// Stands for the settings, which this cluster has had since that time.
+    /// A checksum of the retention policy and the schedule.
     pub settings: u32,
+    /// The time since which this cluster has had these settings.
     pub settings_since: u64,
-    /// For a base: how far back the log had to reach.
+    /// For a base backup: the recovery window (`SLIMCLUSTER_BACKUP_LOG`) when it was made.
     pub reach_seconds: u64,
     /// Version 2 lacks these two.
-    #[serde(default)]
-    pub descent: Option<Descent>,
+    #[serde(default, rename = "descent")]
+    pub lineage: Option<Lineage>,
     #[serde(default)]
     pub leap: Option<Leap>,
 }
 
-/// The place of a backup or a base among the others. After a rollback of all disks, neither its index nor its date
-/// tells that.
+/// The position of a backup or base backup among all others. After all disks were rolled back to earlier images,
+/// neither its index nor its date tells that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Descent {
+#[serde(rename = "Descent")]
+pub(crate) struct Lineage {
     /// The hash of the log up to the last entry.
     pub chain: u64,
     /// It rises with each manifest of either series.
     pub sequence: u64,
-    /// It changes if the cluster has forgotten the previous one of the series, because its disks were rolled back.
+    /// Changes when the cluster does not know the previous backup of the series, because its disks were rolled back.
     pub branch: u64,
 }
 
+/// The cluster and the node that made a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub cluster_id: String,
     pub uuid: u128,
     pub voters: usize,
-    /// The ports of the voters, for nodes and for HTTP.
+    /// The voters' addresses, for nodes and for HTTP. A restore checks that none of them answers.
     #[serde(default)]
     pub addresses: Vec<String>,
     pub node: String,
@@ -138,7 +144,10 @@ impl Name {
         let (number, rest) = text.split_once('-')?;
         let (date, unique) = rest.split_once("Z-")?;
         let is_ours = date.len() == 15 && unique.len() == 8 && unique.bytes().all(|byte| byte.is_ascii_hexdigit());
-        Some(Name { series, number: number.parse().ok().filter(|_| is_ours)?, text: text.to_owned() })
+        if !is_ours {
+            return None;
+        }
+        Some(Name { series, number: number.parse().ok()?, text: text.to_owned() })
     }
 
     /// The backup that has written this chunk.
@@ -179,8 +188,8 @@ impl Manifest {
         self.details.map_or(Date::of_seconds(self.time), |details| details.date)
     }
 
-    pub fn descent(&self) -> Option<Descent> {
-        self.details?.descent
+    pub fn lineage(&self) -> Option<Lineage> {
+        self.details?.lineage
     }
 
     pub fn contents(&self) -> Contents {

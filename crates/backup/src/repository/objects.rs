@@ -1,4 +1,5 @@
-//! Reads and writes the encrypted objects of a target.
+//! The handle of a backup target, with the basic operations: find a backup, and read, write and delete encrypted
+//! objects. The other files of this module add their methods to [`Repository`].
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -8,24 +9,24 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use super::cipher::{decrypt, digest, encrypt};
 use super::key::Key;
 use super::manifest::{Chunk, Manifest, Name, Series};
-use super::meter::Meter;
+use super::progress_log::ProgressLog;
 use crate::error::{BackupError, Result};
-use crate::place::{Between, Place};
+use crate::store::{NameRange, TargetStore};
 
-/// This many chunks are on their way, which hides the latency of S3.
+/// The number of concurrent transfers, which hides the latency of S3.
 pub(super) const TRANSFERS: usize = 4;
 
 pub(crate) struct Repository {
-    pub(super) place: Arc<dyn Place>,
-    /// The target, for people.
+    pub(super) store: Arc<dyn TargetStore>,
+    /// The address of the target, for messages.
     pub address: String,
     keys: Vec<Key>,
-    /// The folder and the number of the newest substitute of the heartbeat that a list has shown.
-    pub(super) substitute: Mutex<(String, u64)>,
+    /// The folder and the number of the newest fallback heartbeat that a list has shown; see `heartbeat_objects.rs`.
+    pub(super) newest_fallback: Mutex<(String, u64)>,
 }
 
 /// A decrypted object.
-pub(super) struct Opened {
+pub(super) struct DecryptedObject {
     pub bytes: Vec<u8>,
     version: u32,
     has_current_key: bool,
@@ -33,13 +34,13 @@ pub(super) struct Opened {
 
 impl Repository {
     /// The first key encrypts.
-    pub fn new(place: Arc<dyn Place>, address: String, keys: Vec<Key>) -> Self {
-        Repository { place, address, keys, substitute: Mutex::default() }
+    pub fn new(store: Arc<dyn TargetStore>, address: String, keys: Vec<Key>) -> Self {
+        Repository { store, address, keys, newest_fallback: Mutex::default() }
     }
 
     /// The oldest one comes first.
     pub async fn names(&self, series: Series) -> Result<Vec<Name>> {
-        self.place.collect(series.manifests(), &Between::ALL, |object| Name::of_manifest(series, &object.path)).await
+        self.store.collect(series.manifests(), &NameRange::ALL, |object| Name::of_manifest(series, &object.path)).await
     }
 
     /// The backups, or the bases if somebody has deleted all backups.
@@ -48,7 +49,7 @@ impl Repository {
         if backups.is_empty() { self.names(Series::Bases).await } else { Ok(backups) }
     }
 
-    /// The backup with this name or number, or the newest one. A base needs its whole name.
+    /// The backup with this name or number, or the newest one. A base backup needs its full name.
     pub async fn find(&self, wanted: Option<&str>) -> Result<Manifest> {
         Ok(self.manifest(&self.find_name(wanted).await?).await?.0)
     }
@@ -64,7 +65,7 @@ impl Repository {
                 Some(name) => {
                     format!("{} has no backup {name:?}: `slimcluster backup --list` names them", self.address)
                 }
-                None => format!("{} has no backup: name the target that the nodes had", self.address),
+                None => format!("{} has no backup: name the backup target that the nodes used", self.address),
             })
         })
     }
@@ -81,11 +82,11 @@ impl Repository {
 
     /// Like [`Repository::download`], and logs its progress.
     pub async fn read(&self, manifest: &Manifest, mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
-        let (mut meter, units) = (Meter::new(), format!("chunks of {}", manifest.name));
+        let (mut progress, units) = (ProgressLog::new(), format!("chunks of {}", manifest.name));
         let mut chunks = pin!(self.download(manifest).enumerate());
         while let Some((done, chunk)) = chunks.next().await {
             take(&chunk?)?;
-            meter.show(done + 1, manifest.chunks.len(), &units);
+            progress.show(done + 1, manifest.chunks.len(), &units);
         }
         Ok(())
     }
@@ -94,7 +95,7 @@ impl Repository {
     pub(super) async fn manifest(&self, name: &Name) -> Result<(Manifest, bool)> {
         let path = name.manifest_path();
         let opened = self.get(&path).await?;
-        // Later code adds up the sizes.
+        // Reject absurd sizes, because their sum would overflow later.
         let has_real_sizes =
             |manifest: &Manifest| manifest.chunks.iter().all(|chunk| u32::try_from(chunk.bytes).is_ok());
         let manifest = serde_json::from_slice(&opened.bytes).ok().filter(has_real_sizes);
@@ -106,14 +107,15 @@ impl Repository {
     pub(super) async fn put(&self, path: &str, bytes: &[u8]) -> Result<u32> {
         let mut copy = Vec::with_capacity(bytes.len() + super::cipher::OVERHEAD_BYTES);
         copy.extend_from_slice(bytes);
-        self.put_unread(path, copy).await?;
+        self.put_unverified(path, copy).await?;
         self.version_if_equal(path, bytes).await?.ok_or_else(|| {
             BackupError::Place(format!("{}/{path} differs from what was written: check the store", self.address))
         })
     }
 
-    pub(super) async fn put_unread(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
-        self.place.put(path, encrypt(&self.keys[0], path, bytes)?).await
+    /// Encrypts and writes an object, without reading it back.
+    pub(super) async fn put_unverified(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
+        self.store.put(path, encrypt(&self.keys[0], path, bytes)?).await
     }
 
     /// Reads a chunk back. Returns `None` if it is missing or damaged.
@@ -124,7 +126,7 @@ impl Repository {
 
     pub(super) async fn delete(&self, paths: impl IntoIterator<Item = String>) -> Result<()> {
         stream::iter(paths)
-            .map(async |path| self.place.delete(&path).await)
+            .map(async |path| self.store.delete(&path).await)
             .buffer_unordered(TRANSFERS)
             .try_collect()
             .await
@@ -137,9 +139,9 @@ impl Repository {
         }
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Opened> {
-        let (sealed, version) = self.place.get(path).await?.ok_or_else(|| BackupError::damaged(path, "is missing"))?;
+    pub(super) async fn get(&self, path: &str) -> Result<DecryptedObject> {
+        let (sealed, version) = self.store.get(path).await?.ok_or_else(|| BackupError::damaged(path, "is missing"))?;
         let (bytes, key) = decrypt(&self.keys, path, sealed)?;
-        Ok(Opened { bytes, version, has_current_key: key == self.keys[0].name })
+        Ok(DecryptedObject { bytes, version, has_current_key: key == self.keys[0].name })
     }
 }

@@ -1,116 +1,147 @@
-//! A target has one living owner: the cluster of its newest backup. Any other cluster only reads.
+//! Decides which cluster may write to a backup target.
 //!
-//! A new cluster may take an empty target, and a restored one that of its predecessor. Either needs a silent heartbeat,
-//! and then writes its own.
+//! Two clusters in one target would expire each other's backups. They share no lock, so ownership works like a lease:
+//! the owner is the cluster that made the newest backup, and its leader renews the heartbeat. Any other cluster only
+//! reads.
+//!
+//! A new cluster may take an empty target, and a restored cluster the target of its predecessor:
+//!
+//! ```text
+//! Waiting ── the heartbeat stays silent ──► Free ── own heartbeat ──► Claimed ── first backup ──► Owner
+//!    └────── the heartbeat changes ──► Rival
+//! ```
+//!
+//! A cloned cluster, on copies of the disks, has the same uuid as the original. [`HeartbeatWriter`] detects it by
+//! heartbeats that the leader has not written itself.
 
 use std::time::Duration;
 
 use slimcluster::ClusterUuid;
 use tokio::time::Instant;
 
-use super::heartbeat::{Heartbeat, MISSED, Silence};
+use super::heartbeat::{Heartbeat, HeartbeatWatch, MISSED_HEARTBEATS};
 use super::manifest::{Name, Origin, Series};
 use super::objects::Repository;
-use super::upload::Made;
+use super::upload::CompletedBackup;
 use crate::error::{BackupError, Result};
 
-/// The last heartbeat of a former leader may arrive late, but no second one.
-const STRANGERS_MAX: u32 = 1;
+/// The number of unexpected heartbeats to tolerate. The last one of a former leader may arrive late, but no second one.
+const FOREIGN_HEARTBEATS_MAX: u32 = 1;
 
 /// The relation of a cluster to a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// It has recorded the newest backup.
+pub(crate) enum Ownership {
+    /// This cluster made the newest backup.
     Owner,
-    /// It has made the newest backup without a record, or a cluster on copies of its disks has.
+    /// The newest backup has this cluster's uuid, but is newer than the recorded one. Either a node failed before it
+    /// recorded the backup, or a cloned cluster made it.
     Unrecorded,
-    /// It has no backup there yet, but the heartbeat is its own.
+    /// This cluster has no backup there yet, but wrote the last heartbeat.
     Claimed,
-    /// Its leader may write a heartbeat.
+    /// No other cluster is alive there, so the leader may claim the target with a heartbeat.
     Free,
     /// The heartbeat of another cluster has not been silent for long enough.
     Waiting,
-    /// This node of another cluster has just written a heartbeat.
+    /// Another cluster is alive: its node with this name has just written a heartbeat.
     Rival(String),
 }
 
-/// The heartbeat of the owner, as one node has seen it.
+/// The result of [`OwnershipCheck::poll`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct TargetState {
+    pub ownership: Ownership,
+    /// The target lacks the recorded backup and all later ones, as after a lost mount.
+    pub is_lost: bool,
+}
+
+/// Determines the [`Ownership`] of a cluster. Between calls, it remembers the heartbeat of another cluster, to measure
+/// its silence.
 #[derive(Default)]
-pub(crate) struct Claim {
-    of_others: Option<Silence>,
+pub(crate) struct OwnershipCheck {
+    foreign_watch: Option<HeartbeatWatch>,
 }
 
-/// The heartbeats of one leader.
-pub(crate) struct Pulse {
+/// Writes the heartbeats of one leader, and detects a cloned cluster that writes them too.
+pub(crate) struct HeartbeatWriter {
     began: Instant,
-    heard: Option<Silence>,
-    last: Option<Silence>,
-    strangers: u32,
+    /// The heartbeat that [`HeartbeatWriter::check_for_clone`] has read last.
+    heard: Option<HeartbeatWatch>,
+    /// The heartbeat that [`HeartbeatWriter::beat`] has written last.
+    last: Option<HeartbeatWatch>,
+    foreign_heartbeats: u32,
 }
 
-impl Claim {
-    /// Also returns whether the target lacks the `recorded` backup and all later ones, as after a lost mount.
-    pub async fn look(
+impl OwnershipCheck {
+    /// Reads the target. `recorded` is the last backup that the cluster `uuid` has recorded.
+    pub async fn poll(
         &mut self,
         repository: &Repository,
         uuid: u128,
-        recorded: Option<&Made>,
-    ) -> Result<(Standing, bool)> {
-        // The silence begins anew after an error, because a living cluster may have met the same one.
-        let earlier = self.of_others.take();
+        recorded: Option<&CompletedBackup>,
+    ) -> Result<TargetState> {
+        // Take the watch, so that an error restarts the silence. The same outage may have blocked a running cluster.
+        let earlier = self.foreign_watch.take();
         let names = repository.any_names().await?;
         let newest = names.last().filter(|name| name.series == Series::Backups);
-        let last = recorded.and_then(|made| Name::parse(Series::Backups, &made.name));
+        let last = recorded.and_then(|backup| Name::parse(Series::Backups, &backup.name));
         let is_lost = newest < last.as_ref();
-        if newest.is_some() && newest == last.as_ref() && recorded.is_some_and(|made| made.is_of(uuid)) {
-            return Ok((Standing::Owner, false));
+        if newest.is_some() && newest == last.as_ref() && recorded.is_some_and(|backup| backup.is_of(uuid)) {
+            return Ok(TargetState { ownership: Ownership::Owner, is_lost: false });
         }
         if repository.has_made_newest(uuid, &names).await? {
-            return Ok((if newest > last.as_ref() { Standing::Unrecorded } else { Standing::Owner }, is_lost));
+            let ownership = if newest > last.as_ref() { Ownership::Unrecorded } else { Ownership::Owner };
+            return Ok(TargetState { ownership, is_lost });
         }
-        let now = Silence::begin(repository).await?;
+        let now = HeartbeatWatch::start(repository).await?;
         if now.uuid() == Some(uuid) {
-            return Ok((Standing::Claimed, is_lost));
+            return Ok(TargetState { ownership: Ownership::Claimed, is_lost });
         }
-        let (standing, silence) = match earlier {
-            Some(earlier) if !now.continues(&earlier) => (Standing::Rival(now.node()), now),
+        let (ownership, silence) = match earlier {
+            Some(earlier) if !now.has_same_heartbeat(&earlier) => (Ownership::Rival(now.node()), now),
             earlier => {
                 let silence = earlier.unwrap_or(now);
-                (if silence.proves_loss() { Standing::Free } else { Standing::Waiting }, silence)
+                (if silence.is_cluster_gone() { Ownership::Free } else { Ownership::Waiting }, silence)
             }
         };
-        self.of_others = Some(silence);
-        Ok((standing, is_lost))
+        self.foreign_watch = Some(silence);
+        Ok(TargetState { ownership, is_lost })
     }
 }
 
-impl Pulse {
-    pub fn new() -> Pulse {
-        Pulse { began: Instant::now(), heard: None, last: None, strangers: 0 }
+impl HeartbeatWriter {
+    pub fn new() -> HeartbeatWriter {
+        HeartbeatWriter { began: Instant::now(), heard: None, last: None, foreign_heartbeats: 0 }
     }
 
-    /// A cluster on copied disks has the same uuid. So a node writes nothing while the last heartbeat is from none of
-    /// the `members`, and may get a successor. Returns `None` if it may go on.
-    pub async fn listen(&mut self, repository: &Repository, members: &[u32]) -> Result<Option<Standing>> {
+    /// Checks for a cloned cluster before this node writes anything. Returns `None` if the node may go on.
+    ///
+    /// A clone has the same uuid, but usually other addresses. So if the last heartbeat comes from none of the address
+    /// hashes in `members`, the node waits to see whether further heartbeats follow.
+    pub async fn check_for_clone(&mut self, repository: &Repository, members: &[u32]) -> Result<Option<Ownership>> {
         let earlier = self.heard.take();
-        let now = Silence::begin(repository).await?;
-        self.strangers += u32::from(earlier.as_ref().is_some_and(|it| !now.continues(it)));
-        let heard = self.heard.insert(earlier.filter(|it| now.continues(it)).unwrap_or(now));
-        if !heard.awaits_stranger(members) {
-            *self = Pulse::new();
+        let now = HeartbeatWatch::start(repository).await?;
+        self.foreign_heartbeats += u32::from(earlier.as_ref().is_some_and(|it| !now.has_same_heartbeat(it)));
+        let heard = self.heard.insert(earlier.filter(|it| now.has_same_heartbeat(it)).unwrap_or(now));
+        if !heard.may_have_foreign_writer(members) {
+            *self = HeartbeatWriter::new();
             return Ok(None);
         }
-        Ok(Some(if self.strangers > STRANGERS_MAX { Standing::Rival(heard.node()) } else { Standing::Waiting }))
+        Ok(Some(if self.foreign_heartbeats > FOREIGN_HEARTBEATS_MAX {
+            Ownership::Rival(heard.node())
+        } else {
+            Ownership::Waiting
+        }))
     }
 
-    /// Why older releases cannot see the last heartbeat.
+    /// The store's refusal to overwrite the last heartbeat. Older releases cannot see that heartbeat.
     pub fn refusal(&self) -> Option<&BackupError> {
         self.last.as_ref()?.refusal.as_ref()
     }
 
-    /// Writes a heartbeat, or returns the node of another cluster that does.
+    /// Writes a heartbeat. Returns the name of a node instead, if a cloned cluster writes heartbeats too.
     ///
-    /// A copy may even have the same addresses. So a new leader first looks whether its heartbeats stay.
+    /// A clone may even have the same addresses. So during its first intervals, a new leader checks that nobody has
+    /// replaced its previous heartbeat.
     pub async fn beat(
         &mut self,
         repository: &Repository,
@@ -119,10 +150,13 @@ impl Pulse {
         address: Option<u32>,
         pause: Duration,
     ) -> Result<Option<String>> {
-        if let Some(last) = self.last.take().filter(|_| self.began.elapsed() < MISSED * pause) {
-            let now = Silence::begin(repository).await?;
-            self.strangers += u32::from(!now.continues(&last) && now.uuid() == Some(uuid));
-            if self.strangers > STRANGERS_MAX {
+        let is_new_leader = self.began.elapsed() < MISSED_HEARTBEATS * pause;
+        if let Some(last) = self.last.take()
+            && is_new_leader
+        {
+            let now = HeartbeatWatch::start(repository).await?;
+            self.foreign_heartbeats += u32::from(!now.has_same_heartbeat(&last) && now.uuid() == Some(uuid));
+            if self.foreign_heartbeats > FOREIGN_HEARTBEATS_MAX {
                 return Ok(Some(now.node()));
             }
         }
@@ -134,13 +168,18 @@ impl Pulse {
 impl Repository {
     /// Fails unless this cluster may write. The newest backup must open with its keys.
     pub async fn check_owner(&self, uuid: u128) -> Result<()> {
-        match Claim::default().look(self, uuid, None).await?.0 {
-            Standing::Owner | Standing::Unrecorded | Standing::Claimed => Ok(()),
-            _ => Err(BackupError::Refused(format!("{} lacks the heartbeat of this cluster", self.address))),
+        match OwnershipCheck::default().poll(self, uuid, None).await?.ownership {
+            Ownership::Owner | Ownership::Unrecorded | Ownership::Claimed => Ok(()),
+            _ => Err(BackupError::Refused(format!(
+                "this cluster does not own the backup target {}, which lacks its heartbeat: check that no other \
+                 cluster uses that target",
+                self.address
+            ))),
         }
     }
 
-    /// Returns false if a predecessor has made it, or there is none. Refuses the target of any other cluster.
+    /// Whether the cluster `own` made the newest undamaged backup. Returns false if a predecessor made it, or there is
+    /// none. Fails if any other cluster made it.
     async fn has_made_newest(&self, own: u128, names: &[Name]) -> Result<bool> {
         for name in names.iter().rev() {
             let Origin { uuid, cluster_id, .. } = match self.manifest(name).await {

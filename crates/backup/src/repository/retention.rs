@@ -1,4 +1,12 @@
-//! Decides which backups and bases may go. It sees only their facts, and no clock.
+//! The retention policy: decides which backups and base backups expire. It is a pure function of their manifests, and
+//! reads no clock.
+//!
+//! Scheduled backups follow the grandfather-father-son scheme: the newest few stay, and so does the first one of each
+//! recent hour, day and week. A base backup stays while the recovery window needs it.
+//!
+//! A deletion cannot be undone, so several rules limit the harm of a wrong setting or clock: a week of grace after each
+//! change, a limit on the deletions per backup, and the corrected dates of `ages.rs`.
+//! `docs/reference/backup-and-recovery.md` lists all rules.
 
 use slimcluster::ClusterUuid;
 
@@ -12,7 +20,7 @@ const WEEK: u64 = 7 * DAY;
 pub(super) const GRACE: u64 = WEEK;
 /// A script that asks for a backup every minute must not fill the target.
 const UNSCHEDULED_MAX: usize = 200;
-/// One backup deletes two others, or this part of the outdated ones.
+/// One backup deletes at most a tenth of the expired ones, or two if that is more.
 const DELETED_DIVISOR: usize = 10;
 
 /// The rule for scheduled backups.
@@ -25,25 +33,23 @@ pub(crate) struct Keep {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Retention {
-    /// `settings` changes with the rule and with the schedule.
-    Backups {
-        keep: Keep,
-        settings: u32,
-    },
-    Bases {
-        reach_seconds: u64,
-    },
+    /// `settings` is a checksum of the rule and the schedule, to detect a change of either.
+    Backups { keep: Keep, settings: u32 },
+    /// `reach_seconds` is the recovery window.
+    Bases { reach_seconds: u64 },
 }
 
+/// The values from one manifest that retention needs. Times are in Unix seconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
+pub(super) struct BackupFacts {
     pub uuid: u128,
     pub time: u64,
-    /// The same, or the next right date if this one is wrong.
-    pub made_by: u64,
+    /// Equal to `time`, or the date of the next backup with a valid date if `time` is wrong.
+    pub corrected_time: u64,
     pub index: u64,
     pub details: Option<Details>,
-    pub is_whole: bool,
+    /// Whether all its chunks exist.
+    pub is_complete: bool,
 }
 
 impl Keep {
@@ -65,52 +71,63 @@ impl Retention {
         }
     }
 
-    /// Adds this rule to the details of a new backup of the cluster `uuid`.
-    pub(super) fn note(self, details: Details, uuid: u128, earlier: &[Facts]) -> Details {
+    /// Completes the details of a new backup of the cluster `uuid` with the values that later retention needs.
+    pub(super) fn note(self, details: Details, uuid: u128, earlier: &[BackupFacts]) -> Details {
         let now = details.date.seconds();
         let details = Details { leap: Leap::before(now, earlier), ..details };
         match self {
             Retention::Backups { settings, .. } => {
-                let same = earlier.last().filter(|it| it.has(uuid, settings));
+                let same = earlier.last().filter(|it| it.is_made_with(uuid, settings));
                 let since = same.map_or(now, |it| it.settings_since().min(now));
-                // A date in the past must not end the week of grace.
-                let changed =
-                    earlier.iter().rfind(|it| !it.has(uuid, settings) && it.time <= now).map_or(0, |it| it.time);
+                // A clock in the past must not shorten the week of grace, so that begins no earlier than the last
+                // backup with other settings.
+                let changed = earlier
+                    .iter()
+                    .rfind(|it| !it.is_made_with(uuid, settings) && it.time <= now)
+                    .map_or(0, |it| it.time);
                 Details { settings, settings_since: since.max(changed), ..details }
             }
             Retention::Bases { reach_seconds } => Details { reach_seconds, ..details },
         }
     }
 
-    /// The places in `all` of those that go now. The last one is new and whole.
-    pub(super) fn outdated(self, all: &[Facts]) -> Vec<usize> {
+    /// The positions in `all` of the backups to delete now. `all` has the oldest first, and ends with the new, complete
+    /// backup.
+    pub(super) fn outdated(self, all: &[BackupFacts]) -> Vec<usize> {
         let all = &ages::corrected(all)[..];
         let (Some(new), Some(now)) = (all.last(), ages::now(all)) else { return Vec::new() };
+        // Backups of an unrelated cluster are never deleted.
         let ours = (0..all.len()).filter(|at| new.descends_from(all[*at].uuid));
         match self {
             Retention::Bases { reach_seconds } => {
-                few(ours.filter(|at| !is_needed_for_log(&all[*at..], reach_seconds, now)).collect())
+                limit_deletions(ours.filter(|at| !is_needed_for_log(&all[*at..], reach_seconds, now)).collect())
             }
             Retention::Backups { keep, settings } => {
-                let is_settled = now.saturating_sub(new.settings_since()) >= GRACE;
-                // Nodes with different settings never settle, so each also judges the backups of its own rule.
-                let is_judged =
-                    |at: &usize| is_settled || all[*at].has(new.uuid, settings) && !is_in_grace(&all[*at..], now);
-                let judged: Vec<usize> = ours.filter(is_judged).collect();
-                let (scheduled, others): (Vec<_>, Vec<_>) = judged.iter().partition(|at| all[**at].is_scheduled());
-                let newer = |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_whole).count();
+                let is_grace_over = now.saturating_sub(new.settings_since()) >= GRACE;
+                // A week after the last change, the policy applies to all backups. If the nodes have different
+                // settings, that week never ends. So the policy also applies to the backups that were made under it.
+                let is_candidate = |at: &usize| {
+                    is_grace_over || all[*at].is_made_with(new.uuid, settings) && !is_in_grace(&all[*at..], now)
+                };
+                let candidates: Vec<usize> = ours.filter(is_candidate).collect();
+                let (scheduled, unscheduled): (Vec<_>, Vec<_>) =
+                    candidates.iter().partition(|at| all[**at].is_scheduled());
+                let newer = |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_complete).count();
 
-                let mut outdated = beyond_ages(all, &others, keep.ages.or(Keep::DEFAULT.ages), now);
-                let is_recent =
-                    |at: usize| now.saturating_sub(all[at].made_by) < GRACE && newer(&others, at) < UNSCHEDULED_MAX;
-                outdated.retain(|at| newer(&judged, *at) >= keep.newest && !is_recent(*at));
+                // Unscheduled backups expire separately, so that they never push out a scheduled one.
+                let mut outdated = expired_by_age(all, &unscheduled, keep.ages.or(Keep::DEFAULT.ages), now);
+                let is_recent = |at: usize| {
+                    now.saturating_sub(all[at].corrected_time) < GRACE && newer(&unscheduled, at) < UNSCHEDULED_MAX
+                };
+                outdated.retain(|at| newer(&candidates, *at) >= keep.newest && !is_recent(*at));
                 if new.is_scheduled() {
-                    // The newest go first, so that the history gets thinner before it gets shorter.
-                    let old = beyond_ages(all, &scheduled, keep.ages, now).into_iter().rev();
+                    // Delete the newest expired ones first, so that the history gets thinner before it gets shorter.
+                    let old = expired_by_age(all, &scheduled, keep.ages, now).into_iter().rev();
                     let mut old: Vec<usize> = old.filter(|at| newer(&scheduled, *at) >= keep.newest).collect();
-                    // One with a wrong date must not outlive its successor, or it would take the age of the next.
-                    old.sort_by_key(|at| all[*at].time == all[*at].made_by);
-                    outdated.extend(few(old));
+                    // Wrong dates go before all others. Such a backup takes the age of its successor, and would become
+                    // younger again if the successor were deleted first.
+                    old.sort_by_key(|at| all[*at].time == all[*at].corrected_time);
+                    outdated.extend(limit_deletions(old));
                 }
                 outdated
             }
@@ -118,18 +135,18 @@ impl Retention {
     }
 }
 
-impl Facts {
-    /// Whether this backup is of that cluster, or of one that has taken its place.
+impl BackupFacts {
+    /// Whether this backup is of the cluster `uuid`, or of a cluster that was restored or recovered from it.
     pub fn descends_from(&self, uuid: u128) -> bool {
         self.uuid == uuid || ClusterUuid(self.uuid).succeeds(ClusterUuid(uuid))
     }
 
     pub fn branch(&self) -> Option<u64> {
-        Some(self.details?.descent?.branch)
+        Some(self.details?.lineage?.branch)
     }
 
-    /// Whether the disks of the cluster went back to a time before an `earlier` backup.
-    fn has_forgotten(&self, earlier: &Facts) -> bool {
+    /// Whether the cluster's disks were rolled back to a time before the `earlier` backup.
+    fn follows_rollback_of(&self, earlier: &BackupFacts) -> bool {
         self.branch().zip(earlier.branch()).map_or(self.index < earlier.index, |(own, other)| own != other)
     }
 
@@ -138,7 +155,8 @@ impl Facts {
         self.details.is_none_or(|details| details.is_scheduled)
     }
 
-    fn has(&self, uuid: u128, settings: u32) -> bool {
+    /// Whether the cluster `uuid` made this backup with these settings.
+    fn is_made_with(&self, uuid: u128, settings: u32) -> bool {
         self.uuid == uuid && self.details.is_none_or(|details| details.settings == settings)
     }
 
@@ -147,43 +165,45 @@ impl Facts {
     }
 }
 
-/// Those of `among` that no age keeps. The first one of each period stays, so a new backup never replaces an old one.
+/// The positions of `among` that the hourly, daily and weekly rules do not keep. The first backup of each period stays,
+/// so a new backup never replaces an old one.
 ///
-/// The last one before a restore, a recovery or a rollback stays forever, because it may have writes that no later one
-/// has.
-fn beyond_ages(all: &[Facts], among: &[usize], ages: Option<[u32; 3]>, now: u64) -> Vec<usize> {
+/// The last backup before a restore, a recovery or a rollback stays forever, because it may have writes that no later
+/// one has.
+fn expired_by_age(all: &[BackupFacts], among: &[usize], ages: Option<[u32; 3]>, now: u64) -> Vec<usize> {
     let stays = |at: usize| {
-        let Facts { time, made_by, uuid, is_whole, .. } = all[at];
-        let earlier = || among.iter().take_while(|it| **it < at).map(|it| &all[*it]).filter(|it| it.is_whole);
+        let BackupFacts { time, corrected_time, uuid, is_complete, .. } = all[at];
+        let earlier = || among.iter().take_while(|it| **it < at).map(|it| &all[*it]).filter(|it| it.is_complete);
         let is_kept_by = |(count, period): (u32, u64)| {
-            let is_young = count > 0 && made_by / period + u64::from(count) >= now / period;
+            let is_young = count > 0 && corrected_time / period + u64::from(count) >= now / period;
             is_young && !earlier().any(|it| it.time / period == time / period)
         };
-        let next = all[at + 1..].iter().find(|later| later.is_whole && later.uuid == uuid);
-        let is_last = is_whole && next.is_none_or(|next| next.has_forgotten(&all[at]));
+        let next = all[at + 1..].iter().find(|later| later.is_complete && later.uuid == uuid);
+        let is_last = is_complete && next.is_none_or(|next| next.follows_rollback_of(&all[at]));
         is_last || ages.into_iter().flatten().zip([HOUR, DAY, WEEK]).any(is_kept_by)
     };
     among.iter().copied().filter(|at| !stays(*at)).collect()
 }
 
-/// Whether the cluster or the settings of the first backup were replaced lately.
-fn is_in_grace(backups: &[Facts], now: u64) -> bool {
+/// Whether the cluster or the settings of `backups[0]` were replaced less than a week ago.
+fn is_in_grace(backups: &[BackupFacts], now: u64) -> bool {
     let Some((own, later)) = backups.split_first() else { return false };
     let settings = backups.iter().find_map(|it| it.details).map_or(0, |details| details.settings);
     later
         .iter()
-        .find(|it| !it.has(own.uuid, settings))
+        .find(|it| !it.is_made_with(own.uuid, settings))
         .is_some_and(|change| now.saturating_sub(change.settings_since()) < GRACE)
 }
 
-/// The first base serves the moments up to the next whole one. It keeps the reach that it was made for.
-fn is_needed_for_log(bases: &[Facts], reach_seconds: u64, now: u64) -> bool {
+/// Whether the recovery window still needs `bases[0]`, which serves the times up to the next complete base backup. It
+/// keeps the window that it was made with, if that is longer.
+fn is_needed_for_log(bases: &[BackupFacts], reach_seconds: u64, now: u64) -> bool {
     let Some((own, later)) = bases.split_first() else { return false };
     let reach = reach_seconds.max(own.details.map_or(0, |details| details.reach_seconds));
-    later.iter().find(|it| it.is_whole).is_none_or(|next| now.saturating_sub(next.made_by) < reach)
+    later.iter().find(|it| it.is_complete).is_none_or(|next| now.saturating_sub(next.corrected_time) < reach)
 }
 
-fn few(mut outdated: Vec<usize>) -> Vec<usize> {
+fn limit_deletions(mut outdated: Vec<usize>) -> Vec<usize> {
     outdated.truncate((outdated.len() / DELETED_DIVISOR).max(2));
     outdated
 }

@@ -1,14 +1,15 @@
-//! The moments that a target can bring back.
+//! Lists the time ranges (*spans*) that a point-in-time restore can reach, for `slimcluster backup --list`, `--verify`
+//! and error messages.
 
 use std::time::SystemTime;
 
 use slimcluster::ClusterUuid;
 
 use super::date::Date;
-use super::lines::{Line, Start, flaw};
 use super::manifest::Series;
 use super::objects::Repository;
-use super::route::latest;
+use super::recovery_lines::{RecoveryLine, StartPoint, flaw};
+use super::restore_plan::latest;
 use super::timeline::Timeline;
 use crate::error::{BackupError, Result};
 
@@ -28,6 +29,7 @@ pub struct StoredLog {
 /// A time of which [`Restore::at`](crate::Restore::at) reaches every moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "time range")]
 pub struct Span {
     /// The first moment.
     pub from: SystemTime,
@@ -42,14 +44,14 @@ pub struct Span {
 }
 
 impl Repository {
-    /// With `verifies`, this reads every base and every part.
+    /// Lists the spans and the damaged objects. With `verifies`, this also reads every base backup and every log part.
     pub async fn stored_log(&self, verifies: bool) -> Result<StoredLog> {
-        // The lists of the backups and the bases report why this fails.
+        // Ignore an unreadable newest manifest here, because the lists of the backups and base backups report it.
         let newest = self.newest_start().await;
         flaw(newest.clone())?;
         let (listed, mut flaws) = self.starts().await?;
         let mut starts = Vec::new();
-        for start in listed.into_iter().filter(|start| start.is_whole && start.has_exact_date) {
+        for start in listed.into_iter().filter(|start| start.is_complete && start.has_exact_date) {
             let verify = async { self.read(&self.manifest(&start.name).await?.0, |_| Ok(())).await };
             match if verifies && start.name.series == Series::Bases { flaw(verify.await)? } else { None } {
                 None => starts.push(start.clone()),
@@ -70,7 +72,7 @@ impl Repository {
         if let Ok(Err(doubt @ BackupError::Refused(_))) = newest.map(|newest| latest(&lines, &newest)) {
             flaws.push(doubt);
         }
-        let span = |(line, from, to): (&Line, Date, Date)| Span {
+        let span = |(line, from, to): (&RecoveryLine, Date, Date)| Span {
             from: from.into(),
             to: to.into(),
             history: ClusterUuid(line.first.uuid),
@@ -83,21 +85,22 @@ impl Repository {
         })
     }
 
-    /// A sentence for an error.
+    /// Describes the restorable times, as advice within an error message.
     pub async fn reachable(&self) -> Result<String> {
         let spans = self.stored_log(false).await?.spans;
         let text = |span: &Span| format!("from {} to {}", Date::from(span.from), Date::from(span.to));
         let newest: Vec<String> = spans[spans.len().saturating_sub(NAMED_MAX)..].iter().map(text).collect();
         let log = match spans.is_empty() {
-            true => "It has no log, which needs SLIMCLUSTER_BACKUP_LOG".to_owned(),
+            true => "It has no log to replay; log shipping needs SLIMCLUSTER_BACKUP_LOG".to_owned(),
             false => format!("--at reaches the moments {}", newest.join(", and ")),
         };
-        Ok(format!("{log}. --name takes a backup of `slimcluster backup --list`"))
+        Ok(format!("{log}. --name selects one of the backups that `slimcluster backup --list` shows"))
     }
 }
 
-/// Retention deletes the log before the oldest base, so a hole there is no loss.
-fn keeps_its_log(line: &Line, starts: &[Start]) -> bool {
+/// Whether the log after this line should still exist. Retention deletes the log before the oldest base backup, so a
+/// hole there is no loss.
+fn keeps_its_log(line: &RecoveryLine, starts: &[StartPoint]) -> bool {
     let mut bases = starts.iter().filter(|start| start.uuid == line.first.uuid && start.name.series == Series::Bases);
     !line.parts.is_empty()
         || bases.any(|base| line.has(base) || base.index <= line.first.index && base.is_older_than(&line.first))

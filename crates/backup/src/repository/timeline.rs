@@ -1,6 +1,7 @@
 //! Decides which state a date means. Both a restore and the list of spans ask [`Timeline::locate`].
 //!
-//! Dates come from the clocks of the leaders, so they can jump. Suppose that a clock is two hours ahead for a minute:
+//! Dates come from the clocks of the leaders, so they can jump. The jumps cut each recovery line (a backup and the log
+//! after it) into *stretches* with steady dates. Suppose that a clock is two hours ahead for a minute:
 //!
 //! ```text
 //! 09:00 ... 10:00 | 12:00 ... 12:01 | 10:01 ... 14:00
@@ -12,15 +13,15 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
-use super::date::{Date, Step};
-use super::lines::Line;
+use super::date::{Date, DateStep};
+use super::recovery_lines::RecoveryLine;
 
 /// A part of a line: entries with steady dates, or the pause between two such stretches.
 pub(super) struct Stretch<'a> {
-    pub line: &'a Line,
+    pub line: &'a RecoveryLine,
     pub from: Date,
     pub to: Date,
-    /// The places in [`Line::parts`] of those that may have entries after `from`.
+    /// The positions in [`RecoveryLine::parts`] of the parts that may have entries after `from`.
     pub parts: Range<usize>,
     is_pause: bool,
 }
@@ -29,53 +30,63 @@ pub(super) enum Location<'a> {
     Nowhere,
     In(&'a Stretch<'a>),
     /// Any of these may be meant, or none of them.
-    Doubtful(Vec<&'a Stretch<'a>>),
+    Ambiguous(Vec<&'a Stretch<'a>>),
 }
 
 pub(super) struct Timeline<'a> {
     stretches: Vec<Stretch<'a>>,
-    /// The cluster was not simply down in a pause that touches one of these ranges. One of them is the future.
-    witnesses: Vec<(Date, Date)>,
+    /// Date ranges that are known to have entries, plus the future. A pause that overlaps one of them was a jump of the
+    /// clock, and not a downtime of the cluster.
+    known_ranges: Vec<(Date, Date)>,
+    /// The date ranges that occur twice, because a clock was set back. After [`Timeline::new`], only the short ones
+    /// remain.
     setbacks: Vec<(Date, Date)>,
-    /// The dates within stretches that a clock has jumped over, as a small setback shows.
+    /// Short holes within a stretch that overlap such a setback. The clock probably jumped over these dates.
     skips: Vec<(Date, Date)>,
 }
 
 impl<'a> Timeline<'a> {
-    /// The other arguments are known from outside these lines.
-    pub fn new(lines: &'a [Line], witnesses: Vec<(Date, Date)>, setbacks: Vec<(Date, Date)>) -> Timeline<'a> {
-        let mut timeline = Timeline { stretches: Vec::new(), witnesses, setbacks, skips: Vec::new() };
+    /// The two lists of ranges add what is known from outside these lines, if the caller has listed only a part of the
+    /// log.
+    pub fn new(
+        lines: &'a [RecoveryLine],
+        known_ranges: Vec<(Date, Date)>,
+        setbacks: Vec<(Date, Date)>,
+    ) -> Timeline<'a> {
+        let mut timeline = Timeline { stretches: Vec::new(), known_ranges, setbacks, skips: Vec::new() };
         lines.iter().for_each(|line| timeline.add(line));
-        let Timeline { witnesses, setbacks, skips, .. } = &mut timeline;
-        witnesses.extend(setbacks.iter().chain(&[(SystemTime::now().into(), Date(u64::MAX))]));
-        setbacks.retain(|(from, to)| from.step_to(*to) == Step::Steady);
-        skips.retain(|skip| touches(setbacks, *skip));
+        let Timeline { known_ranges, setbacks, skips, .. } = &mut timeline;
+        known_ranges.extend(setbacks.iter().chain(&[(SystemTime::now().into(), Date(u64::MAX))]));
+        setbacks.retain(|(from, to)| from.step_to(*to) == DateStep::Steady);
+        skips.retain(|skip| overlaps_any(setbacks, *skip));
         timeline
     }
 
     pub fn locate(&self, at: Date) -> Location<'_> {
-        // A backup without a log stands for one microsecond. It must not cast doubt on a log that has the same one.
+        // Real entries win over a pause, and a line with a log wins over a backup without one. Such a backup covers a
+        // single microsecond, and must not make that date ambiguous.
         let rank = |stretch: &Stretch<'_>| (stretch.is_pause, stretch.line.parts.is_empty());
         let mut found: Vec<_> = self.stretches.iter().filter(|it| (it.from..=it.to).contains(&at)).collect();
         let best = found.iter().copied().map(rank).min();
         found.retain(|stretch| Some(rank(stretch)) == best);
-        let is_jump = |stretch: &Stretch<'_>| stretch.is_pause && touches(&self.witnesses, (stretch.from, stretch.to));
+        let is_jump =
+            |stretch: &Stretch<'_>| stretch.is_pause && overlaps_any(&self.known_ranges, (stretch.from, stretch.to));
         match found[..] {
             [] => Location::Nowhere,
-            [only] if !is_jump(only) && !touches(&self.skips, (at, at)) => Location::In(only),
-            _ => Location::Doubtful(found),
+            [only] if !is_jump(only) && !overlaps_any(&self.skips, (at, at)) => Location::In(only),
+            _ => Location::Ambiguous(found),
         }
     }
 
     /// The longest ranges in which [`Timeline::locate`] finds each date on one line, the earliest first.
-    pub fn spans(&self) -> Vec<(&Line, Date, Date)> {
+    pub fn spans(&self) -> Vec<(&RecoveryLine, Date, Date)> {
         // The answer can change only at these dates.
         let ends = self.stretches.iter().flat_map(|stretch| [stretch.from, stretch.to]);
         let ends = ends.chain(self.skips.iter().flat_map(|&(from, to)| [from, to]));
         let mut borders: Vec<Date> = ends.flat_map(|date| [date, Date(date.0.saturating_add(1))]).collect();
         borders.sort_unstable();
         borders.dedup();
-        let mut spans: Vec<(&Line, Date, Date)> = Vec::new();
+        let mut spans: Vec<(&RecoveryLine, Date, Date)> = Vec::new();
         for pair in borders.windows(2) {
             let (from, to) = (pair[0], Date(pair[1].0 - 1));
             let Location::In(stretch) = self.locate(from) else { continue };
@@ -88,20 +99,21 @@ impl<'a> Timeline<'a> {
         spans
     }
 
-    fn add(&mut self, line: &'a Line) {
+    /// Cuts a line into stretches.
+    fn add(&mut self, line: &'a RecoveryLine) {
         let begin = |date, at| Stretch { line, from: date, to: date, parts: at..at, is_pause: false };
         let mut steady = begin(line.first.date, 0);
         for (at, part) in line.parts.iter().enumerate() {
-            // The first date of a part that overlaps the one before it lies behind us.
+            // Skip the first date of a part that overlaps the previous one. It would look like a backward jump.
             let overlaps = part.first <= line.after(at).0;
-            if !overlaps && steady.to.skips_to(part.from) && steady.to.step_to(part.from) == Step::Steady {
+            if !overlaps && steady.to.skips_to(part.from) && steady.to.step_to(part.from) == DateStep::Steady {
                 self.skips.push((steady.to, part.from));
             }
             for date in [part.from, part.to].into_iter().skip(overlaps.into()) {
                 let step = steady.to.step_to(date);
                 match step {
-                    Step::Steady => steady.to = steady.to.max(date),
-                    Step::Pause => {
+                    DateStep::Steady => steady.to = steady.to.max(date),
+                    DateStep::Pause => {
                         self.stretches.push(Stretch {
                             line,
                             from: steady.to,
@@ -110,9 +122,9 @@ impl<'a> Timeline<'a> {
                             is_pause: true,
                         });
                     }
-                    Step::Setback => self.setbacks.push((date, steady.to)),
+                    DateStep::Setback => self.setbacks.push((date, steady.to)),
                 }
-                if step != Step::Steady {
+                if step != DateStep::Steady {
                     self.close(std::mem::replace(&mut steady, begin(date, at)));
                 }
                 steady.parts.end = at + 1;
@@ -122,11 +134,11 @@ impl<'a> Timeline<'a> {
     }
 
     fn close(&mut self, steady: Stretch<'a>) {
-        self.witnesses.push((steady.from, steady.to));
+        self.known_ranges.push((steady.from, steady.to));
         self.stretches.push(steady);
     }
 }
 
-fn touches(ranges: &[(Date, Date)], (from, to): (Date, Date)) -> bool {
+fn overlaps_any(ranges: &[(Date, Date)], (from, to): (Date, Date)) -> bool {
     ranges.iter().any(|range| range.0 < to && range.1 > from)
 }

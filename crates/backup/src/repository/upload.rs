@@ -1,4 +1,14 @@
-//! Makes one backup, and removes those that it replaces.
+//! Uploads one backup, and deletes the backups that it makes expire.
+//!
+//! The order of the steps in [`Repository::back_up`] keeps the invariants of `repository/mod.rs`:
+//!
+//! 1. List the target, and then confirm the lock. Only the manifests and chunks in this list may be deleted later.
+//! 2. Export the state. Upload the chunks that the *parent*, the last recorded backup, does not have.
+//! 3. Confirm the ownership and the lock again, and write the manifest. The backup now exists.
+//! 4. Record the backup in the cluster, with a write that the lock fences. It becomes the next parent.
+//! 5. Delete the expired manifests, and then the chunks that no manifest lists.
+//!
+//! A node may crash or lose the lock after any step. The next attempt collects the chunks that it leaves behind.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +22,14 @@ use tokio::time::{Instant, sleep};
 use super::catalog::{Catalog, Entry};
 use super::cipher::{VERSION_MAX, digest};
 use super::date::Date;
-use super::manifest::{Chunk, Contents, Descent, Details, Manifest, Name, Origin, Series};
+use super::manifest::{Chunk, Contents, Details, Lineage, Manifest, Name, Origin, Series};
 use super::objects::{Repository, TRANSFERS};
-use super::retention::{Facts, HOUR, Retention};
+use super::retention::{BackupFacts, HOUR, Retention};
 use crate::error::{BackupError, Result};
-use crate::place::Between;
+use crate::store::NameRange;
 
-/// A medium may lose bits unnoticed. So a shared chunk is read again each day, and for each request of an operator.
+/// A scheduled backup does not read a shared chunk again that was verified within this time. So a daily backup still
+/// finds bit rot, and an unscheduled backup verifies all chunks.
 const TRUSTED_SECONDS: u64 = 20 * 3_600;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const RETRIED_FOR_MAX: Duration = Duration::from_secs(180);
@@ -35,24 +46,25 @@ pub(crate) struct Exported {
 }
 
 /// The cluster, as seen by a node that has taken the lock.
-pub(crate) trait Source {
+pub(crate) trait BackupSource {
     /// Succeeds only if no other node has had the lock since.
     async fn confirm(&self) -> Result<()>;
 
     async fn export(&self) -> Result<Exported>;
 
     /// Like `confirm`, and makes this backup the parent of the next one.
-    async fn record(&self, made: &Made) -> Result<()>;
+    async fn record(&self, backup: &CompletedBackup) -> Result<()>;
 }
 
-/// A backup that was written and checked.
+/// A backup that was written and verified. The cluster records it as JSON in its key-value store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Made {
+#[serde(rename = "Made")]
+pub(crate) struct CompletedBackup {
     pub name: String,
     pub time: u64,
     pub bytes: u64,
     pub sent_bytes: u64,
-    /// The whole backups that stay, with this one.
+    /// The number of complete backups that remain, including this one.
     pub kept: u64,
     /// Release 0.1.3 records neither the last entry, nor the checksum of the cluster's uuid.
     #[serde(default)]
@@ -61,17 +73,17 @@ pub(crate) struct Made {
     pub history: Option<u32>,
 }
 
-/// The circumstances of one backup.
-pub(crate) struct Order<'a> {
+/// The parameters of one backup.
+pub(crate) struct BackupRequest<'a> {
     pub origin: Origin,
-    /// The last one that the cluster has recorded.
+    /// The name of the last backup that the cluster has recorded.
     pub parent: Option<&'a str>,
     pub retention: Retention,
     pub is_scheduled: bool,
 }
 
-impl Made {
-    /// A restored cluster has the record of its predecessor.
+impl CompletedBackup {
+    /// Whether the cluster `uuid` made this backup. A restored cluster starts with the record of its predecessor.
     pub fn is_of(&self, uuid: u128) -> bool {
         self.history == Some(history_of(uuid))
     }
@@ -82,17 +94,18 @@ fn history_of(uuid: u128) -> u32 {
 }
 
 impl Repository {
-    pub async fn back_up(&self, source: &impl Source, order: Order<'_>) -> Result<()> {
-        let Order { origin, parent, retention, is_scheduled } = order;
+    pub async fn back_up(&self, source: &impl BackupSource, order: BackupRequest<'_>) -> Result<()> {
+        let BackupRequest { origin, parent, retention, is_scheduled } = order;
         let (series, uuid) = (retention.series(), origin.uuid);
         let catalog = Catalog::read(self, series).await?;
         self.check_owner(uuid).await?;
         let parent = parent.and_then(|parent| Name::parse(series, parent));
-        let known = self.chunks_by_digest(parent.clone()).await?;
+        let parent_chunks = self.chunks_by_digest(parent.clone()).await?;
         let sequence = self.next_sequence().await?;
         source.confirm().await?;
-        // The chunks of failed attempts may fill the target. If they cannot go, the last step reports that.
-        let shared: Vec<Chunk> = known.values().cloned().collect();
+        // Collect garbage first, because the chunks of failed attempts may fill the target. If that fails, the last
+        // step reports it.
+        let shared: Vec<Chunk> = parent_chunks.values().cloned().collect();
         let _ = self.delete(catalog.garbage(&[], &shared)).await;
 
         let Exported { index, date, chain, sections } = source.export().await?;
@@ -102,38 +115,44 @@ impl Repository {
         // The first backup of a target begins the schedule. The first one after a restore is not part of it.
         let is_scheduled = all.last().is_none_or(|previous| is_scheduled && previous.uuid == uuid);
         let knows_previous = entries.last().map(|entry| &entry.name) <= parent.as_ref();
-        // A node may have lost the lock between its manifest and the record. The next attempt then follows soon.
+        // An unknown previous backup means that the disks were rolled back, which begins a new branch. The exception is
+        // a node that lost the lock between its manifest and the record. The next attempt then follows soon.
         let is_next_attempt = all.last().is_some_and(|it| it.index <= index && it.time.abs_diff(time) < HOUR);
         let branch = if knows_previous || is_next_attempt {
-            all.iter().rev().find_map(Facts::branch).unwrap_or(0)
+            all.iter().rev().find_map(BackupFacts::branch).unwrap_or(0)
         } else {
             sequence
         };
-        let descent = Some(Descent { chain, sequence, branch });
-        let details = Details { version: VERSION_MAX, date, is_scheduled, descent, ..Details::default() };
+        let lineage = Some(Lineage { chain, sequence, branch });
+        let details = Details { version: VERSION_MAX, date, is_scheduled, lineage, ..Details::default() };
         let details = Some(retention.note(details, uuid, &all));
-        all.push(Facts { uuid, time, made_by: time, index, details, is_whole: true });
+        all.push(BackupFacts { uuid, time, corrected_time: time, index, details, is_complete: true });
         let outdated: Vec<&Entry> = retention.outdated(&all).into_iter().map(|at| entries[at]).collect();
-        let store = async |(number, bytes): (usize, Result<Vec<u8>>)| {
+        let store_chunk = async |(number, bytes): (usize, Result<Vec<u8>>)| {
             let bytes = bytes?;
             let digest = digest(&bytes);
-            if let Some(chunk) = known.get(&digest) {
-                if is_scheduled
-                    && time.abs_diff(chunk.checked) < TRUSTED_SECONDS
-                    && catalog.vouches_for(chunk, &outdated)
-                {
+            if let Some(chunk) = parent_chunks.get(&digest) {
+                let is_recently_verified = time.abs_diff(chunk.checked) < TRUSTED_SECONDS;
+                if is_scheduled && is_recently_verified && catalog.may_skip_verification(chunk, &outdated) {
                     return Ok(chunk.clone());
                 }
                 if let Some(checked) = self.check(chunk, &bytes, time).await? {
                     return Ok(checked);
                 }
-                log!(WARN, "{}/{} of older backups is damaged, so it is sent again", self.address, chunk.path);
+                log!(
+                    WARN,
+                    "the chunk {}/{} of older backups is damaged, so it is sent again: run `slimcluster backup \
+                     --verify` to see which backups are affected",
+                    self.address,
+                    chunk.path
+                );
             }
             let path = name.chunk_path(number);
             let version = self.put_chunk(&path, &bytes, number).await?;
             Ok::<_, BackupError>(Chunk { path, bytes: bytes.len() as u64, digest, checked: time, version })
         };
-        let chunks = stream::iter(sections).flatten().enumerate().map(store).buffered(TRANSFERS).try_collect().await?;
+        let chunks =
+            stream::iter(sections).flatten().enumerate().map(store_chunk).buffered(TRANSFERS).try_collect().await?;
 
         let manifest = Manifest { name: name.to_string(), origin, time, index, chunks, details };
         self.check_presence(&name, &manifest).await?;
@@ -141,54 +160,62 @@ impl Repository {
         source.confirm().await?;
         self.put_manifest(&name, &manifest).await?;
         let Contents { name, bytes, sent_bytes, .. } = manifest.contents();
-        let kept = catalog.count_whole_without(&outdated) as u64 + 1;
-        source.record(&Made { name, time, bytes, sent_bytes, kept, index, history: Some(history_of(uuid)) }).await?;
+        let kept = catalog.count_complete_without(&outdated) as u64 + 1;
+        source
+            .record(&CompletedBackup { name, time, bytes, sent_bytes, kept, index, history: Some(history_of(uuid)) })
+            .await?;
         self.remove(&catalog, &all, &outdated, &manifest.chunks, retention).await
     }
 
-    /// Repeats the last step of the recorded backup.
-    pub async fn clean_up(&self, source: &impl Source, order: Order<'_>) -> Result<()> {
+    /// Repeats the deletion of expired backups, after it has failed for the recorded backup.
+    pub async fn clean_up(&self, source: &impl BackupSource, order: BackupRequest<'_>) -> Result<()> {
         let catalog = Catalog::read(self, order.retention.series()).await?;
         self.check_owner(order.origin.uuid).await?;
         source.confirm().await?;
         let (entries, all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
         let recorded = entries.iter().position(|entry| Some(entry.name.as_str()) == order.parent);
-        let Some(recorded) = recorded.filter(|at| all[*at].is_whole) else { return Ok(()) };
+        let Some(recorded) = recorded.filter(|at| all[*at].is_complete) else { return Ok(()) };
         let outdated: Vec<_> = order.retention.outdated(&all[..=recorded]).into_iter().map(|at| entries[at]).collect();
         self.remove(&catalog, &all, &outdated, &[], order.retention).await
     }
 
+    /// Deletes the `outdated` manifests, and only then the unused chunks. For base backups, it also trims the log.
     async fn remove(
         &self,
         catalog: &Catalog,
-        all: &[Facts],
+        all: &[BackupFacts],
         outdated: &[&Entry],
         new: &[Chunk],
         retention: Retention,
     ) -> Result<()> {
         let removed = async {
             for Entry { name, .. } in outdated {
-                self.place.delete(&name.manifest_path()).await?;
+                self.store.delete(&name.manifest_path()).await?;
                 log!(INFO, "the {} {name} in {} is outdated, and was deleted", name.series, self.address);
             }
             self.delete(catalog.garbage(outdated, new)).await?;
             let Retention::Bases { reach_seconds } = retention else { return Ok(()) };
-            let gone: Vec<Facts> = outdated.iter().filter_map(|entry| entry.facts).collect();
+            let gone: Vec<BackupFacts> = outdated.iter().filter_map(|entry| entry.facts).collect();
             self.trim_log(all, &gone, reach_seconds).await
         };
-        removed.await.map_err(|error| BackupError::Place(format!("the new one is good, but old ones stay: {error}")))
+        removed.await.map_err(|error| {
+            BackupError::Place(format!(
+                "the new backup is good, but expired old ones stay, because their deletion has failed: {error}"
+            ))
+        })
     }
 
+    /// The next value of [`Lineage::sequence`], which counts the manifests of both series.
     async fn next_sequence(&self) -> Result<u64> {
         let mut highest = 0;
         for series in [Series::Backups, Series::Bases] {
             for name in self.names(series).await?.iter().rev() {
-                let descent = match self.manifest(name).await {
+                let lineage = match self.manifest(name).await {
                     Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
-                    read => read.ok().and_then(|(manifest, _)| manifest.descent()),
+                    read => read.ok().and_then(|(manifest, _)| manifest.lineage()),
                 };
-                if let Some(descent) = descent {
-                    highest = descent.sequence.max(highest);
+                if let Some(lineage) = lineage {
+                    highest = lineage.sequence.max(highest);
                     break;
                 }
             }
@@ -196,16 +223,22 @@ impl Repository {
         Ok(highest.saturating_add(1))
     }
 
-    /// A long backup may have outlasted a change of the mount, or somebody's tidying.
+    /// Checks that all chunks still exist. During a long backup, the mount may have changed, or somebody may have
+    /// deleted files.
     async fn check_presence(&self, name: &Name, manifest: &Manifest) -> Result<()> {
-        let present = self.place.collect(name.series.chunks(), &Between::ALL, |object| Some(object.path)).await?;
+        let present = self.store.collect(name.series.chunks(), &NameRange::ALL, |object| Some(object.path)).await?;
         match manifest.chunks.iter().find(|chunk| present.binary_search(&chunk.path).is_err()) {
-            Some(Chunk { path, .. }) => Err(BackupError::Place(format!("{}/{path} has vanished", self.address))),
+            Some(Chunk { path, .. }) => Err(BackupError::Place(format!(
+                "{}/{path} has vanished during the backup: check the mount, and that nothing else deletes objects \
+                 there",
+                self.address
+            ))),
             None => Ok(()),
         }
     }
 
-    /// A short trouble must not cost the work of hours. But a target that fails from the beginning is reported at once.
+    /// Uploads a chunk. The time for retries grows with the chunk's `number`: a short outage must not cost hours of
+    /// work, but a target that fails from the beginning is reported at once.
     async fn put_chunk(&self, path: &str, bytes: &[u8], number: usize) -> Result<u32> {
         let deadline = Instant::now() + RETRIED_FOR_MAX.min(Duration::from_secs(number as u64));
         loop {
@@ -216,7 +249,8 @@ impl Repository {
         }
     }
 
-    /// A backup with a new key shares nothing, so that the old key can go with the old backups.
+    /// The chunks of the parent that the new backup may share. After a rotation of the backup key it shares none, so
+    /// that the old key is no longer required once the old backups have expired.
     async fn chunks_by_digest(&self, parent: Option<Name>) -> Result<BTreeMap<String, Chunk>> {
         let Some(parent) = parent else { return Ok(BTreeMap::new()) };
         match self.manifest(&parent).await {
@@ -224,19 +258,23 @@ impl Repository {
             Ok((_, false)) => Ok(BTreeMap::new()),
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
             Err(_) => {
-                log!(WARN, "{} lacks {parent}, so the whole state is sent", self.address);
+                log!(
+                    WARN,
+                    "{} has no readable copy of the previous backup {parent}, so this backup uploads the whole state",
+                    self.address
+                );
                 Ok(BTreeMap::new())
             }
         }
     }
 
-    /// A manifest that has failed its check must not stay as the newest one.
+    /// Deletes the manifest again if its verification fails, so that a damaged one does not stay as the newest.
     async fn put_manifest(&self, name: &Name, manifest: &Manifest) -> Result<()> {
         let path = name.manifest_path();
         let written = self.put(&path, &serde_json::to_vec(manifest).map_err(BackupError::local)?).await;
         if written.is_err() {
-            // The first error says more.
-            let _ = self.place.delete(&path).await;
+            // The error of the write matters more than that of the deletion.
+            let _ = self.store.delete(&path).await;
         }
         written.map(drop)
     }

@@ -1,28 +1,32 @@
-//! Decides from the members whether this node restores the cluster.
+//! Chooses which of several empty nodes performs an automatic restore.
+//!
+//! The nodes have no consensus yet. So each announces in a member tag which backup it sees, and all apply the same
+//! rule: if enough nodes see the same backup, the one with the smallest name restores.
 
-/// Each waiting node has this tag. Its value stands for the newest backup that the node can open.
+/// The member tag of each node that waits for a restore. Its value identifies the newest backup that the node can open.
 pub(super) const TAG: &str = "slimcluster.restore";
-/// The value of a node that would found no cluster.
+/// The tag value of a node that never bootstraps a cluster.
 pub(super) const ONLY_JOINS: &str = "joins";
-/// The value of a node that has opened no backup.
+/// The tag value of a node that has not opened a backup.
 pub(super) const UNKNOWN: &str = "unknown";
 
 /// A member that is alive or suspected, with the value of its tag.
-pub(super) struct Present<'a> {
+pub(super) struct PresentMember<'a> {
     pub name: &'a str,
     pub tag: Option<&'a str>,
 }
 
-/// Returns why the node `own`, which sees `backup`, must wait.
-pub(super) fn obstacle(own: &str, backup: &str, others: &[Present<'_>], needed: usize) -> Option<String> {
-    if let Some(Present { name, .. }) = others.iter().find(|member| member.tag.is_none()) {
+/// Returns why the node `own`, which sees `backup`, must wait, or `None` if it may restore. `needed` is the required
+/// number of empty nodes.
+pub(super) fn reason_to_wait(own: &str, backup: &str, others: &[PresentMember<'_>], needed: usize) -> Option<String> {
+    if let Some(PresentMember { name, .. }) = others.iter().find(|member| member.tag.is_none()) {
         return Some(format!(
-            "{name} does not wait for a restore. If it has data but no majority, use `slimcluster recover`, which loses \
-             less. Otherwise give it the same settings and the same target, or stop it"
+            "{name} does not wait for a restore. If it has data but no majority, use `slimcluster recover`, which \
+             loses less. Otherwise give it the same settings and the same backup target, or stop it"
         ));
     }
     let founders = || others.iter().filter(|member| member.tag != Some(ONLY_JOINS));
-    if let Some(Present { name, .. }) = founders().find(|member| member.tag != Some(backup)) {
+    if let Some(PresentMember { name, .. }) = founders().find(|member| member.tag != Some(backup)) {
         return Some(format!("{name} does not see the same newest backup: all nodes need the same target and key"));
     }
     let mut names: Vec<&str> = founders().map(|member| member.name).chain([own]).collect();
@@ -53,8 +57,9 @@ mod tests {
             ("n3=b n4=b n5=c", Some("n5 does not see")),
             ("n3=b n4=unknown", Some("n4 does not see")),
         ] {
-            let present: Vec<_> = others.split(' ').map(|it| Present { name: &it[..2], tag: it.get(3..) }).collect();
-            match (obstacle("n2", "b", &present, 3), expected) {
+            let present: Vec<_> =
+                others.split(' ').map(|it| PresentMember { name: &it[..2], tag: it.get(3..) }).collect();
+            match (reason_to_wait("n2", "b", &present, 3), expected) {
                 (Some(found), Some(expected)) => assert!(found.contains(expected), "{others}: {found}"),
                 (found, expected) => assert_eq!(found.as_deref(), expected, "{others}"),
             }

@@ -1,4 +1,8 @@
-//! Turns a backup and its log into a store while they arrive, so that the disk needs no room for a second copy.
+//! Streams a backup and its log from the backup target into a data directory, so that the disk needs no room for a
+//! second copy.
+//!
+//! An async task downloads, and a blocking thread writes. Two bounded channels connect them: first the chunks of the
+//! backup, and then the log entries.
 
 use std::io::{self, Cursor, Read};
 use std::path::PathBuf;
@@ -9,14 +13,14 @@ use slimcluster::storage::StagedRestore;
 use tokio::sync::mpsc;
 
 use crate::error::{BackupError, Result};
-use crate::repository::{Contents, Repository, Route};
+use crate::repository::{Contents, Repository, RestorePlan};
 use crate::thread::blocking;
 
-/// The entries of many small parts share one sync.
+/// Log entries go to the writer in batches of this size, so that many small parts share one fsync.
 const SYNCED_BYTES: u64 = 4 << 20;
 
-/// The store to build.
-pub(crate) struct Target {
+/// The data directory to build.
+pub(crate) struct RestoreDestination {
     pub directory: PathBuf,
     /// The name of the only voter.
     pub node: String,
@@ -25,20 +29,20 @@ pub(crate) struct Target {
     pub is_forced: bool,
 }
 
-/// Also returns the moment that was reached. The store counts after [`StagedRestore::commit`]. `progress` gets the
-/// bytes that have arrived, and all bytes.
+/// Downloads everything in the plan, and also returns the state that was reached. The restored data takes effect only
+/// after [`StagedRestore::commit`]. `progress` gets the downloaded and the total bytes.
 pub(crate) async fn stage(
     repository: &Repository,
-    route: &Route,
-    Target { directory, node, cluster_id, is_forced }: Target,
+    plan: &RestorePlan,
+    RestoreDestination { directory, node, cluster_id, is_forced }: RestoreDestination,
     progress: impl Fn(u64, u64),
 ) -> Result<(StagedRestore, Contents)> {
     let (chunk_sender, chunks) = mpsc::channel(1);
     let (run_sender, mut runs) = mpsc::channel(1);
-    let has_ended = || BackupError::local("the store takes no more data");
+    let has_ended = || BackupError::local("writing to the data directory has stopped before the download was complete");
     let received = async move {
-        let (mut done, total) = (0, route.bytes());
-        let mut chunks = pin!(repository.download(&route.manifest));
+        let (mut done, total) = (0, plan.bytes());
+        let mut chunks = pin!(repository.download(&plan.manifest));
         while let Some(chunk) = chunks.try_next().await? {
             done += chunk.len() as u64;
             chunk_sender.send(chunk).await.map_err(|_| has_ended())?;
@@ -56,34 +60,35 @@ pub(crate) async fn stage(
             progress(done, total);
             Ok(())
         };
-        let reached = repository.follow(route, take).await?;
+        let reached = repository.download_log(plan, take).await?;
         run_sender.send(batch).await.map(|()| reached).map_err(|_| has_ended())
     };
-    let name = route.manifest.name.clone();
+    let name = plan.manifest.name.clone();
     let written = blocking(move || {
-        let export = Chunks { chunks, current: Cursor::default() };
+        let export = ChunkReader { chunks, current: Cursor::default() };
         let log = std::iter::from_fn(|| runs.blocking_recv());
         let stage = if is_forced { StagedRestore::with_log } else { StagedRestore::unforced };
         stage(&directory, &node, cluster_id.as_deref(), export, log).map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => {
-                BackupError::Damaged(format!("{error}. --name {name} reaches the moment before"))
-            }
+            io::ErrorKind::InvalidData => BackupError::Damaged(format!(
+                "{error}. To restore the backup without the log after it, give --name {name}"
+            )),
             _ => BackupError::Local(format!("{name}: {error}")),
         })
     });
-    // Each side sees the failure of the other only as an early end.
+    // If one side fails, the other only sees its channel close. Report the original error, not that consequence.
     match tokio::join!(received, written) {
         (Err(BackupError::Local(_)), Err(error)) | (Err(error), _) | (_, Err(error)) => Err(error),
         (Ok(reached), Ok(staged)) => Ok((staged, reached)),
     }
 }
 
-struct Chunks {
+/// Presents the downloaded chunks as one blocking reader.
+struct ChunkReader {
     chunks: mpsc::Receiver<Vec<u8>>,
     current: Cursor<Vec<u8>>,
 }
 
-impl Read for Chunks {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.current.position() == self.current.get_ref().len() as u64 {
             self.current = Cursor::new(self.chunks.blocking_recv().unwrap_or_default());

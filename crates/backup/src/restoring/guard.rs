@@ -1,6 +1,8 @@
-//! Keeps empty nodes from founding a cluster beside their own backups, if no automatic restore is configured.
+//! Keeps nodes with empty data directories from bootstrapping a new, empty cluster while the backup target has backups
+//! of their cluster. It applies if no automatic restore is configured.
 //!
-//! Such a cluster would be ready, and a later restore would discard its writes. The node still joins a living cluster.
+//! Such a cluster would be ready and accept writes, which a later restore would discard. Instead, the node starts in
+//! join-only mode, reports `backups_exist`, and waits for an operator. It still joins a running cluster.
 
 use std::time::Duration;
 
@@ -9,20 +11,20 @@ use slimcluster::storage::StagedRestore;
 use slimcluster::{Cluster, ClusterBuilder, Extension, Problem, ProblemKind, Result, log};
 use tokio::time::{sleep, timeout};
 
-use super::startup::{FIRST_LOOK_MAX, has_joined};
+use super::startup::{FIRST_LIST_TIMEOUT, has_joined};
 use crate::repository::Repository;
 use crate::{BackupError, Backups, thread};
 
-/// A first start waits this long for a target that does not work. The backups are only a side job of a new cluster.
+/// A first start waits this long for an unreachable target, and then bootstraps. Backups must not block a new cluster.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REMEDY: &str = "If the cluster is lost, stop the nodes and run `slimcluster restore`. To begin without that \
                       data, restart all nodes with SLIMCLUSTER_BACKUP_START_EMPTY=true";
 
-/// An extension of its own, so that it follows all others, and sees the storage that they have chosen.
-pub(crate) struct Guard(pub Backups);
+/// A separate extension, so that it runs after all others and sees the storage that they have chosen.
+pub(crate) struct BootstrapGuard(pub Backups);
 
-impl Extension for Guard {
+impl Extension for BootstrapGuard {
     fn start_node(&self, node: ClusterBuilder) -> BoxFuture<'_, Result<Cluster>> {
         Box::pin(start(&self.0, node))
     }
@@ -38,7 +40,7 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
         // The start itself reports a directory that cannot be used.
         let is_blank = !directory.exists() || StagedRestore::is_blank(&directory).unwrap_or(false);
         let is_new = async { repository.any_names().await.is_ok_and(|names| names.is_empty()) };
-        Ok(!is_blank || timeout(FIRST_LOOK_MAX, is_new).await == Ok(true))
+        Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_new).await == Ok(true))
     });
     if starts_as_usual.await? {
         return Ok(node.start().await?);
@@ -46,53 +48,60 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
 
     let repository = backups.open()?;
     let cluster = joining.start().await?;
-    let looked = {
+    let search = {
         let cluster = cluster.unowned();
-        thread::run(async move || Ok(look_until_answered(&cluster, &repository).await))
+        thread::run(async move || Ok(poll_own_backup(&cluster, &repository).await))
     };
-    let may_found = async {
+    let may_bootstrap = async {
         let mut status = cluster.watch_status();
         tokio::select! {
             biased;
             _ = status.wait_for(has_joined) => Ok(false),
-            found = looked => match found? {
+            found = search => match found? {
                 Some(name) => report_until_joined(cluster.unowned(), backups, &name).map(|()| false),
                 None => Ok(true),
             },
         }
     };
     #[cfg(feature = "http")]
-    let may_found = cluster.serve_ops_during(may_found);
-    if !may_found.await? {
+    let may_bootstrap = cluster.serve_ops_during(may_bootstrap);
+    if !may_bootstrap.await? {
         return Ok(cluster);
     }
+    // The target has no backup of this cluster, or does not answer. Restart the node, now allowed to bootstrap.
     cluster.shutdown().await;
     Ok(node.start().await?)
 }
 
-/// Like [`own_backup`]. A target that keeps failing counts as empty, unless it has listed a backup.
-async fn look_until_answered(cluster: &Cluster, repository: &Repository) -> Option<String> {
-    let place = &repository.address;
-    let text = format!("this node has no data, and looks for its cluster, and for backups in {place}");
+/// Retries [`own_backup`] up to [`UNREACHABLE_MAX`]. A target that keeps failing counts as empty, unless it has listed
+/// a backup.
+async fn poll_own_backup(cluster: &Cluster, repository: &Repository) -> Option<String> {
+    let target = &repository.address;
+    let text = format!("this node has no data, and looks for its cluster, and for backups in {target}");
     let _shown = cluster.show_problem(Problem::new(ProblemKind::Restoring, text));
-    let mut trouble = "it does not answer".to_owned();
+    let mut last_error = "it does not answer".to_owned();
     let mut listed = None;
-    let look = async {
+    let retries = async {
         loop {
             match own_backup(repository, cluster.cluster_id(), &mut listed).await {
                 Ok(found) => return found,
-                Err(error) => trouble = error.to_string(),
+                Err(error) => last_error = error.to_string(),
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    let found = timeout(UNREACHABLE_MAX, look).await;
+    let found = timeout(UNREACHABLE_MAX, retries).await;
     found.unwrap_or_else(|_| {
         if let Some(newest) = listed {
-            return Some(format!("{newest}, which cannot be read ({trouble})"));
+            return Some(format!("{newest}, which cannot be read ({last_error})"));
         }
         let node = cluster.node_name();
-        log!(WARN, node, "this node may found an empty cluster, although {place} may have backups: {trouble}");
+        log!(
+            WARN,
+            node,
+            "this node may bootstrap an empty cluster, although the backup target {target} cannot be read and may have \
+             backups: {last_error}. If this cluster had data, stop the nodes and run `slimcluster restore`"
+        );
         None
     })
 }
@@ -108,14 +117,16 @@ async fn own_backup(
     match repository.find(None).await {
         Ok(manifest) => Ok((manifest.origin.cluster_id == cluster_id).then_some(manifest.name)),
         Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
-        // The key may have been lost with the disks.
+        // An unreadable backup may still be ours: the backup key may have been lost with the disks.
         Err(error) => Ok(Some(format!("{newest}, which cannot be read ({error})"))),
     }
 }
 
 fn report_until_joined(cluster: Cluster, backups: &Backups, name: &str) -> Result<(), BackupError> {
-    let place = &backups.address;
-    let text = format!("this node has no data, and founds no empty cluster, because {place} has the backup {name}");
+    let target = &backups.address;
+    let text = format!(
+        "this node has no data, and does not bootstrap an empty cluster, because {target} has the backup {name}"
+    );
     let shown = cluster.show_problem(Problem::custom("backups_exist", text, REMEDY));
     thread::spawn(async move || {
         cluster.watch_status().wait_for(has_joined).await;

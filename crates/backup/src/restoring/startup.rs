@@ -1,4 +1,7 @@
-//! Starts a node that must not found an empty cluster while a backup exists.
+//! Starts a node that has automatic restore enabled.
+//!
+//! A node with data, or with an empty backup target, starts as usual. Any other node starts in join-only mode, so that
+//! it cannot bootstrap an empty cluster. It then either joins a running cluster, or restores the backup and restarts.
 
 use std::future::pending;
 use std::io::ErrorKind;
@@ -8,21 +11,23 @@ use slimcluster::storage::StagedRestore;
 use slimcluster::{Cluster, ClusterBuilder, Problem, ProblemKind, Result, Stage, Status, log, settings};
 use tokio::time::timeout;
 
+use super::auto_restore::{AutoRestore, has_no_backup};
 use super::choice::{ONLY_JOINS, TAG, UNKNOWN};
-use super::waiting::{Waiting, has_no_backup};
 use crate::settings::{RESTORE_AFTER, refused};
 use crate::{BackupError, Backups, thread};
 
-/// A silent target must not keep a new node from its living cluster.
-pub(super) const FIRST_LOOK_MAX: Duration = Duration::from_secs(3);
+/// The timeout of the first list of the target. An unreachable target must not keep a new node from joining its running
+/// cluster.
+pub(super) const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 enum Outcome {
     /// The node has joined a cluster, or was stopped.
     Continue,
-    /// The node starts again: with this store, or as a founder.
+    /// The node restarts with this restored data. With `None`, the target has no backup, and the node may bootstrap.
     Restart(Option<StagedRestore>),
 }
 
+/// `silence` is the time without a heartbeat after which the cluster counts as lost.
 pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBuilder) -> Result<Cluster> {
     let remedy = "a restore needs consensus and a data directory. A wrapper around Wal must pass on wal_directory()";
     let directory = node.wal_directory().ok_or_else(|| refused(RESTORE_AFTER, format!("{silence:?}"), remedy))?;
@@ -32,7 +37,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let starts_as_usual = thread::run(async move || {
         let is_new = async { has_no_backup(&repository).await == Ok(true) };
         let is_blank = StagedRestore::is_blank(&checked).map_err(BackupError::local)?;
-        Ok(!is_blank || timeout(FIRST_LOOK_MAX, is_new).await == Ok(true))
+        Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_new).await == Ok(true))
     });
     if starts_as_usual.await? {
         return Ok(node.start().await?);
@@ -44,14 +49,16 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let cluster = joining.tag(TAG, if founders.is_some() { UNKNOWN } else { ONLY_JOINS }).start().await?;
     let restored = async {
         let Some(founders) = founders else {
-            let text = "this node only joins. If its cluster is lost, start the nodes without SLIMCLUSTER_JOIN";
+            let text = "this node only joins a running cluster, and never restores one. If its cluster is lost, start \
+                        the nodes without SLIMCLUSTER_JOIN";
             let _shown = cluster.show_problem(Problem::new(ProblemKind::Restoring, text.to_owned()));
             return pending().await;
         };
         let reported = Default::default();
-        let waiting = Waiting { cluster: cluster.unowned(), repository, directory, silence, founders, reported };
-        waiting.report("it looks for its cluster, and for heartbeats in the backup target");
-        thread::run(async move || Ok(waiting.until_restored().await)).await
+        let auto_restore =
+            AutoRestore { cluster: cluster.unowned(), repository, directory, silence, founders, reported };
+        auto_restore.report("it looks for its cluster, and for heartbeats in the backup target");
+        thread::run(async move || Ok(auto_restore.until_restored().await)).await
     };
     let outcome = async {
         let mut status = cluster.watch_status();
@@ -69,7 +76,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     };
     cluster.shutdown().await;
     thread::run(async move || match staged.map(StagedRestore::commit) {
-        // The node may have joined a cluster in its last moment.
+        // A directory that is not empty is no error: the node has joined a cluster just before its shutdown.
         Some(Err(error)) if error.kind() != ErrorKind::DirectoryNotEmpty => Err(BackupError::local(error)),
         _ => Ok(()),
     })
@@ -77,7 +84,8 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     Ok(node.start().await?)
 }
 
-/// The operator must learn this before the disks are lost. Nodes that never vote are only additions to a cluster.
+/// Warns at each start, because the operator must learn this before the disks are lost. Nodes that never vote are
+/// expected to only join.
 fn warn_if_only_joining(node: &ClusterBuilder) {
     let never_votes = settings::variable("SLIMCLUSTER_NO_VOTE").is_some_and(|text| settings::flag(&text) == Ok(true));
     if node.clone().forbid_founding().is_none() && !never_votes {
@@ -89,8 +97,10 @@ fn warn_if_only_joining(node: &ClusterBuilder) {
     }
 }
 
-/// A node that meets a leader without a majority belongs to its cluster, but gets no entry beyond the founding.
-/// With a leader, the program must go on, because a snapshot may need its machines.
+/// Whether the node belongs to a cluster, so that its start may return to the program.
+///
+/// A commit index above 1 (the bootstrap entry) is not the only sign. Once there is a leader, the program must go on
+/// and attach its state machines, because the node may need them to install a snapshot.
 pub(super) fn has_joined(status: &Status) -> bool {
     status.commit_index.0 > 1 || !matches!(status.stage, Stage::Forming { .. } | Stage::WaitingForLeader { .. })
 }

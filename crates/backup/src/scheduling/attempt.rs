@@ -1,4 +1,7 @@
-//! One backup of this node's state, under the lock.
+//! One attempt to make a backup on this node, which holds the backup lock.
+//!
+//! `repository/upload.rs` has the algorithm. This file connects it to the running cluster: it exports the state in
+//! chunks, throttles the export under load, and records the result with a fenced write.
 
 use std::io;
 use std::time::Duration;
@@ -9,32 +12,37 @@ use slimcluster::{Cluster, Kv, MachineVersions, log};
 use tokio::time::{Instant, sleep};
 
 use super::context::{Access, Context};
-use super::progress::{Cause, Keys, Progress, Record};
+use super::progress::{Cause, Progress, ProgressKeys, Record};
 use super::requests::data_bytes;
 use crate::error::{BackupError, Result};
-use crate::repository::{Date, Exported, Made, Order, Origin, Repository, Retention, Section, Source};
+use crate::repository::{
+    BackupRequest, BackupSource, CompletedBackup, Date, Exported, Origin, Repository, Retention, Section,
+};
 use crate::thread::blocking;
 
 /// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
 const PIECES_PER_CHUNK: usize = 8;
 /// Each piece also has a small frame.
 const CHUNK_BYTES: usize = PIECES_PER_CHUNK * (PIECE_BYTES + 1_024);
-/// At full speed, a backup takes cores and disk from the log. So it pauses after each chunk while commands flow.
+/// At full speed, a backup takes cores and disk from the log. So it pauses after each chunk while the cluster is busy.
 const PAUSE: Duration = Duration::from_millis(25);
-/// Commands flow for this long after a commit. So the renewals of locks alone hardly slow a backup down.
+/// The cluster counts as busy for this long after a commit. The time is short, so that lock renewals alone hardly slow
+/// a backup down.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
 struct Attempt<'a> {
     context: &'a Context,
     /// Its writes are applied only while this node has the lock.
     fenced: Kv,
-    keys: Keys,
+    keys: ProgressKeys,
+    /// The state of the backups when this node got the lock.
     before: Progress,
+    /// The revision of the request that this backup serves.
     request: u64,
     data_bytes: u64,
 }
 
-/// If no backup is due, this only removes the old ones.
+/// Makes a backup. If none is due, this only repeats the deletion of expired backups.
 pub(super) async fn run(
     context: &Context,
     fenced: Kv,
@@ -43,12 +51,13 @@ pub(super) async fn run(
     retention: Retention,
 ) -> Result<()> {
     let (cluster, keys) = (&context.cluster, context.keys(before.series));
+    // An operator's request confirms that backups may go on in a target that has lost the last one.
     if before.cause != Cause::Operator {
         context.check_not_lost(repository).await?;
     }
     let request = match before.request {
-        Some((revision, _)) => revision,
-        // This creates all keys while they have room.
+        Some(request) => request.revision,
+        // The first backup has no request. Write one, so that its keys exist before the key-value store can be full.
         None => keys.request(&fenced, Cause::Operator).await.map_err(BackupError::local)?,
     };
     let status = cluster.status();
@@ -62,51 +71,56 @@ pub(super) async fn run(
     };
     let attempt = Attempt { context, fenced, keys, before, request, data_bytes: data_bytes(cluster) };
     let parent = attempt.before.record.last.as_ref().map(|last| last.name.as_str());
-    let order = Order { origin, parent, retention, is_scheduled: attempt.before.cause == Cause::Schedule };
+    let order = BackupRequest { origin, parent, retention, is_scheduled: attempt.before.cause == Cause::Schedule };
     match attempt.before.is_due() {
         true => repository.back_up(&attempt, order).await,
         false => repository.clean_up(&attempt, order).await,
     }
 }
 
-/// A backup saves the state. If a new build did that during a deployment, the old one could not come back.
-pub(super) fn check_way_back(cluster: &Cluster) -> Result<()> {
+/// Fails during a rolling upgrade in which this node has the newer version of a state machine. A backup makes the node
+/// write a snapshot, which the old build could not read after a downgrade.
+pub(super) fn check_downgrade_stays_possible(cluster: &Cluster) -> Result<()> {
     let is_ahead = |machine: &&MachineVersions| {
         let own = machine.nodes.iter().find(|node| node.id == cluster.node_id());
         machine.can_go_back && own.and_then(|own| own.version) > Some(machine.in_force)
     };
     match cluster.status().machines.iter().find(is_ahead) {
         Some(MachineVersions { name, .. }) => Err(BackupError::Refused(format!(
-            "it would rule out a downgrade to the old version of {name:?}: finish the deployment, or take it back"
+            "a backup now would rule out a downgrade to the old version of the state machine {name:?}: finish the \
+             deployment, or roll it back"
         ))),
         None => Ok(()),
     }
 }
 
-impl Source for Attempt<'_> {
+impl BackupSource for Attempt<'_> {
     async fn confirm(&self) -> Result<()> {
-        if !self.context.has(Access::First) {
-            return Err(BackupError::Refused("this cluster has lost the target".to_owned()));
+        if !self.context.has(Access::Claimed) {
+            return Err(BackupError::Refused(
+                "this cluster no longer owns the backup target: check that no other cluster uses it".to_owned(),
+            ));
         }
+        // Rewrite the unchanged record. The write is fenced, so its success proves that this node still has the lock.
         self.keys.write(&self.fenced, &self.before.record).await.map(drop).map_err(BackupError::local)
     }
 
     async fn export(&self) -> Result<Exported> {
         let cluster = &self.context.cluster;
-        check_way_back(cluster)?;
+        check_downgrade_stays_possible(cluster)?;
         let export = cluster.export().await.map_err(BackupError::local)?;
         let last = cluster.committed_log(export.index.prev(), 0).await.map_err(BackupError::local)?;
-        // A full disk frees that entry at once.
+        // A node with a full disk compacts that entry at once. The current time then replaces its date.
         let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));
         let (index, chain) = (export.index.0, export.chain);
-        let sections = export.into_sections().into_iter().map(|it| paced(in_chunks(it), cluster)).collect();
+        let sections = export.into_sections().into_iter().map(|it| throttled(in_chunks(it), cluster)).collect();
         Ok(Exported { index, date, chain, sections })
     }
 
-    async fn record(&self, made: &Made) -> Result<()> {
-        let record = Record { last: Some(made.clone()), served: self.request, data: Some(self.data_bytes) };
+    async fn record(&self, backup: &CompletedBackup) -> Result<()> {
+        let record = Record { last: Some(backup.clone()), served: self.request, data: Some(self.data_bytes) };
         self.keys.write(&self.fenced, &record).await.map_err(BackupError::local)?;
-        let Made { name, bytes, sent_bytes, .. } = made;
+        let CompletedBackup { name, bytes, sent_bytes, .. } = backup;
         let (node, kind) = (self.context.cluster.node_name(), self.before.series);
         log!(INFO, node, "the {kind} {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
         Ok(())
@@ -115,7 +129,8 @@ impl Source for Attempt<'_> {
 
 fn in_chunks(pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>> + Send + 'static) -> Section {
     let chunks = stream::try_unfold(pieces, |mut pieces| {
-        // The allocator keeps freed memory for the thread that took it, so all chunks come from this one.
+        // Allocate here, not on the blocking thread. The allocator keeps freed memory for each thread that allocated
+        // it.
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         blocking(move || {
             for piece in pieces.by_ref().take(PIECES_PER_CHUNK) {
@@ -127,7 +142,8 @@ fn in_chunks(pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>> + Send +
     chunks.boxed_local()
 }
 
-fn paced(chunks: Section, cluster: &Cluster) -> Section {
+/// Slows the export down while commands are being committed.
+fn throttled(chunks: Section, cluster: &Cluster) -> Section {
     let cluster = cluster.unowned();
     let mut seen = cluster.status().commit_index;
     let mut busy_until = Instant::now();

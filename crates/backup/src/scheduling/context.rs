@@ -1,18 +1,20 @@
-//! The state that the tasks of one node share.
+//! The state that the backup and log shipping tasks of one node share: the settings, and the node's right to write to
+//! the backup target.
 
 use std::sync::Arc;
 
 use slimcluster::{Cluster, Kv, WriteError};
 use tokio::sync::watch;
 
-use super::progress::{Cause, Keys};
+use super::progress::{Cause, ProgressKeys};
 use crate::Backups;
 use crate::error::{BackupError, Result};
-use crate::repository::{Claim, Made, Repository, Series, unix_seconds};
+use crate::repository::{CompletedBackup, OwnershipCheck, Repository, Series, unix_seconds};
 
 /// The name of the schedule, and of the lock for backups and bases.
 pub(super) const NAME: &str = "slimcluster/backup";
-/// A pipeline may ask for a backup every minute, and each base stays for the whole reach of the log.
+/// Unscheduled backups cause at most one base backup in this time. A script may ask for a backup every minute, and each
+/// base backup stays for the whole recovery window.
 const REQUESTED_BASE_EVERY_SECONDS: u64 = 3_600;
 
 #[derive(Clone)]
@@ -22,30 +24,32 @@ pub(crate) struct Context {
     pub access: Arc<watch::Sender<Access>>,
 }
 
-/// The right of this node to write to the target, as far as it has seen.
+/// The right of this node to write to the target, as `ownership_monitor.rs` has last determined it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
-    Nothing,
-    /// Backups and the log. The cluster has no backup there yet.
-    First,
-    All,
+    Denied,
+    /// The cluster has claimed the target, but has no backup there yet. It may write backups and the log.
+    Claimed,
+    /// The cluster owns the target, and may write base backups too.
+    Owner,
 }
 
 impl Context {
-    pub fn keys(&self, series: Series) -> Keys {
-        Keys::new(&self.settings.address.to_string(), series)
+    pub fn keys(&self, series: Series) -> ProgressKeys {
+        ProgressKeys::new(&self.settings.address.to_string(), series)
     }
 
     pub fn uuid(&self) -> Result<u128> {
-        Ok(self.cluster.status().uuid.ok_or_else(|| BackupError::local("this node has no cluster"))?.0)
+        Ok(self.cluster.status().uuid.ok_or_else(|| BackupError::local("this node has not joined a cluster yet"))?.0)
     }
 
-    pub fn last(&self, series: Series) -> Option<Made> {
+    /// The last recorded backup of a series, by a local read.
+    pub fn last(&self, series: Series) -> Option<CompletedBackup> {
         self.keys(series).local(&self.cluster.kv()).record.last
     }
 
-    /// A node that does not work has a problem of its own.
-    pub fn works(&self) -> bool {
+    /// Whether this node is ready. If not, it reports its own health problem, and the backup tasks wait.
+    pub fn is_node_ready(&self) -> bool {
         let status = self.cluster.status();
         status.ready && status.waiting().is_none()
     }
@@ -54,30 +58,34 @@ impl Context {
         *self.access.borrow() >= access
     }
 
-    /// Asks for a backup, and returns the revision of that request. A person may ask because `--verify` has found
-    /// damage, so the log then gets a checked base too.
+    /// Requests a backup, and returns the revision of that request. An operator may ask because `--verify` has found
+    /// damage, so such a request also asks for a new base backup.
     pub async fn request(&self, kv: &Kv, cause: Cause) -> Result<u64, WriteError> {
         let revision = self.keys(Series::Backups).request(kv, cause).await?;
-        let is_old = |base: Made| unix_seconds().abs_diff(base.time) >= REQUESTED_BASE_EVERY_SECONDS;
+        let is_old = |base: CompletedBackup| unix_seconds().abs_diff(base.time) >= REQUESTED_BASE_EVERY_SECONDS;
         let wants_base =
-            cause == Cause::Operator || cause == Cause::Other && self.last(Series::Bases).is_none_or(is_old);
-        if wants_base && self.settings.log_reach.is_some() {
-            self.keys(Series::Bases).request(kv, Cause::Other).await?;
+            cause == Cause::Operator || cause == Cause::Unscheduled && self.last(Series::Bases).is_none_or(is_old);
+        if wants_base && self.settings.recovery_window.is_some() {
+            self.keys(Series::Bases).request(kv, Cause::Unscheduled).await?;
         }
         Ok(revision)
     }
 
-    /// Refuses a folder that the nodes do not share, or that was unmounted or emptied.
+    /// Fails if the target lacks the last recorded backup: the nodes do not share the folder, or it was unmounted or
+    /// emptied.
     pub async fn check_not_lost(&self, repository: &Repository) -> Result<()> {
         let last = self.last(Series::Backups);
-        let (_, is_lost) = Claim::default().look(repository, self.uuid()?, last.as_ref()).await?;
-        last.filter(|_| is_lost).map_or(Ok(()), |last| Err(self.lost(&last)))
+        let target = OwnershipCheck::default().poll(repository, self.uuid()?, last.as_ref()).await?;
+        match last {
+            Some(last) if target.is_lost => Err(self.lost(&last)),
+            _ => Ok(()),
+        }
     }
 
-    pub fn lost(&self, last: &Made) -> BackupError {
+    pub fn lost(&self, last: &CompletedBackup) -> BackupError {
         BackupError::Refused(format!(
             "{} lacks the last backup, {}: mount it, and check that all nodes share it. To go on without that backup, \
-             give `slimcluster run {NAME}`",
+             run `slimcluster run {NAME}`",
             self.settings.address, last.name
         ))
     }

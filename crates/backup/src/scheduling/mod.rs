@@ -3,8 +3,8 @@
 //! The leader only notes that a backup is due, and any node may make it. So a failover interrupts nothing, and if one
 //! node fails to make the backup, another node takes over.
 //!
-//! Reading order: `progress` (the keys), `context`, `tasks` (the loops), `attempt` (one backup), `lookout` (the owner
-//! of the target), `requests` (further backups).
+//! Reading order: `progress` (the state in the key-value store), `context`, `tasks` (the loops), `attempt` (one
+//! backup), `ownership_monitor` (whether this cluster may write to the target), `requests` (unscheduled backups).
 //!
 //! # The path of a backup
 //!
@@ -19,7 +19,7 @@
 
 mod attempt;
 mod context;
-mod lookout;
+mod ownership_monitor;
 mod progress;
 mod requests;
 mod tasks;

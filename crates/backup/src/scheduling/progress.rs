@@ -1,50 +1,66 @@
-//! The keys that say whether a backup or a base is due, and which one was the last. Their values never grow, so backups
-//! go on when the keys or the memory are full.
+//! The state of the backups in the cluster's key-value store: whether a backup or base backup is due, and which one was
+//! the last.
+//!
+//! A *request* is a write to one key, and is identified by that key's revision. The *record* names the last backup and
+//! the request that it served. A backup is due while the two revisions differ.
+//!
+//! The values never grow, so backups go on when the key-value store or the memory is full.
 
 use serde::{Deserialize, Serialize};
 use slimcluster::metrics::Table;
 use slimcluster::{Entry, Kv, ReadError, WriteError};
 
-use crate::repository::{Made, Series, unix_seconds};
+use crate::repository::{CompletedBackup, Series, unix_seconds};
 
+/// A record is padded to this size, so that a later one needs no more room.
 const RECORD_BYTES: usize = 256;
 
+/// The names of the keys of one series in the key-value store.
 #[derive(Clone)]
-pub(crate) struct Keys {
+pub(crate) struct ProgressKeys {
     series: Series,
     /// Each write is a request. The value is the time of the oldest request that no backup has served.
     request: String,
     /// A request also writes these two, if it has such a [`Cause`].
     unscheduled: String,
-    of_operator: String,
+    by_operator: String,
     /// Each target has a record of its own.
     record: String,
-    /// The uuid of this cluster, and the node of another one that it has seen alive in the target.
+    /// Holds the uuid of this cluster, and the node of another cluster that it has seen writing to the target.
     rival: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Schedule,
-    /// The backup reads all shared chunks again, and replaces no scheduled one.
-    Other,
-    /// Like `Other`. The operator also accepts a target that has lost its backups, or that has had another owner.
+    /// An unscheduled backup, such as `slimcluster backup --now`. It verifies all shared chunks, and makes no scheduled
+    /// backup expire.
+    Unscheduled,
+    /// `slimcluster run slimcluster/backup`. Like `Unscheduled`, and the operator also accepts a target that has lost
+    /// its backups, or that has had another owner.
     Operator,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub series: Series,
-    /// The revision and the value of the request.
-    pub request: Option<(u64, u64)>,
-    /// The strongest one of the requests that wait.
+    pub request: Option<Request>,
+    /// The strongest cause among the requests that wait.
     pub cause: Cause,
     pub record: Record,
 }
 
+/// The last write to the request key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Request {
+    pub revision: u64,
+    /// The Unix time of the oldest request that no backup has served.
+    waiting_since: u64,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    pub last: Option<Made>,
+    pub last: Option<CompletedBackup>,
     /// The revision of the request that the last backup has served.
     pub served: u64,
     /// The size of the databases and the keys at that time.
@@ -52,29 +68,31 @@ pub(crate) struct Record {
     pub data: Option<u64>,
 }
 
-impl Keys {
-    pub fn new(address: &str, series: Series) -> Keys {
-        let place = format!("{:08x}", crc32c::crc32c(address.as_bytes()));
+impl ProgressKeys {
+    pub fn new(address: &str, series: Series) -> ProgressKeys {
+        let target_hash = format!("{:08x}", crc32c::crc32c(address.as_bytes()));
         let key = |name: &str| format!("slimcluster/{series}/{name}");
-        let [request, unscheduled, of_operator, record] = ["due", "unscheduled", "operator", &place].map(key);
-        Keys { series, request, unscheduled, of_operator, rival: format!("{record}/rival"), record }
+        let [request, unscheduled, by_operator, record] = ["due", "unscheduled", "operator", &target_hash].map(key);
+        ProgressKeys { series, request, unscheduled, by_operator, rival: format!("{record}/rival"), record }
     }
 
-    /// A value that somebody has overwritten only makes a backup due.
+    /// Reads the keys on this node. An unreadable value, which somebody may have overwritten, only makes a backup due.
     pub fn local(&self, kv: &Kv) -> Progress {
         let time = |entry: &Entry| serde_json::from_slice(&entry.value).unwrap_or(0);
-        let request = kv.get_local(&self.request).map(|entry| (entry.revision, time(&entry)));
+        let request =
+            kv.get_local(&self.request).map(|entry| Request { revision: entry.revision, waiting_since: time(&entry) });
         let record = kv.get_local(&self.record).and_then(|entry| serde_json::from_slice(&entry.value).ok());
         let record: Record = record.unwrap_or_default();
         let waits = |key| kv.get_local(key).is_some_and(|entry| entry.revision > record.served);
-        let cause = match [&self.of_operator, &self.unscheduled].map(|key| waits(key)) {
+        let cause = match [&self.by_operator, &self.unscheduled].map(|key| waits(key)) {
             [true, _] => Cause::Operator,
-            [_, true] => Cause::Other,
+            [_, true] => Cause::Unscheduled,
             _ => Cause::Schedule,
         };
         Progress { series: self.series, request, cause, record }
     }
 
+    /// Like [`ProgressKeys::local`], but linearizable.
     pub async fn latest(&self, kv: &Kv) -> Result<Progress, ReadError> {
         kv.get(&self.record).await.map(|_| self.local(kv))
     }
@@ -84,11 +102,11 @@ impl Keys {
         let plain = || kv.put(&self.request, self.local(kv).due_since().unwrap_or_else(unix_seconds).to_string());
         let write = match cause {
             Cause::Schedule => plain(),
-            Cause::Other => plain().put(&self.unscheduled, ""),
-            Cause::Operator => plain().put(&self.unscheduled, "").put(&self.of_operator, ""),
+            Cause::Unscheduled => plain().put(&self.unscheduled, ""),
+            Cause::Operator => plain().put(&self.unscheduled, "").put(&self.by_operator, ""),
         };
         match write.await {
-            // Only a cluster from release 0.1.3 lacks the further keys.
+            // A cluster from release 0.1.3 lacks the two further keys, and a full store cannot add them.
             Err(WriteError::Full) => plain().await,
             written => written,
         }
@@ -98,9 +116,10 @@ impl Keys {
         kv.put(&self.record, format!("{:RECORD_BYTES$}", serde_json::json!(record).to_string())).await
     }
 
-    /// A trial must not take the target later, when the real cluster pauses. So the note lasts until an operator asks.
+    /// The node of another cluster that has written to the target. The note lasts until an operator requests a backup,
+    /// so that a test cluster does not take the target when the real one pauses.
     pub fn rival(&self, kv: &Kv, own: u128) -> Option<String> {
-        let asked = kv.get_local(&self.of_operator).map_or(0, |entry| entry.revision);
+        let asked = kv.get_local(&self.by_operator).map_or(0, |entry| entry.revision);
         let note = kv.get_local(&self.rival).filter(|note| note.revision > asked)?;
         note.text().ok()?.strip_prefix(&format!("{own:x} ")).map(str::to_owned)
     }
@@ -113,18 +132,20 @@ impl Keys {
 impl Progress {
     /// The first backup needs no request.
     pub fn is_due(&self) -> bool {
-        self.request.map_or(self.series == Series::Backups, |(revision, _)| revision != self.record.served)
+        self.request.map_or(self.series == Series::Backups, |request| request.revision != self.record.served)
     }
 
     /// Whether `last` is still the last backup, and no further one is due.
-    pub fn awaits_nothing_after(&self, last: &Option<Made>) -> bool {
+    pub fn is_idle_since(&self, last: &Option<CompletedBackup>) -> bool {
         self.record.last == *last && !self.is_due()
     }
 
-    /// A request that came during the last backup has the time of an older one.
+    /// Since when a backup has been due. A request that came during the last backup carries the time of the request
+    /// before it, so the result is no earlier than that backup.
     fn due_since(&self) -> Option<u64> {
         let last = self.record.last.as_ref().map_or(0, |last| last.time);
-        self.request.filter(|_| self.is_due()).map(|(_, since)| since.max(last))
+        let request = self.request?;
+        if self.is_due() { Some(request.waiting_since.max(last)) } else { None }
     }
 
     pub fn table() -> Table {

@@ -1,4 +1,5 @@
-//! The work of one node: it waits for due backups and bases, and reports their failures.
+//! The backup tasks of one node. They run on one thread: a loop for backups, one for base backups, the ownership
+//! monitor, and the check for grown data. Their failures become the health problem `backup_failed`.
 
 use std::cell::RefCell;
 use std::future::pending;
@@ -11,15 +12,15 @@ use tokio::time::{Instant, sleep};
 
 use super::context::{Access, Context, NAME};
 use super::progress::{Cause, Progress};
-use super::{attempt, lookout, requests};
+use super::{attempt, ownership_monitor, requests};
 use crate::error::{BackupError, Result};
 use crate::repository::{Repository, Retention, Series};
 use crate::{Backups, thread};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// The followers ask for the lock within this time.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The leader waits this long before it asks for the lock, so that a follower gets it first.
 const LEADER_WAITS: Duration = Duration::from_secs(3);
-/// The pause after a failure doubles between these two. A new request ends it.
+/// The bounds of the exponential backoff after a failure. A new request ends the pause.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
 
@@ -31,7 +32,8 @@ struct Tasks {
 
 #[derive(Default)]
 struct Failures {
-    place: Option<String>,
+    /// The error of the ownership monitor.
+    target: Option<String>,
     /// One for each [`Series`].
     attempts: [Option<String>; 2],
 }
@@ -39,7 +41,7 @@ struct Failures {
 pub(crate) fn start(settings: Backups, cluster: &Cluster) -> slimcluster::Result<Context> {
     let repository = settings.open()?;
     let context =
-        Context { cluster: cluster.unowned(), settings, access: Arc::new(watch::Sender::new(Access::Nothing)) };
+        Context { cluster: cluster.unowned(), settings, access: Arc::new(watch::Sender::new(Access::Denied)) };
     let of_schedule = context.clone();
     cluster.schedule(NAME, &context.settings.schedule, move |tick| {
         let context = of_schedule.clone();
@@ -55,44 +57,48 @@ impl Tasks {
     async fn run(self) {
         thread::lower_priority();
         let Context { cluster, settings, .. } = &self.context;
-        let (keys, kv, place) = (self.context.keys(Series::Backups), cluster.kv(), self.repository.address.clone());
-        let shown = cluster.show_table(Progress::table(), move || vec![(place.clone(), keys.local(&kv).row())]);
+        let (keys, kv, target) = (self.context.keys(Series::Backups), cluster.kv(), self.repository.address.clone());
+        let shown = cluster.show_table(Progress::table(), move || vec![(target.clone(), keys.local(&kv).row())]);
         let context = self.context.clone();
         let _shown = shown.with_actions(move |action| requests::answer(context.clone(), action));
         let bases = async {
-            let Some(reach) = settings.log_reach else { return pending().await };
-            self.make(Retention::Bases { reach_seconds: reach.as_secs() }, Access::All).await;
+            let Some(reach) = settings.recovery_window else { return pending().await };
+            self.run_series(Retention::Bases { reach_seconds: reach.as_secs() }, Access::Owner).await;
         };
         let report = |error: Option<BackupError>| {
-            self.report(|all| all.place = error.map(|it| format!("the backup target does not work: {it}")));
+            self.report(|all| all.target = error.map(|it| format!("the backup target does not work: {it}")));
         };
         tokio::select! {
-            () = self.make(Retention::of_backups(settings.keep, &settings.schedule), Access::First) => {}
+            () = self.run_series(Retention::of_backups(settings.keep, &settings.schedule), Access::Claimed) => {}
             () = bases => {}
-            () = lookout::run(&self.context, &self.repository, report) => {}
+            () = ownership_monitor::run(&self.context, &self.repository, report) => {}
             () = requests::after_growth(&self.context) => {}
             () = cluster.stopping() => {}
         }
     }
 
-    async fn make(&self, retention: Retention, needed: Access) {
+    /// Makes each due backup of one series, while this node has the `needed` access. Runs forever.
+    async fn run_series(&self, retention: Retention, needed: Access) {
         let series = retention.series();
         let (keys, kv) = (self.context.keys(series), self.context.cluster.kv());
         let report = |failure| self.report(|all| all.attempts[series as usize] = failure);
         let mut pause = Duration::ZERO;
         let mut failed: Option<(Progress, Instant)> = None;
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let progress = keys.local(&kv);
+            // A changed record means that another node has succeeded since this one failed.
             if failed.take_if(|(then, _)| then.record != progress.record).is_some() {
                 pause = Duration::ZERO;
                 report(None);
             }
-            let rests = failed.as_ref().is_some_and(|(then, at)| *then == progress && at.elapsed() < pause);
-            if !(progress.is_due() || failed.is_some()) || rests || !self.context.works() || !self.context.has(needed) {
+            let is_backing_off = failed.as_ref().is_some_and(|(then, at)| *then == progress && at.elapsed() < pause);
+            // After a failure, the deletion of expired backups may be left even if no backup is due.
+            let has_work = progress.is_due() || failed.is_some();
+            if !has_work || is_backing_off || !self.context.is_node_ready() || !self.context.has(needed) {
                 continue;
             }
-            if let Err(error) = self.take_turn(retention, &progress).await {
+            if let Err(error) = self.attempt_under_lock(retention, &progress).await {
                 pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
                 failed = Some((Progress { record: keys.local(&kv).record, ..progress }, Instant::now()));
                 let text = format!("the {series} has failed: {error}");
@@ -105,10 +111,10 @@ impl Tasks {
         }
     }
 
-    /// Does nothing if another node has made a backup since `seen`.
-    async fn take_turn(&self, retention: Retention, seen: &Progress) -> Result<()> {
+    /// Takes the lock, and makes one attempt. Does nothing if another node has made a backup since `seen`.
+    async fn attempt_under_lock(&self, retention: Retention, seen: &Progress) -> Result<()> {
         let cluster = &self.context.cluster;
-        let is_second_choice = cluster.is_leader() || attempt::check_way_back(cluster).is_err();
+        let is_second_choice = cluster.is_leader() || attempt::check_downgrade_stays_possible(cluster).is_err();
         if is_second_choice && !cluster.other_members().is_empty() {
             sleep(LEADER_WAITS).await;
         }
@@ -118,13 +124,17 @@ impl Tasks {
             return Ok(());
         }
         let attempt = attempt::run(&self.context, guard.kv(), progress, &self.repository, retention);
-        guard.run(attempt).await.map_err(|_| BackupError::local("this node has lost touch with the cluster"))?
+        guard.run(attempt).await.map_err(|_| {
+            BackupError::local(
+                "this node has lost touch with the majority, and with it the backup lock; the backup is tried again",
+            )
+        })?
     }
 
     fn report(&self, change: impl FnOnce(&mut Failures)) {
         let mut failures = self.failures.borrow_mut();
         change(&mut failures);
-        let first = failures.place.iter().chain(failures.attempts.iter().flatten()).next();
+        let first = failures.target.iter().chain(failures.attempts.iter().flatten()).next();
         self.context.cluster.report_problem(ProblemKind::BackupFailed, first.cloned());
     }
 }

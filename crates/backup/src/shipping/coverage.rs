@@ -1,43 +1,46 @@
-//! Decides when the log needs a new base.
+//! Decides when the shipped log needs a new base backup: after a gap, and when the log since the last one (the *base*)
+//! is too long to replay or too old.
 
 use std::time::Duration;
 
-use crate::repository::{Made, Part};
+use crate::repository::{CompletedBackup, LogPart};
 
-/// A restore replays about this much, or as much as the state has.
+/// A new base is due after this much log, or after the size of the last base if that is more.
 const BYTES_MAX: u64 = 512 << 20;
-/// Each part is a request of a restore.
+/// A new base is due after this many log objects, because a restore makes one request for each.
 const PARTS_MAX: usize = 10_000;
-/// The log goes only together with its base.
+/// A new base is due at this age, because old log can be deleted only together with its base.
 const AGE_MAX: Duration = Duration::from_secs(86_400);
-/// Each base reads the whole state.
+/// A long log causes no new base before this age, because each base reads the whole state.
 const AGE_MIN: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Coverage {
     /// The target has all shipped entries after this one.
-    whole_after: u64,
+    contiguous_after: u64,
     /// The parts since the last base, up to their limit.
-    parts: Vec<Part>,
+    parts: Vec<LogPart>,
 }
 
 impl Coverage {
-    pub fn add(&mut self, part: Part) {
+    pub fn add(&mut self, part: LogPart) {
         self.parts.truncate(PARTS_MAX - 1);
         self.parts.push(part);
     }
 
-    /// No base before this entry leads to the present.
+    /// Notes a gap: a base before this entry cannot be replayed to the present.
     pub fn break_at(&mut self, index: u64) {
-        self.whole_after = self.whole_after.max(index);
+        self.contiguous_after = self.contiguous_after.max(index);
     }
 
-    pub fn leads_from(&self, base: &Made) -> bool {
-        base.index >= self.whole_after
+    /// Whether the shipped log continues `base` without a gap.
+    pub fn leads_from(&self, base: &CompletedBackup) -> bool {
+        base.index >= self.contiguous_after
     }
 
-    /// Both dates come from the leader, so the clock of this node does not matter.
-    pub fn has_outgrown(&mut self, base: &Made, reach: Duration) -> bool {
+    /// Whether the log since `base` is too long or too old. `reach` is the recovery window. Both dates come from the
+    /// leader, so the clock of this node does not matter.
+    pub fn has_outgrown(&mut self, base: &CompletedBackup, reach: Duration) -> bool {
         self.parts.retain(|part| part.last > base.index);
         let age = Duration::from_secs(self.parts.last().map_or(0, |part| part.to.seconds().abs_diff(base.time)));
         let bytes: u64 = self.parts.iter().map(|part| part.bytes).sum();
@@ -56,11 +59,13 @@ mod tests {
         for (bytes, every, expected) in [(1, 60, 86_400), (1, 1, 10_000), (512 << 10, 1, 1_024), (1 << 30, 1, 600)] {
             let mut coverage = Coverage::default();
             let due = (1..).map(|count| count * every).find(|second| {
-                coverage.add(Part { last: *second, to: Date::of_seconds(*second), bytes, ..Part::default() });
-                coverage.has_outgrown(&Made::default(), 7 * AGE_MAX)
+                coverage.add(LogPart { last: *second, to: Date::of_seconds(*second), bytes, ..LogPart::default() });
+                coverage.has_outgrown(&CompletedBackup::default(), 7 * AGE_MAX)
             });
             assert_eq!(due, Some(expected));
-            assert!(!coverage.has_outgrown(&Made { index: expected, ..Made::default() }, AGE_MAX));
+            assert!(
+                !coverage.has_outgrown(&CompletedBackup { index: expected, ..CompletedBackup::default() }, AGE_MAX)
+            );
         }
     }
 }

@@ -1,4 +1,9 @@
-//! The turn of one node: it finds the end of the log in the target, and ships from there.
+//! One *turn* of log shipping, which lasts while this node holds the lock. The node finds the end of the log in the
+//! backup target, and then runs two loops at once:
+//!
+//! * [`Shipper::ship`] uploads the new entries about every second. Each uploaded object is a *part*.
+//! * [`Shipper::watch`] requests a new *base* (base backup) when required. It also *audits* the target: parts are not
+//!   read back, so it lists them now and then to notice a loss.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -7,45 +12,54 @@ use slimcluster::{Hold, Index, log};
 use tokio::time::{Instant, sleep};
 
 use super::coverage::Coverage;
-use super::delay::Delay;
+use super::lag::ShippingLag;
 use crate::error::{BackupError, Result};
-use crate::repository::{Catalog, Made, Part, Repository, Series, Tail, whole_after};
+use crate::repository::{Catalog, CompletedBackup, LogPart, LogTail, Repository, Series, contiguous_after};
 use crate::scheduling::{Access, Cause, Context};
 
 const SHIP_EVERY: Duration = Duration::from_secs(1);
-/// The lock of the shipper alone causes entries, and S3 charges for each request.
+/// An idle cluster ships only this often. Lock renewals alone cause entries, and S3 charges for each request.
 const IDLE_EVERY: Duration = Duration::from_secs(60);
-/// A restore has several parts in memory.
+/// The size limit of a part. A restore has several parts in memory.
 pub(super) const PART_BYTES: usize = 8 << 20;
-/// After this many parts, the shipper looks whether the earlier ones are still there.
+/// An audit follows after this many parts.
 const PARTS_PER_AUDIT: u32 = 300;
-/// It also looks after this time, unless the cluster is idle.
+/// An audit also follows after this time, unless the cluster is idle.
 const AUDIT_EVERY: Duration = Duration::from_secs(300);
 
 /// Why a turn has ended early.
-pub(super) enum Stop {
+pub(super) enum TurnEnd {
     Failed(BackupError),
-    /// This node has freed the entry after this one. The other nodes try first, because they may still have it.
-    Lacks(u64),
+    /// This node has compacted the entry after this one. It releases the lock, because another node may still have it.
+    Compacted(u64),
 }
 
 pub(super) struct Shipper<'a> {
     context: &'a Context,
     repository: &'a Repository,
-    delay: &'a Delay,
+    lag: &'a ShippingLag,
     uuid: u128,
-    /// This node has ended its last turn there, with [`Stop::Lacks`].
-    lacked: Option<u64>,
+    /// The index at which an earlier turn of this node ended with [`TurnEnd::Compacted`].
+    compacted_after: Option<u64>,
+    /// Whether the lag was already too long when this turn began.
     follows_outage: bool,
     coverage: RefCell<Coverage>,
-    /// The number of parts since the last audit, and the last entry in them.
-    unaudited: Cell<(u32, u64)>,
+    unaudited: Cell<Unaudited>,
+    /// Whether any of those parts was shipped while the cluster was not idle.
     has_unaudited_writes: Cell<bool>,
 }
 
-impl From<BackupError> for Stop {
-    fn from(error: BackupError) -> Stop {
-        Stop::Failed(error)
+/// The parts that were shipped since the last audit.
+#[derive(Clone, Copy, Default)]
+struct Unaudited {
+    count: u32,
+    /// The last entry in them.
+    last: u64,
+}
+
+impl From<BackupError> for TurnEnd {
+    fn from(error: BackupError) -> TurnEnd {
+        TurnEnd::Failed(error)
     }
 }
 
@@ -53,24 +67,24 @@ impl<'a> Shipper<'a> {
     pub fn new(
         context: &'a Context,
         repository: &'a Repository,
-        delay: &'a Delay,
-        lacked: Option<u64>,
+        lag: &'a ShippingLag,
+        compacted_after: Option<u64>,
     ) -> Result<Self> {
         let (coverage, unaudited, has_unaudited_writes) = Default::default();
         Ok(Shipper {
             context,
             repository,
-            delay,
+            lag,
             uuid: context.uuid()?,
-            lacked,
-            follows_outage: delay.figures().is_late(),
+            compacted_after,
+            follows_outage: lag.stats().is_late(),
             coverage,
             unaudited,
             has_unaudited_writes,
         })
     }
 
-    pub async fn run(&self, hold: &Hold, reach: Duration) -> Result<(), Stop> {
+    pub async fn run(&self, hold: &Hold, reach: Duration) -> Result<(), TurnEnd> {
         let Ok(tail) = hold.run(self.find_tail()).await else { return Ok(()) };
         let mut tail = tail?;
         tokio::select! {
@@ -79,49 +93,55 @@ impl<'a> Shipper<'a> {
         }
     }
 
-    async fn find_tail(&self) -> Result<Tail> {
+    async fn find_tail(&self) -> Result<LogTail> {
         let cluster = &self.context.cluster;
         let parts = self.audit().await?;
-        // After this read, the node has applied all that an earlier shipper has written.
+        // After this linearizable read, the node has applied every entry that an earlier shipper has uploaded. So a
+        // target that is still ahead has another log.
         self.context.keys(Series::Bases).latest(&cluster.kv()).await.map_err(BackupError::local)?;
         let after = self.base().map_or(cluster.status().applied_index.0, |base| base.index);
-        let tail = Tail::find(self.repository, self.uuid, after, &parts).await?;
+        let tail = LogTail::find(self.repository, self.uuid, after, &parts).await?;
         if tail.last > cluster.status().commit_index.0 {
-            return Err(self.repository.has_other_log());
+            return Err(self.repository.diverged_log_error());
         }
         let mut coverage = self.coverage.borrow_mut();
-        if tail.is_loose() {
+        if tail.follows_gap() {
             coverage.break_at(tail.last);
         }
         parts.into_iter().for_each(|part| coverage.add(part));
         Ok(tail)
     }
 
-    async fn ship(&self, tail: &mut Tail, hold: &Hold) -> Result<(), Stop> {
+    async fn ship(&self, tail: &mut LogTail, hold: &Hold) -> Result<(), TurnEnd> {
         let cluster = &self.context.cluster;
         let mut shipped = Instant::now();
-        while self.context.has(Access::First) && hold.is_held() {
+        while self.context.has(Access::Claimed) && hold.is_held() {
             let began = Instant::now();
             let Some(log) = cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?
             else {
-                self.skip(tail)?;
+                self.skip_compacted(tail)?;
                 continue;
             };
             if log.has_more && log.runs.is_empty() {
-                return Err(BackupError::local("a state machine on disk has not applied the next entry").into());
+                return Err(BackupError::local(
+                    "an on-disk state machine, such as a database, has not applied the next log entry: see the health \
+                     problems of this node",
+                )
+                .into());
             }
             let is_due = !log.is_idle || log.has_more || shipped.elapsed() >= IDLE_EVERY;
             for part in tail.append(self.repository, if is_due { &log.runs } else { &[] }).await? {
                 shipped = began;
-                self.delay.figures().sent_bytes += part.bytes;
-                self.unaudited.update(|(count, _)| (count + 1, part.last));
+                self.lag.stats().sent_bytes += part.bytes;
+                self.unaudited.update(|before| Unaudited { count: before.count + 1, last: part.last });
                 self.has_unaudited_writes.update(|has| has || !log.is_idle);
                 self.coverage.borrow_mut().add(part);
             }
             if !log.has_more {
                 drop(log);
+                // The entries are restorable only if a base leads to them, so only then does the lag shrink.
                 if self.base().is_some_and(|base| self.coverage.borrow().leads_from(&base)) {
-                    self.delay.announce(cluster, began);
+                    self.lag.announce(cluster, began);
                 }
                 let _ = hold.run(sleep(SHIP_EVERY.saturating_sub(began.elapsed()))).await;
             }
@@ -129,59 +149,68 @@ impl<'a> Shipper<'a> {
         Ok(())
     }
 
-    fn skip(&self, tail: &mut Tail) -> Result<(), Stop> {
-        if self.lacked != Some(tail.last) && !tail.is_loose() {
-            return Err(Stop::Lacks(tail.last));
+    /// Handles entries that this node has compacted. The first time, it ends the turn, so that other nodes can try. If
+    /// the same entry is still missing in its next turn, it leaves a gap.
+    fn skip_compacted(&self, tail: &mut LogTail) -> Result<(), TurnEnd> {
+        if self.compacted_after != Some(tail.last) && !tail.follows_gap() {
+            return Err(TurnEnd::Compacted(tail.last));
         }
         let cluster = &self.context.cluster;
         let at_base = self.base().map(|base| base.index).filter(|index| *index > tail.last);
         let (first, last) = (tail.last + 1, at_base.unwrap_or(cluster.status().applied_index.0).max(tail.last + 1));
-        let cause = "were freed before they were shipped, so no restore reaches their moments";
+        let cause = "were discarded by log compaction before they were shipped, so you cannot restore to a time in \
+                     this gap. A new base backup will cover later times";
         log!(WARN, node = cluster.node_name(), "the entries {first} to {last} {cause}");
-        self.delay.figures().gaps += 1;
+        self.lag.stats().gaps += 1;
         self.coverage.borrow_mut().break_at(last);
         tail.skip_to(last);
         Ok(())
     }
 
-    /// Asks for bases, and audits the target. Neither holds up the next part.
+    /// Requests bases, and audits the target. This is a separate loop, so that neither delays the next part.
     async fn watch(&self, reach: Duration) -> Result<()> {
         let (cluster, keys) = (&self.context.cluster, self.context.keys(Series::Bases));
         let mut audited = Instant::now();
-        let mut has_reminded = false;
+        let mut has_repeated_request = false;
         loop {
             let is_due = keys.local(&cluster.kv()).is_due();
-            let suffices = |base: Made| {
+            let suffices = |base: CompletedBackup| {
                 let mut coverage = self.coverage.borrow_mut();
                 coverage.leads_from(&base) && !coverage.has_outgrown(&base, reach)
             };
-            // After an outage, the nodes rest for up to 15 minutes. A further request ends that, once a part has
-            // arrived.
-            let reminds =
-                self.unaudited.get().0 > 0 && !std::mem::replace(&mut has_reminded, true) && self.follows_outage;
-            if !self.base().is_some_and(suffices) && (!is_due || reminds) {
-                // The next look tries again.
+            // After an outage of the target, the attempts to make a base back off for up to 15 minutes. A part that has
+            // arrived shows that the target works again, so repeat the request once, which ends that pause.
+            let repeats_request = self.unaudited.get().count > 0
+                && !std::mem::replace(&mut has_repeated_request, true)
+                && self.follows_outage;
+            if !self.base().is_some_and(suffices) && (!is_due || repeats_request) {
+                // After a failure, the next round tries again.
                 let _ = keys.request(&cluster.kv(), Cause::Schedule).await;
             }
-            let (count, last) = self.unaudited.get();
+            let Unaudited { count, last } = self.unaudited.get();
             if count >= PARTS_PER_AUDIT || self.has_unaudited_writes.get() && audited.elapsed() >= AUDIT_EVERY {
                 audited = Instant::now();
                 self.unaudited.take();
                 self.has_unaudited_writes.take();
                 let end = self.audit().await?.iter().map(|part| part.last).max().unwrap_or(0);
                 if end > cluster.status().commit_index.0 {
-                    return Err(self.repository.has_other_log());
+                    return Err(self.repository.diverged_log_error());
                 }
                 if end < last {
-                    return Err(BackupError::Place(format!("{} has lost the newest entries", self.repository.address)));
+                    return Err(BackupError::Place(format!(
+                        "the backup target {} has lost the newest entries of the shipped log: check its mount, and \
+                         that nothing else deletes objects there",
+                        self.repository.address
+                    )));
                 }
             }
             sleep(SHIP_EVERY).await;
         }
     }
 
-    /// Checks the owner, the base, and the way from there. Returns the newest parts.
-    async fn audit(&self) -> Result<Vec<Part>> {
+    /// Checks the ownership of the target, the last base, and the parts after it. A damaged base or a hole makes a new
+    /// base due. Returns the newest parts.
+    async fn audit(&self) -> Result<Vec<LogPart>> {
         let Shipper { repository, uuid, .. } = *self;
         self.context.check_not_lost(repository).await?;
         repository.check_owner(uuid).await?;
@@ -196,11 +225,11 @@ impl<'a> Shipper<'a> {
         if parts.is_empty() {
             parts = repository.parts(uuid, 0).await?;
         }
-        self.coverage.borrow_mut().break_at(whole_after(&parts).unwrap_or(0));
+        self.coverage.borrow_mut().break_at(contiguous_after(&parts).unwrap_or(0));
         Ok(parts)
     }
 
-    fn base(&self) -> Option<Made> {
+    fn base(&self) -> Option<CompletedBackup> {
         self.context.last(Series::Bases).filter(|base| base.is_of(self.uuid))
     }
 }

@@ -1,22 +1,24 @@
-//! Each node waits for its turn to ship.
+//! The log shipping tasks of one node. It competes for the shipping lock, and uploads the log while it holds that lock.
+//! At a graceful shutdown, it ships the rest.
 
 use std::time::Duration;
 
 use slimcluster::log;
 use tokio::time::{Instant, sleep};
 
-use super::delay::{Delay, TOPIC};
-use super::farewell;
-use super::shipper::{Shipper, Stop};
+use super::lag::{ShippingLag, TOPIC};
+use super::on_shutdown;
+use super::shipper::{Shipper, TurnEnd};
 use crate::error::BackupError;
 use crate::repository::{Repository, Series};
 use crate::scheduling::{Access, Cause, Context};
 use crate::thread;
 
 const LOCK: &str = "slimcluster/backup/log";
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const AFTER_ERROR: Duration = Duration::from_secs(2);
-/// A deployment often replaces several nodes within this time, and they then share one base.
+/// The delay of the base backup after a start. A deployment often replaces several nodes within this time, and they
+/// then share one.
 const BASE_AFTER_START: Duration = Duration::from_secs(30);
 
 /// Unlike a backup, shipping must keep up with the service. So its thread has the usual priority.
@@ -25,38 +27,39 @@ pub(crate) fn start(context: Context, reach: Duration) -> slimcluster::Result<()
     let messages = context.cluster.subscribe(TOPIC).map_err(BackupError::local)?;
     let last_read = context.cluster.last_read();
     Ok(thread::spawn(async move || {
-        let delay = Delay::new();
+        let lag = ShippingLag::new();
         tokio::select! {
-            _ = async { tokio::join!(take_turns(&context, &repository, &delay, reach), base_after_start(&context)) } => {}
-            () = delay.show(&context, messages) => {}
+            _ = async { tokio::join!(take_turns(&context, &repository, &lag, reach), base_after_start(&context)) } => {}
+            () = lag.show(&context, messages) => {}
             _ = last_read.begun() => {}
         }
         if let Some(time) = last_read.begun().await {
-            // The report of a failure needs the rest of the time.
-            farewell::run(&context, &repository, Instant::now() + time.mul_f32(0.95)).await;
+            // Keep a twentieth of the time for the shutdown to log a failure.
+            on_shutdown::run(&context, &repository, Instant::now() + time.mul_f32(0.95)).await;
         }
     })?)
 }
 
-async fn take_turns(context: &Context, repository: &Repository, delay: &Delay, reach: Duration) {
+async fn take_turns(context: &Context, repository: &Repository, lag: &ShippingLag, reach: Duration) {
     let cluster = &context.cluster;
-    let mut lacked = None;
+    let mut compacted_after = None;
     loop {
-        sleep(LOOK_EVERY).await;
-        if !(context.works() && context.has(Access::First)) {
+        sleep(POLL_INTERVAL).await;
+        if !(context.is_node_ready() && context.has(Access::Claimed)) {
             continue;
         }
         let Ok(guard) = cluster.lock(LOCK).acquire().await else { continue };
-        let shipped = async { Shipper::new(context, repository, delay, lacked)?.run(&guard, reach).await };
+        let shipped = async { Shipper::new(context, repository, lag, compacted_after)?.run(&guard, reach).await };
         match shipped.await {
             Ok(()) => {}
-            Err(Stop::Lacks(index)) => lacked = Some(index),
-            Err(Stop::Failed(error)) => {
+            Err(TurnEnd::Compacted(index)) => compacted_after = Some(index),
+            Err(TurnEnd::Failed(error)) => {
                 drop(guard);
-                if delay.figures().reason.replace(error.to_string()).is_none() {
+                if lag.stats().reason.replace(error.to_string()).is_none() {
                     log!(WARN, node = cluster.node_name(), "the log cannot be shipped: {error}");
-                    if error == repository.has_other_log() {
-                        // Until the next base, the abandoned log is the latest moment. `base_after_start` asks too.
+                    if error == repository.diverged_log_error() {
+                        // The disks were rolled back. Until the next base backup, a restore would choose the abandoned
+                        // log as the latest state. If this request fails, `base_after_start` makes one too.
                         let _ = context.keys(Series::Bases).request(&cluster.kv(), Cause::Schedule).await;
                     }
                 }
@@ -66,7 +69,8 @@ async fn take_turns(context: &Context, repository: &Repository, delay: &Delay, r
     }
 }
 
-/// Any start may bring a new build, whose `apply` would replay the older entries differently.
+/// Requests a base backup after each start. A start may bring a new build, whose `apply` would replay the older entries
+/// differently. The request waits until no downgrade is possible any more.
 async fn base_after_start(context: &Context) {
     let (cluster, keys) = (&context.cluster, context.keys(Series::Bases));
     let Some(started) = cluster.watch_status().wait_for(|status| status.ready).await else { return };
@@ -77,7 +81,7 @@ async fn base_after_start(context: &Context) {
             return;
         }
         if !progress.is_due() && cluster.status().machines.iter().all(|machine| !machine.can_go_back) {
-            // The next look tries again.
+            // After a failure, the next round tries again.
             let _ = keys.request(&cluster.kv(), Cause::Schedule).await;
         }
     }

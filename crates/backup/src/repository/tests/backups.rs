@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::world::{DAY, FOUNDED, RESTORED, World};
 use crate::error::BackupError;
-use crate::repository::Silence;
+use crate::repository::HeartbeatWatch;
 
 #[tokio::test(start_paused = true)]
 async fn the_recorded_backup_stays_whole_beside_former_holders_of_the_lock() {
@@ -16,13 +16,13 @@ async fn the_recorded_backup_stays_whole_beside_former_holders_of_the_lock() {
     for seed in 0..150 {
         let mut world = World { is_faulty: true, ..World::new(seed, 1 + seed as usize % 2) };
         let attempts = (0..16).map(async |turn| {
-            let delay = world.objects().rng.random_range(0..8_000);
-            sleep(Duration::from_millis(turn * 6_000 + delay)).await;
+            let lag = world.objects().rng.random_range(0..8_000);
+            sleep(Duration::from_millis(turn * 6_000 + lag)).await;
             let state: String = (0..3).map(|_| world.objects().rng.random_range('a'..'f')).collect();
             let result = if turn % 4 == 3 { world.clean_up().await } else { world.back_up(&state).await.map(drop) };
             let recorded = world.recorded.borrow().clone();
-            if let Some((made, state)) = recorded {
-                assert_eq!(world.state_of(&made.name).await, Ok(state), "seed {seed}");
+            if let Some((backup, state)) = recorded {
+                assert_eq!(world.state_of(&backup.name).await, Ok(state), "seed {seed}");
             }
             assert!(!world.states().await.contains('!'), "seed {seed}");
             usize::from(result.is_ok())
@@ -133,7 +133,7 @@ async fn a_long_backup_outlasts_a_short_trouble_and_old_ones_can_go_later() {
 async fn the_silence_of_a_full_place_proves_nothing() {
     let world = World::new(0, 1);
     world.objects().count_max = 0;
-    assert!(matches!(Silence::confirm(&world.repository(false)).await, Err(BackupError::Refused(_))));
+    assert!(matches!(HeartbeatWatch::wait_until_gone(&world.repository(false)).await, Err(BackupError::Refused(_))));
 }
 
 #[tokio::test]

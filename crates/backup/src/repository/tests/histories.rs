@@ -9,7 +9,7 @@ use rand::RngExt as _;
 
 use super::world::{DAY, FOUNDED, HOUR, RESTORED, World};
 use crate::error::{BackupError, Result};
-use crate::repository::{Date, Series, Tail, Until};
+use crate::repository::{Date, LogTail, Series, Until};
 
 /// The hash of the log stands for the state. A backup holds its last four digits, because each digit is a chunk.
 type State = u64;
@@ -28,7 +28,7 @@ struct Model {
     now: u64,
     clock_error: i64,
     /// `None` while the target has entries that the cluster lacks.
-    tail: Option<Tail>,
+    tail: Option<LogTail>,
     /// The disks at an earlier time.
     image: World,
     commits: Vec<Commit>,
@@ -124,10 +124,10 @@ impl Model {
     /// Follows the route as a restore does. Returns the last entry, and the state.
     async fn restore(&self, name: Option<&str>, until: Option<Until>) -> Result<(u64, State)> {
         let repository = self.world.repository(false);
-        let route = repository.route(name, until).await?;
-        let backup = repository.download(&route.manifest).try_concat().await?;
+        let plan = repository.plan(name, until).await?;
+        let backup = repository.download(&plan.manifest).try_concat().await?;
         let mut state: State = String::from_utf8(backup).unwrap().parse().unwrap();
-        let reached = repository.follow(&route, async |runs, _| {
+        let reached = repository.download_log(&plan, async |runs, _| {
             for run in runs {
                 assert_eq!(run.header().chain % STATES, state, "seed {}: the route mixes histories", self.seed);
                 state = run.chain_end() % STATES;

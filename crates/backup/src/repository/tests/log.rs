@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::world::{FOUNDED, World};
-use crate::repository::{Date, Series, whole_after};
+use crate::repository::{Date, Series, contiguous_after};
 
 /// A base at second 10 and entry 1, and then entries with these dates.
 async fn world(seed: u64, dates: impl IntoIterator<Item = u64>) -> World {
@@ -61,7 +61,7 @@ async fn a_recorded_gap_is_no_flaw_and_its_moments_are_refused() {
     (16..=30).for_each(|date| world.commit_at(date));
     tail.skip_to(15);
     world.ship(&mut tail, 2).await.unwrap();
-    assert_eq!(whole_after(&world.repository(false).parts(FOUNDED, 0).await.unwrap()), Some(15));
+    assert_eq!(contiguous_after(&world.repository(false).parts(FOUNDED, 0).await.unwrap()), Some(15));
     assert_eq!(world.reach(None).await, Ok((FOUNDED, 6)));
 
     world.attempt(Series::Bases, Some("b")).await.unwrap();
@@ -106,7 +106,7 @@ async fn a_cluster_on_copied_disks_adds_nothing_to_the_log() {
     world.commit_at(12);
     world.ship(&mut world.tail().await.unwrap(), 1).await.unwrap();
     (13..15).for_each(|date| copy.commit_at(date));
-    assert_eq!(copy.ship(&mut copy.tail().await.unwrap(), 1).await, Err(copy.repository(false).has_other_log()));
+    assert_eq!(copy.ship(&mut copy.tail().await.unwrap(), 1).await, Err(copy.repository(false).diverged_log_error()));
 }
 
 #[tokio::test]

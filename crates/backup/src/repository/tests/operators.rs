@@ -6,14 +6,14 @@ use rand::RngExt as _;
 use tokio::time::sleep;
 
 use super::world::{DAY, FOUNDED, HOUR, PAUSE, RESTORED, World, newest};
-use crate::repository::{Keep, Series, Tail};
+use crate::repository::{Keep, LogTail, Series};
 
 const WEEK: u64 = 7 * DAY;
 const STEP: u64 = 8 * HOUR;
 
 struct Model {
     world: World,
-    tail: Tail,
+    tail: LogTail,
     /// The names and times of the scheduled backups since the last change or restore.
     scheduled: Vec<(String, u64)>,
     /// Other backups that must stay, and until when.

@@ -14,8 +14,8 @@ use slimcluster::{Index, Term, WallTime};
 use tokio::time::sleep;
 
 use crate::error::{BackupError, Result};
-use crate::place::{Between, Object, Place};
 use crate::repository::*;
+use crate::store::{NameRange, Object, TargetStore};
 
 pub const HOUR: u64 = 3_600;
 pub const DAY: u64 = 24 * HOUR;
@@ -55,7 +55,7 @@ impl Simulated {
     }
 }
 
-impl Place for Simulated {
+impl TargetStore for Simulated {
     fn put<'a>(&'a self, path: &'a str, mut bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
         self.call(move |objects| {
             if objects.by_path.len() >= objects.count_max {
@@ -84,7 +84,7 @@ impl Place for Simulated {
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        names: &'a Between,
+        names: &'a NameRange,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>> {
         self.call(move |objects| {
@@ -110,7 +110,7 @@ pub fn newest(newest: usize) -> Keep {
     Keep { newest, ages: None }
 }
 
-type Recorded = RefCell<Option<(Made, String)>>;
+type Recorded = RefCell<Option<(CompletedBackup, String)>>;
 
 /// Each letter of a state is one chunk. A clone is a cluster on copied disks, with the same target.
 #[derive(Clone)]
@@ -139,7 +139,7 @@ struct Holder<'a> {
     recorded: &'a Recorded,
 }
 
-impl Source for Holder<'_> {
+impl BackupSource for Holder<'_> {
     async fn confirm(&self) -> Result<()> {
         if self.world.holder.get() == self.token { Ok(()) } else { Err(BackupError::local("lost")) }
     }
@@ -151,8 +151,8 @@ impl Source for Holder<'_> {
         Ok(Exported { index: log.len() as u64, date: Date::of_seconds(*time), chain, sections })
     }
 
-    async fn record(&self, made: &Made) -> Result<()> {
-        self.confirm().await.map(|()| drop(self.recorded.replace(Some((made.clone(), self.state.to_owned())))))
+    async fn record(&self, backup: &CompletedBackup) -> Result<()> {
+        self.confirm().await.map(|()| drop(self.recorded.replace(Some((backup.clone(), self.state.to_owned())))))
     }
 }
 
@@ -206,12 +206,12 @@ impl World {
 
     /// Waits like a leader, until the target is its own or a rival shows.
     pub async fn claim(&self) -> Result<()> {
-        let mut claim = Claim::default();
+        let mut claim = OwnershipCheck::default();
         loop {
-            match claim.look(&self.repository(false), self.uuid, None).await?.0 {
-                Standing::Free => self.beat().await?,
-                Standing::Waiting => sleep(PAUSE / 3).await,
-                Standing::Rival(node) => return Err(BackupError::Refused(node)),
+            match claim.poll(&self.repository(false), self.uuid, None).await?.ownership {
+                Ownership::Free => self.beat().await?,
+                Ownership::Waiting => sleep(PAUSE / 3).await,
+                Ownership::Rival(node) => return Err(BackupError::Refused(node)),
                 _ => return Ok(()),
             }
         }
@@ -227,8 +227,8 @@ impl World {
         let holder = Holder { world: self, token: self.holder.get(), state: state.unwrap_or_default(), recorded };
         let origin =
             Origin { cluster_id: "shop".into(), uuid: self.uuid, voters: 3, addresses: vec![], node: "n1".into() };
-        let parent = recorded.borrow().as_ref().map(|(made, _)| made.name.clone());
-        let order = Order { origin, parent: parent.as_deref(), retention, is_scheduled: self.is_scheduled };
+        let parent = recorded.borrow().as_ref().map(|(backup, _)| backup.name.clone());
+        let order = BackupRequest { origin, parent: parent.as_deref(), retention, is_scheduled: self.is_scheduled };
         let repository = self.repository(self.is_faulty);
         if state.is_some() {
             repository.back_up(&holder, order).await
@@ -248,7 +248,7 @@ impl World {
         Ok(self.last().sent_bytes)
     }
 
-    pub fn last(&self) -> Made {
+    pub fn last(&self) -> CompletedBackup {
         self.recorded.borrow().clone().unwrap().0
     }
 
@@ -264,14 +264,14 @@ impl World {
         self.log.push(Run::single(header, Default::default()));
     }
 
-    pub async fn tail(&self) -> Result<Tail> {
+    pub async fn tail(&self) -> Result<LogTail> {
         let repository = self.repository(self.is_faulty);
         let after = self.base.borrow().as_ref().map_or(0, |(base, _)| base.index);
-        Tail::find(&repository, self.uuid, after, &repository.parts(self.uuid, 0).await?).await
+        LogTail::find(&repository, self.uuid, after, &repository.parts(self.uuid, 0).await?).await
     }
 
     /// Ships the rest of the log, with this many entries in each part.
-    pub async fn ship(&self, tail: &mut Tail, count: usize) -> Result<()> {
+    pub async fn ship(&self, tail: &mut LogTail, count: usize) -> Result<()> {
         for runs in self.log[tail.last as usize..].chunks(count) {
             tail.append(&self.repository(self.is_faulty), runs).await?;
         }
@@ -281,9 +281,9 @@ impl World {
     /// The history and the entry that a restore reaches.
     pub async fn reach(&self, time: Option<u64>) -> Result<(u128, u64)> {
         let repository = self.repository(false);
-        let route = repository.route(None, time.map(Date::of_seconds).map(Until::Date)).await?;
-        repository.download(&route.manifest).try_concat().await?;
-        Ok((route.manifest.origin.uuid, repository.follow(&route, async |_, _| Ok(())).await?.index))
+        let plan = repository.plan(None, time.map(Date::of_seconds).map(Until::Date)).await?;
+        repository.download(&plan.manifest).try_concat().await?;
+        Ok((plan.manifest.origin.uuid, repository.download_log(&plan, async |_, _| Ok(())).await?.index))
     }
 
     pub async fn back_up_all(&self, states: &str) {

@@ -1,4 +1,4 @@
-//! Builds the client of a bucket from the variables of AWS.
+//! Builds the S3 client for a bucket from the AWS environment variables: credentials, endpoint, proxy and TLS roots.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,12 +14,13 @@ use reqwest::{NoProxy, Proxy};
 use rustls::{ClientConfig, RootCertStore};
 use slimcluster::{BoxError, settings};
 
-const AMAZON: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"];
+const AMAZON_DOMAINS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"];
 const CREDENTIALS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
-/// Through a proxy, a node would get the role of the proxy's machine.
-const SERVERS_OF_ROLES: &str = "169.254.0.0/16,fd00:ec2::/32";
+/// The metadata services that hand out IAM role credentials. They bypass the proxy, or a node would get the role of the
+/// proxy's machine.
+const METADATA_SERVICES: &str = "169.254.0.0/16,fd00:ec2::/32";
 const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
-/// The retries end before the store counts as silent, so that the error has its answer.
+/// The client's retries end before our timeout, so that the error shows the server's response.
 const RETRIED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -35,7 +36,9 @@ impl Bucket {
         let (name, prefix) = text.split_once('/').unwrap_or((text, ""));
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
         if name.is_empty() || !name.chars().all(is_plain) || prefix.contains(['?', '#', '$', '{']) {
-            return Err("give only s3://BUCKET/PREFIX. AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID name the rest".to_owned());
+            return Err("give only s3://BUCKET/PREFIX. Put the server in AWS_ENDPOINT_URL, and the credentials in \
+                 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+                .to_owned());
         }
         let prefix = Path::parse(prefix).map_err(|error| format!("{error}; give s3://BUCKET/PREFIX"))?;
         let all = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -53,12 +56,12 @@ impl Bucket {
         }
         let given = |setting| builder.get_config_value(&setting);
         let endpoint = given(Setting::S3Endpoint).or_else(|| given(Setting::Endpoint));
-        // Without keys, the client asks for the role of the machine or the pod. Other servers must not get that.
+        // Without keys, the client uses the IAM role of the host or pod. Only Amazon may see those credentials.
         let is_amazon = endpoint.as_ref().is_none_or(|url| is_of_amazon(url));
         if !is_amazon && given(Setting::AccessKeyId).or(given(Setting::StsEndpoint)).is_none() {
             return Err("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for this endpoint".into());
         }
-        // The client knows only the other domain.
+        // The regions in China have their own domain, which the client does not know.
         if let Some(region) = given(Setting::Region).filter(|region| is_amazon && region.starts_with("cn-")) {
             for (setting, service) in [(Setting::Endpoint, "s3"), (Setting::StsEndpoint, "sts")] {
                 if builder.get_config_value(&setting).is_none() {
@@ -70,7 +73,7 @@ impl Bucket {
         if roots.is_empty() && endpoint.is_none_or(|url| url.starts_with("https")) {
             return Err("this system has no root certificates: install them, or name a file in AWS_CA_BUNDLE".into());
         }
-        // The default of the process belongs to the program, which may choose it later.
+        // Name the crypto provider explicitly. The process-wide default is for the user's program to choose.
         #[allow(deprecated, reason = "the other provider compiles C, and the objects are encrypted before TLS")]
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
@@ -84,7 +87,7 @@ impl Bucket {
         Ok([builder.clone().build()?, builder.with_checksum_algorithm(Checksum::SHA256).build()?])
     }
 
-    /// A shorter value would also match ordinary words.
+    /// The credentials that errors must hide. Short values are left out, because they would match ordinary words.
     pub(super) fn secrets(&self) -> Vec<String> {
         let given = CREDENTIALS.iter().filter_map(|name| self.variable(name));
         given.filter(|value| value.len() >= 8).map(str::to_owned).collect()
@@ -103,7 +106,7 @@ impl Bucket {
         let Some(url) = self.variable("AWS_PROXY_URL") else { return Ok(None) };
         // The value may have a password.
         let proxy = Proxy::all(url).map_err(|_| "AWS_PROXY_URL is malformed: give a URL, such as http://proxy:3128")?;
-        let direct: Vec<&str> = self.variable("AWS_PROXY_EXCLUDES").into_iter().chain([SERVERS_OF_ROLES]).collect();
+        let direct: Vec<&str> = self.variable("AWS_PROXY_EXCLUDES").into_iter().chain([METADATA_SERVICES]).collect();
         Ok(Some(proxy.no_proxy(NoProxy::from_string(&direct.join(",")))))
     }
 
@@ -118,19 +121,21 @@ impl Bucket {
         };
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(found.certs);
-        match self.variable("AWS_CA_BUNDLE").filter(|_| roots.is_empty()) {
-            Some(file) => Err(format!("AWS_CA_BUNDLE {file:?} has no certificate: name a PEM file")),
-            None => Ok(roots),
+        match self.variable("AWS_CA_BUNDLE") {
+            Some(file) if roots.is_empty() => {
+                Err(format!("AWS_CA_BUNDLE {file:?} has no certificate: name a PEM file"))
+            }
+            _ => Ok(roots),
         }
     }
 }
 
 fn is_of_amazon(endpoint: &str) -> bool {
-    let has_domain = |host: &str| AMAZON.iter().any(|domain| host.trim_end_matches('.').ends_with(domain));
+    let has_domain = |host: &str| AMAZON_DOMAINS.iter().any(|domain| host.trim_end_matches('.').ends_with(domain));
     reqwest::Url::parse(endpoint).is_ok_and(|url| url.host_str().is_some_and(has_domain))
 }
 
-/// The client panics at values that fit into no header or URL.
+/// Rejects values that fit into no header or URL, because the client would panic at them.
 fn check_value(name: &str, setting: Setting, value: &str) -> Result<(), String> {
     let has_only = |signs: &str| value.chars().all(|letter| letter.is_ascii_alphanumeric() || signs.contains(letter));
     let is_url = || {

@@ -1,8 +1,8 @@
-//! Ships the rest of the log when a node stops in order.
+//! Ships the rest of the log during a graceful shutdown, so that a restore loses no acknowledged write.
 //!
 //! Each node does this for itself, after it has answered its last command. It cannot leave that to the holder of the
-//! lock: if all nodes stop together, that one may go first, and no majority is left to choose another. Parts may
-//! overlap, so no lock is needed.
+//! shipping lock: if all nodes stop together, the holder may go first, and no majority is left to choose another. Log
+//! objects may overlap, so no lock is required.
 
 use std::cell::Cell;
 
@@ -12,12 +12,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::shipper::PART_BYTES;
 use crate::error::{BackupError, Result};
-use crate::repository::{Part, Repository, Series, Tail, whole_after};
+use crate::repository::{LogPart, LogTail, Repository, Series, contiguous_after};
 use crate::scheduling::{Access, Context};
 
 pub(super) async fn run(context: &Context, repository: &Repository, deadline: Instant) {
     let shipped = Cell::new(None);
-    let late = |_| Err(BackupError::local("the time for a stop is over"));
+    let late = |_| Err(BackupError::local("the upload has not finished within the time for the shutdown"));
     let Err(reason) = timeout_at(deadline, ship_rest(context, repository, &shipped)).await.unwrap_or_else(late) else {
         return;
     };
@@ -34,12 +34,14 @@ pub(super) async fn run(context: &Context, repository: &Repository, deadline: In
     );
 }
 
+/// Keeps the last shipped index in `shipped`, so that the caller can name the missing entries after a failure or a
+/// timeout.
 async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Option<u64>>) -> Result<()> {
     let uuid = context.uuid()?;
-    if !context.has(Access::First) {
-        return Err(BackupError::local("this node does not know the target as its own"));
+    if !context.has(Access::Claimed) {
+        return Err(BackupError::local("this node has not confirmed that its cluster owns the backup target"));
     }
-    let index_of = |series| Some(context.last(series).filter(|made| made.is_of(uuid))?.index);
+    let index_of = |series| Some(context.last(series).filter(|backup| backup.is_of(uuid))?.index);
     let [base, backup] = [Series::Bases, Series::Backups].map(index_of);
     let start = base.max(backup).ok_or_else(|| BackupError::local("the first backup is not finished"))?;
     let (.., parts) = tokio::try_join!(
@@ -47,38 +49,41 @@ async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Op
         repository.check_owner(uuid),
         repository.parts(uuid, base.unwrap_or(start).saturating_sub(1))
     )?;
-    if whole_after(&parts) > Some(start) {
-        return Err(BackupError::local("the log has a gap, and no base after it"));
+    if contiguous_after(&parts) > Some(start) {
+        return Err(BackupError::local("the shipped log has a gap, and no base backup after it"));
     }
-    let mut tail = Tail::find(repository, uuid, start, &parts).await?;
+    let mut tail = LogTail::find(repository, uuid, start, &parts).await?;
     loop {
         shipped.set(Some(tail.last));
         let log = context.cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?;
+        // The entries are compacted, but a backup covers them. Continue after that backup.
         if log.is_none() && tail.last < start {
             tail.skip_to(start);
             continue;
         }
-        let log = log.ok_or_else(|| BackupError::local("this node has freed them"))?;
+        let log =
+            log.ok_or_else(|| BackupError::local("this node has already discarded those entries (log compaction)"))?;
         if log.runs.is_empty() && !log.has_more {
             if tail.last < context.cluster.status().commit_index.0 {
-                return Err(BackupError::local("they have not reached the disk of this node"));
+                return Err(BackupError::local("those entries have not reached the disk of this node"));
             }
             shipped.set(None);
-            return check_descent(context, repository, &parts).await;
+            return check_same_log(context, repository, &parts).await;
         }
         tail.append(repository, &log.runs).await?;
     }
 }
 
-/// A target that is ahead of this node has got those entries from another node, or before a rollback of all disks.
-async fn check_descent(context: &Context, repository: &Repository, parts: &[Part]) -> Result<()> {
+/// Checks that the shipped log is this node's log, by their hashes at the last applied entry. A target that is ahead of
+/// this node has got those entries from another node, or from before a rollback of all disks.
+async fn check_same_log(context: &Context, repository: &Repository, parts: &[LogPart]) -> Result<()> {
     let last = context.cluster.status().applied_index;
     let Some(part) = parts.iter().find(|part| (part.first..=part.last).contains(&last.0)) else { return Ok(()) };
     let own = context.cluster.committed_log(last.prev(), 0).await.map_err(BackupError::local)?;
     let chain = |runs: &[Run]| runs.iter().find_map(|run| run.chain_at(last));
     match own.and_then(|log| chain(&log.runs)) {
         Some(own) if Some(own) != chain(&repository.runs_of(context.uuid()?, part).await?) => {
-            Err(repository.has_other_log())
+            Err(repository.diverged_log_error())
         }
         _ => Ok(()),
     }

@@ -1,7 +1,10 @@
-//! The way to one moment: a backup or a base, and the log after it.
+//! Plans a restore: chooses the backup to load, and the log parts to replay after it.
 //!
-//! Every restore takes its route from [`Repository::route`]. Where the target allows two answers, that function refuses
-//! and names both, because a restore with the wrong data looks like any other.
+//! Every restore gets its plan from [`Repository::plan`]. After a clock error or a rollback of all disks, a request
+//! can match two states. That function then refuses and names both, because nobody would notice a restore of the wrong
+//! data.
+//!
+//! `recovery_lines.rs` defines start points, lines and parts. `timeline.rs` maps a date to a line.
 
 use std::pin::pin;
 
@@ -9,11 +12,11 @@ use futures_util::TryStreamExt as _;
 use slimcluster::storage::Run;
 use slimcluster::{ClusterUuid, Index};
 
-use super::date::{Date, SKEW_MICROS, Step};
-use super::lines::{Line, Start};
-use super::log::Part;
+use super::date::{Date, DateStep, SKEW_MICROS};
+use super::log::LogPart;
 use super::manifest::{Contents, Manifest, Name, Series};
 use super::objects::Repository;
+use super::recovery_lines::{RecoveryLine, StartPoint};
 use super::timeline::{Location, Stretch, Timeline};
 use crate::error::{BackupError, Result};
 
@@ -24,62 +27,68 @@ pub(crate) enum Until {
     Entry(u64),
 }
 
-pub(crate) struct Route {
+/// A backup to load, and the parts to replay up to the entry `last`.
+pub(crate) struct RestorePlan {
     pub manifest: Manifest,
-    parts: Vec<Part>,
+    parts: Vec<LogPart>,
     last: u64,
 }
 
 /// One state on a line.
 pub(super) struct Position<'a> {
-    line: &'a Line,
+    line: &'a RecoveryLine,
     entry: u64,
     date: Date,
 }
 
-impl Route {
-    /// All that must be downloaded.
+impl RestorePlan {
+    /// The number of bytes to download.
     pub fn bytes(&self) -> u64 {
         self.manifest.contents().bytes + self.parts.iter().map(|part| part.bytes).sum::<u64>()
     }
 }
 
 impl Position<'_> {
-    fn end_of(line: &Line) -> Position<'_> {
+    fn end_of(line: &RecoveryLine) -> Position<'_> {
         let (entry, date) = line.end();
         Position { line, entry, date }
     }
 }
 
 impl Repository {
-    /// A name alone means that backup without any log. Neither a name nor an end means the latest moment.
-    pub async fn route(&self, name: Option<&str>, until: Option<Until>) -> Result<Route> {
+    /// Plans a restore. `name` alone selects that backup without any log. With neither argument, the plan reaches the
+    /// latest state.
+    pub async fn plan(&self, name: Option<&str>, until: Option<Until>) -> Result<RestorePlan> {
         match (name, until) {
-            (_, Some(Until::Date(at))) => self.route_to_date(name, at).await,
-            (Some(name), Some(Until::Entry(entry))) => self.route_to_entry(name, entry).await,
+            (_, Some(Until::Date(at))) => self.plan_to_date(name, at).await,
+            (Some(name), Some(Until::Entry(entry))) => self.plan_to_entry(name, entry).await,
             (None, Some(Until::Entry(entry))) => Err(BackupError::Refused(format!(
-                "several histories may have the entry {entry}: add the --name of a backup or a base before it"
+                "several histories may have the log entry {entry}: add the --name of a backup or a base backup that \
+                 was made before that entry"
             ))),
             (Some(_), None) => {
                 let manifest = self.find(name).await?;
-                Ok(Route { last: manifest.index, manifest, parts: Vec::new() })
+                Ok(RestorePlan { last: manifest.index, manifest, parts: Vec::new() })
             }
-            (None, None) => self.route_to_latest().await,
+            (None, None) => self.plan_to_latest().await,
         }
     }
 
-    /// Gives `take` the entries of each part, and its size. Returns the moment that was reached.
-    pub async fn follow(
+    /// Downloads the log of a plan, and gives `take` the entries and the size of each part. Returns the state that was
+    /// reached.
+    pub async fn download_log(
         &self,
-        route: &Route,
+        plan: &RestorePlan,
         mut take: impl AsyncFnMut(Vec<Run>, u64) -> Result<()>,
     ) -> Result<Contents> {
-        let Route { manifest, parts, last } = route;
+        let RestorePlan { manifest, parts, last } = plan;
         let mut reached = manifest.contents();
         let mut read = pin!(self.read_log(manifest.origin.uuid, manifest.index, parts));
         for part in parts {
-            let runs =
-                read.try_next().await.map_err(|error| with_reach(error, manifest.date(), reached.time.into()))?;
+            let runs = read
+                .try_next()
+                .await
+                .map_err(|error| with_restorable_range(error, manifest.date(), reached.time.into()))?;
             let cut = |run: &Run| run.slice(run.first(), run.last().min(Index(*last)));
             let runs: Vec<Run> = runs.iter().flatten().filter_map(cut).collect();
             if let Some(run) = runs.last() {
@@ -91,38 +100,39 @@ impl Repository {
         Ok(reached)
     }
 
-    async fn route_to_date(&self, name: Option<&str>, at: Date) -> Result<Route> {
+    async fn plan_to_date(&self, name: Option<&str>, at: Date) -> Result<RestorePlan> {
         let (mut starts, mut flaws) = self.starts().await?;
-        starts.retain(|start| start.is_whole && start.has_exact_date);
+        starts.retain(|start| start.is_complete && start.has_exact_date);
         if name.is_some() || starts.is_empty() {
-            // This also explains an empty target, and a wrong key.
+            // Without any start point, `find` gives the right error: an empty target, or a wrong backup key.
             let wanted = self.find(name).await?.name;
             starts.retain(|start| start.name.as_str() == wanted);
-            if let Some(Start { date, .. }) = starts.first().filter(|start| start.date > at) {
+            if let Some(StartPoint { date, .. }) = starts.first().filter(|start| start.date > at) {
                 return Err(BackupError::Refused(format!("{wanted} is from {date}, after {at}: leave out --name")));
             }
         }
         let setbacks = self.setbacks().await?;
-        // Only a refusal needs the whole list.
+        // The first pass lists only the log around the date, which usually suffices. The second pass lists all of it,
+        // because a refusal must name all choices.
         for is_thorough in [false, true] {
             let mut lines = Vec::new();
             for history in starts.chunk_by(|a, b| a.uuid == b.uuid) {
                 let repeats =
                     setbacks.iter().any(|&(uuid, from, to)| uuid == history[0].uuid && (from..=to).contains(&at));
-                let (near, before) = if is_thorough || repeats { (history, None) } else { around(history, at) };
+                let (near, before) = if is_thorough || repeats { (history, None) } else { narrow_search(history, at) };
                 lines.extend(self.lines(near, before, false).await?);
             }
-            let (mut witnesses, mut noted) = (Vec::new(), Vec::new());
+            let (mut known_ranges, mut noted) = (Vec::new(), Vec::new());
             if !is_thorough {
-                witnesses.extend(starts.iter().map(|start| (start.date, start.date)));
+                known_ranges.extend(starts.iter().map(|start| (start.date, start.date)));
                 noted.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
             }
-            match Timeline::new(&lines, witnesses, noted).locate(at) {
+            match Timeline::new(&lines, known_ranges, noted).locate(at) {
                 Location::In(stretch) => {
-                    return self.route_on(stretch.line, self.position(stretch, at).await?.entry).await;
+                    return self.plan_on(stretch.line, self.position(stretch, at).await?.entry).await;
                 }
                 _ if !is_thorough => {}
-                Location::Doubtful(stretches) => {
+                Location::Ambiguous(stretches) => {
                     let mut choices = Vec::new();
                     for stretch in stretches {
                         choices.push(self.position(stretch, at).await?);
@@ -137,7 +147,7 @@ impl Repository {
         }
         let flaw = flaws.pop().map(|flaw| format!(" ({flaw})")).unwrap_or_default();
         Err(BackupError::Refused(format!(
-            "{} does not reach {at}{flaw}. {}. Without both, you get the latest moment",
+            "{} does not reach {at}{flaw}. {}. Without --at and --name, you get the latest state",
             self.address,
             self.reachable().await?
         )))
@@ -146,12 +156,12 @@ impl Repository {
     /// The state before the first entry of the stretch that has a later date.
     async fn position<'a>(&self, stretch: &Stretch<'a>, at: Date) -> Result<Position<'a>> {
         let line = stretch.line;
-        let passing = stretch.parts.clone().find(|place| line.parts[*place].to > at);
-        let (mut entry, mut date) = line.after(passing.unwrap_or(stretch.parts.end));
+        let first_later_part = stretch.parts.clone().find(|position| line.parts[*position].to > at);
+        let (mut entry, mut date) = line.after(first_later_part.unwrap_or(stretch.parts.end));
         // A part that begins later is not needed, and may be the damaged one.
-        if let Some(part) = passing.map(|place| &line.parts[place]).filter(|part| part.from <= at) {
+        if let Some(part) = first_later_part.map(|position| &line.parts[position]).filter(|part| part.from <= at) {
             let runs = self.runs_of(line.first.uuid, part).await;
-            let runs = runs.map_err(|error| with_reach(error, line.start_for(entry).date, date))?;
+            let runs = runs.map_err(|error| with_restorable_range(error, line.start_for(entry).date, date))?;
             let earlier = runs.iter().filter(|run| run.last().0 > entry).take_while(|run| Date::of(run) <= at);
             if let Some(run) = earlier.last() {
                 (entry, date) = (run.last().0, Date::of(run));
@@ -160,47 +170,50 @@ impl Repository {
         Ok(Position { line, entry, date })
     }
 
-    async fn route_to_entry(&self, name: &str, entry: u64) -> Result<Route> {
+    async fn plan_to_entry(&self, name: &str, entry: u64) -> Result<RestorePlan> {
         let Manifest { name, index, .. } = self.find(Some(name)).await?;
         let (mut starts, _) = self.starts().await?;
         starts.retain(|start| start.name.as_str() == name);
         let line = self.lines(&starts, None, false).await?.pop();
         let last = line.as_ref().map_or(index, |line| line.end().0);
         match line {
-            Some(line) if (index..=last).contains(&entry) => self.route_on(&line, entry).await,
-            _ => {
-                Err(BackupError::Refused(format!("{name} does not lead to the entry {entry}: give {index} to {last}")))
-            }
+            Some(line) if (index..=last).contains(&entry) => self.plan_on(&line, entry).await,
+            _ => Err(BackupError::Refused(format!(
+                "the shipped log after the backup {name} does not lead to the entry {entry}: for --entry, give {index} \
+                 to {last}"
+            ))),
         }
     }
 
-    /// The end of the line with the newest start. A missing part is an error, so that nobody loses the later writes
-    /// without knowing.
-    async fn route_to_latest(&self) -> Result<Route> {
+    /// Plans to the end of the line with the newest start point. A missing part is an error, so that nobody loses the
+    /// later writes without knowing.
+    async fn plan_to_latest(&self) -> Result<RestorePlan> {
         let mut newest = self.newest_start().await?;
         let (mut starts, _) = self.starts().await?;
-        newest.is_whole = starts.iter().any(|start| start.name == newest.name && start.is_whole);
-        starts.retain(|start| start.uuid == newest.uuid && (start.is_whole || start.name == newest.name));
+        newest.is_complete = starts.iter().any(|start| start.name == newest.name && start.is_complete);
+        starts.retain(|start| start.uuid == newest.uuid && (start.is_complete || start.name == newest.name));
         // Usually the log goes on from the newest start, and then no other line can be newer.
         let mut lines = self.lines(std::slice::from_ref(&newest), None, false).await?;
-        let leads_on = |line: &Line| !line.parts.is_empty() && starts.iter().all(|start| start.index <= line.end().0);
-        if !(newest.is_whole && newest.descent.is_some() && lines.iter().all(leads_on)) {
+        let passes_all_starts =
+            |line: &RecoveryLine| !line.parts.is_empty() && starts.iter().all(|start| start.index <= line.end().0);
+        let is_certainly_latest = newest.is_complete && newest.lineage.is_some() && lines.iter().all(passes_all_starts);
+        if !is_certainly_latest {
             lines = self.lines(&starts, None, false).await?;
         }
         let Position { line, entry, .. } = latest(&lines, &newest)?;
         match &line.flaw {
             Some(flaw) => Err(BackupError::Damaged(format!("{flaw}. {}", self.reachable().await?))),
-            None => self.route_on(line, entry).await,
+            None => self.plan_on(line, entry).await,
         }
     }
 
     /// The newest backup, or a later base of its cluster. Fails if the newest manifest cannot be read.
-    pub(super) async fn newest_start(&self) -> Result<Start> {
-        let read = async |name: &Name| Ok(Start::of(name.clone(), &self.manifest(name).await?.0, true));
+    pub(super) async fn newest_start(&self) -> Result<StartPoint> {
+        let read = async |name: &Name| Ok(StartPoint::of(name.clone(), &self.manifest(name).await?.0, true));
         let backup = read(&self.find_name(None).await?).await?;
         for name in self.names(Series::Bases).await?.iter().rev() {
             let base = match read(name).await {
-                // Its key may be long gone.
+                // An older base backup need not be readable: its backup key may have been rotated out.
                 Err(BackupError::Key(_) | BackupError::Damaged(_)) if name.date() < backup.name.date() => break,
                 base => base?,
             };
@@ -214,31 +227,32 @@ impl Repository {
         Ok(backup)
     }
 
-    async fn route_on(&self, line: &Line, last: u64) -> Result<Route> {
+    async fn plan_on(&self, line: &RecoveryLine, last: u64) -> Result<RestorePlan> {
         let start = line.start_for(last);
         let [first, end] = [start.index + 1, last].map(|entry| line.parts.partition_point(|part| part.last < entry));
         let parts = if last > start.index { line.parts[first..=end].to_vec() } else { Vec::new() };
-        Ok(Route { manifest: self.manifest(&start.name).await?.0, parts, last })
+        Ok(RestorePlan { manifest: self.manifest(&start.name).await?.0, parts, last })
     }
 }
 
-/// The starts of one history that may lead to a date which occurs only once, and an entry that lies beyond it.
-fn around(history: &[Start], at: Date) -> (&[Start], Option<u64>) {
-    // A node before version 3 notes no setbacks.
-    let is_old_base = |start: &Start| start.name.series == Series::Bases && start.descent.is_none();
-    let goes_back = |pair: &[Start]| pair[0].date.step_to(pair[1].date) == Step::Setback;
+/// Narrows the search for a date that occurs only once. Returns the start points of one history that may lead to it,
+/// and an index at which the list of parts can end.
+fn narrow_search(history: &[StartPoint], at: Date) -> (&[StartPoint], Option<u64>) {
+    // A node before format version 3 writes no markers for backward jumps, so its dates may repeat unnoticed.
+    let is_old_base = |start: &StartPoint| start.name.series == Series::Bases && start.lineage.is_none();
+    let goes_back = |pair: &[StartPoint]| pair[0].date.step_to(pair[1].date) == DateStep::Setback;
     if history.iter().any(is_old_base) || history.windows(2).any(goes_back) {
         return (history, None);
     }
     let first = history.iter().rposition(|start| start.date.0.saturating_add(SKEW_MICROS) <= at.0).unwrap_or(0);
     let end = history.iter().rposition(|start| start.date <= at).map_or(0, |last| last + 1);
     // The part with the date may reach beyond the next start, but not beyond a pause after the date.
-    let beyond = history[end..].iter().position(|start| at.step_to(start.date) == Step::Pause);
+    let beyond = history[end..].iter().position(|start| at.step_to(start.date) == DateStep::Pause);
     (&history[first..end], beyond.and_then(|beyond| history.get(end + beyond + 1)).map(|start| start.index))
 }
 
 /// The end of the line with the `newest` start, unless another line of its history may have been written later.
-pub(super) fn latest<'a>(lines: &'a [Line], newest: &Start) -> Result<Position<'a>> {
+pub(super) fn latest<'a>(lines: &'a [RecoveryLine], newest: &StartPoint) -> Result<Position<'a>> {
     let lines = || lines.iter().filter(|line| line.first.uuid == newest.uuid);
     let own = lines().find(|line| line.has(newest));
     let own = Position::end_of(own.ok_or_else(|| BackupError::damaged(newest.name.as_str(), "is incomplete"))?);
@@ -247,10 +261,10 @@ pub(super) fn latest<'a>(lines: &'a [Line], newest: &Start) -> Result<Position<'
         // A living cluster may have made a further start while the target was read.
         let is_new = other.line.starts().any(|start| newest.precedes(start) == Some(true));
         // The disks may have gone back to a time before the newest start, and after the last shipped entry.
-        let is_shipped_later = Some(other.entry) == shipped && other.date.step_to(own.date) == Step::Setback;
+        let is_shipped_later = Some(other.entry) == shipped && other.date.step_to(own.date) == DateStep::Setback;
         // Before version 3, a rollback and a wrong date look the same.
         let is_last_of_series =
-            |start: &Start| lines().flat_map(Line::starts).all(|it| start.precedes(it) != Some(true));
+            |start: &StartPoint| lines().flat_map(RecoveryLine::starts).all(|it| start.precedes(it) != Some(true));
         let is_unordered = other.entry > own.entry && other.line.starts().any(is_last_of_series);
         !other.line.has(newest) && !is_new && (is_shipped_later || is_unordered)
     };
@@ -267,14 +281,15 @@ fn ambiguous(moment: &str, choices: &[Position<'_>]) -> BackupError {
         format!("`--name {} --entry {entry}` for the entry with the date {date}", line.start_for(*entry).name)
     };
     BackupError::Refused(format!(
-        "{moment} is ambiguous, because a clock was wrong or disks were rolled back or copied. Give {}. \
-         `slimcluster extract` shows the rows of a choice, and takes any later entry too",
+        "{moment} is ambiguous, because a clock was wrong or disks were rolled back or copied. Give {}. To inspect a \
+         choice first, pass the same options to `slimcluster extract`, which also accepts any later --entry",
         choices.iter().map(text).collect::<Vec<_>>().join(", or ")
     ))
 }
 
-fn with_reach(error: BackupError, from: Date, to: Date) -> BackupError {
+/// Adds the time range that can still be restored to the error of a damaged part.
+fn with_restorable_range(error: BackupError, from: Date, to: Date) -> BackupError {
     let BackupError::Damaged(flaw) = error else { return error };
-    let others = "`slimcluster backup --verify` shows the others";
+    let others = "`slimcluster backup --verify` shows the other restorable times";
     BackupError::Damaged(format!("{flaw}. --at reaches the moments from {from} to {to}. {others}"))
 }

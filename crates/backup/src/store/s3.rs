@@ -1,4 +1,7 @@
-//! A bucket as a target. `object_store` signs the requests, follows the pages of a list, and repeats after a 5xx.
+//! An S3 bucket as a backup target.
+//!
+//! The crate `object_store` signs the requests, follows the pages of a list, and retries after a 5xx. This file adds
+//! timeouts, longer retries for tools, and error messages that name a remedy and hide the credentials.
 
 use std::error::Error as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,12 +14,12 @@ use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, PutPayload};
 use tokio::time::Instant;
 
-use super::contract::{Between, OBJECT_BYTES_MAX, Object, Place, in_time};
-use super::patience::Patience;
+use super::contract::{NameRange, OBJECT_BYTES_MAX, Object, TargetStore, with_timeout};
+use super::retry::RetryPolicy;
 use super::s3_client::Bucket;
 use crate::error::{BackupError, Result};
 
-/// The first of these words in an error chooses its remedy.
+/// Words in an error, each with its remedy. The first row that matches wins.
 const REMEDIES: [(&[&str], &str); 7] = [
     (
         &["ExpiredToken", "InvalidToken", "TokenRefreshRequired"],
@@ -32,11 +35,11 @@ const REMEDIES: [(&[&str], &str); 7] = [
         "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and their rights to list, get, put and delete",
     ),
 ];
-/// A server demands a checksum with one of these words.
+/// An error with one of these words means that the server requires a checksum for each write.
 const CHECKSUMS: [&str; 3] = ["content-md5", "contentmd5", "x-amz-checksum"];
 const REMEDY_OF_ANSWER: &str = "check the settings of the bucket, and that the store works and has room";
 const OTHER_REMEDY: &str = "check AWS_ENDPOINT_URL, the network, and that the store works and has room";
-/// A proxy may answer with a whole page.
+/// Error texts are cut to this length, because a proxy may answer with a whole HTML page.
 const ERROR_CHARS_MAX: usize = 400;
 
 pub(super) struct S3 {
@@ -44,16 +47,17 @@ pub(super) struct S3 {
     /// A bucket with Object Lock needs a checksum for each write. Some other servers refuse one.
     with_checksums: PrefixStore<AmazonS3>,
     needs_checksums: AtomicBool,
-    patience: Patience,
-    /// Until then, a closed port is more likely a wrong address than an outage.
+    retry_policy: RetryPolicy,
+    /// Whether any request has succeeded. Before that, a network error more likely means a wrong address than an
+    /// outage, so the retry policy does not apply to it.
     has_answered: AtomicBool,
     url: String,
-    /// An answer may repeat the credentials, and everybody can read the status.
+    /// The credentials, to hide them in errors. A response may repeat them, and everybody can read the status.
     secrets: Vec<String>,
 }
 
 impl S3 {
-    pub fn new(bucket: &Bucket, patience: Patience) -> Result<S3> {
+    pub fn new(bucket: &Bucket, retry_policy: RetryPolicy) -> Result<S3> {
         let clients = bucket.clients().map_err(|error| BackupError::Place(error.to_string()))?;
         let [store, with_checksums] = clients.map(|client| PrefixStore::new(client, bucket.prefix.clone()));
         let (needs_checksums, has_answered) = Default::default();
@@ -61,13 +65,14 @@ impl S3 {
             store,
             with_checksums,
             needs_checksums,
-            patience,
+            retry_policy,
             has_answered,
             url: bucket.to_string(),
             secrets: bucket.secrets(),
         })
     }
 
+    /// Writes without a checksum, until the server has demanded one.
     async fn write(&self, path: &Path, payload: &PutPayload) -> Result<(), Error> {
         if !self.needs_checksums.load(Ordering::Relaxed) {
             match self.store.put(path, payload.clone()).await {
@@ -80,11 +85,12 @@ impl S3 {
         Ok(())
     }
 
-    /// `attempt` fails after a silence, and otherwise returns what the client has returned.
-    async fn ask<T>(&self, attempt: impl AsyncFn() -> Result<Result<T, Error>>) -> Result<T> {
+    /// Runs `attempt`, and retries transient failures as the policy allows. The outer error of `attempt` is a timeout,
+    /// and the inner one comes from the client.
+    async fn with_retries<T>(&self, attempt: impl AsyncFn() -> Result<Result<T, Error>>) -> Result<T> {
         let mut down_since = None;
         loop {
-            // One dead connection must not end a long backup, even without any patience.
+            // Retry a timeout once under every policy, so that one dead connection does not end a long backup.
             let answer = match attempt().await {
                 Err(_) => attempt().await,
                 answer => answer,
@@ -94,17 +100,18 @@ impl S3 {
                     self.has_answered.store(true, Ordering::Relaxed);
                     return Ok(value);
                 }
-                Ok(Err(error)) => (status_of(&error), self.explained(&error)),
-                Err(silence) => (None, silence),
+                Ok(Err(error)) => (status_of(&error), self.with_remedy(&error)),
+                Err(timeout) => (None, timeout),
             };
-            if !status.map_or(self.has_answered.load(Ordering::Relaxed), is_passing) {
+            let may_retry = status.map_or(self.has_answered.load(Ordering::Relaxed), is_transient);
+            if !may_retry {
                 return Err(error);
             }
-            self.patience.endure(*down_since.get_or_insert_with(Instant::now), error).await?;
+            self.retry_policy.wait_before_retry(*down_since.get_or_insert_with(Instant::now), error).await?;
         }
     }
 
-    fn explained(&self, error: &Error) -> BackupError {
+    fn with_remedy(&self, error: &Error) -> BackupError {
         let mut text = error.to_string();
         let cause = std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
         text.extend(cause.filter(|cause| !text.contains(cause)).map(|cause| format!(": {cause}")));
@@ -122,7 +129,7 @@ impl S3 {
     }
 }
 
-impl Place for S3 {
+impl TargetStore for S3 {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move { self.replace(path, bytes).await?.map_or(Ok(()), Err) })
     }
@@ -130,10 +137,10 @@ impl Place for S3 {
     fn replace<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<Option<BackupError>>> {
         let length = bytes.len() as u64;
         let payload = PutPayload::from(bytes);
-        Box::pin(self.ask(async move || {
-            match in_time(&self.url, length, self.write(&Path::from(path), &payload)).await? {
-                Err(error) if status_of(&error).is_some_and(|status| !is_passing(status)) => {
-                    Ok(Ok(Some(self.explained(&error))))
+        Box::pin(self.with_retries(async move || {
+            match with_timeout(&self.url, length, self.write(&Path::from(path), &payload)).await? {
+                Err(error) if status_of(&error).is_some_and(|status| !is_transient(status)) => {
+                    Ok(Ok(Some(self.with_remedy(&error))))
                 }
                 answer => Ok(answer.map(|()| None)),
             }
@@ -141,27 +148,30 @@ impl Place for S3 {
     }
 
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
-        Box::pin(self.ask(async move || {
-            let found = match in_time(&self.url, 0, self.store.get(&Path::from(path))).await? {
+        Box::pin(self.with_retries(async move || {
+            let found = match with_timeout(&self.url, 0, self.store.get(&Path::from(path))).await? {
                 Ok(found) => found,
                 Err(Error::NotFound { .. }) => return Ok(Ok(None)),
                 Err(error) => return Ok(Err(error)),
             };
             let version = version(&found.meta);
+            // This crate writes no such object. It reads as empty, so that the caller reports it as damaged.
             if found.meta.size > OBJECT_BYTES_MAX {
                 return Ok(Ok(Some((Vec::new(), version))));
             }
-            Ok(in_time(&self.url, found.meta.size, found.bytes()).await?.map(|bytes| Some((bytes.into(), version))))
+            Ok(with_timeout(&self.url, found.meta.size, found.bytes())
+                .await?
+                .map(|bytes| Some((bytes.into(), version))))
         }))
     }
 
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        names: &'a Between,
+        names: &'a NameRange,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(self.ask(async move || {
+        Box::pin(self.with_retries(async move || {
             let path_of = |name: &String| Path::from(format!("{folder}/{name}"));
             let mut listed = match &names.after {
                 None => self.store.list(Some(&Path::from(folder))),
@@ -169,7 +179,7 @@ impl Place for S3 {
             };
             let end = names.before.as_ref().map(path_of);
             loop {
-                match in_time(&self.url, 0, listed.try_next()).await? {
+                match with_timeout(&self.url, 0, listed.try_next()).await? {
                     // S3 lists in the order of the paths.
                     Ok(Some(it)) if end.as_ref().is_some_and(|end| it.location >= *end) => return Ok(Ok(())),
                     Ok(Some(it)) => visit(Object { version: version(&it), bytes: it.size, path: it.location.into() }),
@@ -180,19 +190,21 @@ impl Place for S3 {
     }
 
     fn delete<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<()>> {
-        Box::pin(self.ask(async move || match in_time(&self.url, 0, self.store.delete(&Path::from(path))).await? {
-            Err(Error::NotFound { .. }) => Ok(Ok(())),
-            answer => Ok(answer),
+        Box::pin(self.with_retries(async move || {
+            match with_timeout(&self.url, 0, self.store.delete(&Path::from(path))).await? {
+                Err(Error::NotFound { .. }) => Ok(Ok(())),
+                answer => Ok(answer),
+            }
         }))
     }
 }
 
-/// The client has the status of most answers only in its text.
+/// The HTTP status of an error. For most errors, the client exposes it only in the message.
 fn status_of(error: &Error) -> Option<u16> {
     error.to_string().split_once("status code: ")?.1.get(..3)?.parse().ok()
 }
 
-fn is_passing(status: u16) -> bool {
+fn is_transient(status: u16) -> bool {
     matches!(status, 408 | 429 | 500 | 502..=504)
 }
 
@@ -214,14 +226,14 @@ mod tests {
         let usual =
             [("AWS_ENDPOINT_URL", "http://127.0.0.1:1"), ("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
         bucket.variables = usual.iter().chain(variables).map(|(name, it)| (name.to_string(), it.to_string())).collect();
-        S3::new(&bucket, Patience::default())
+        S3::new(&bucket, RetryPolicy::default())
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_call_to_a_silent_store_ends() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let store = store(&[("AWS_ENDPOINT_URL", &format!("http://{}", silent.local_addr().unwrap()))]).unwrap();
-        let read = [store.get("a").await.err(), store.scan("a", &Between::ALL, &drop).await.err()];
+        let read = [store.get("a").await.err(), store.scan("a", &NameRange::ALL, &drop).await.err()];
         for error in read.into_iter().chain([store.put("a", vec![1]).await.err(), store.delete("a").await.err()]) {
             assert!(error.unwrap().to_string().starts_with("s3://backups/shop has not answered for 20s: check"));
         }
@@ -266,7 +278,7 @@ mod tests {
     #[tokio::test]
     async fn a_tool_does_not_wait_after_a_refusal_and_names_an_expired_token() {
         let (url, heads) = server("?", "ExpiredToken");
-        let store = S3 { patience: Patience::of_tools(), ..store(&[("AWS_ENDPOINT_URL", &url)]).unwrap() };
+        let store = S3 { retry_policy: RetryPolicy::for_tools(), ..store(&[("AWS_ENDPOINT_URL", &url)]).unwrap() };
         let refusal = store.replace("a", Vec::new()).await.unwrap().unwrap().to_string();
         assert!(refusal.contains("renew AWS_SESSION_TOKEN"), "{refusal}");
         store.get("a").await.unwrap_err();
@@ -275,12 +287,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_tool_waits_five_minutes_for_a_store_that_has_worked() {
-        let store = S3 { patience: Patience::of_tools(), ..store(&[]).unwrap() };
+        let store = S3 { retry_policy: RetryPolicy::for_tools(), ..store(&[]).unwrap() };
         for (outage, succeeds) in [(10, false), (0, true), (290, true), (310, false)] {
             let began = Instant::now();
             let attempt =
                 async || if began.elapsed().as_secs() < outage { Err(BackupError::local("down")) } else { Ok(Ok(())) };
-            assert_eq!(store.ask(attempt).await.is_ok(), succeeds, "{outage}");
+            assert_eq!(store.with_retries(attempt).await.is_ok(), succeeds, "{outage}");
         }
     }
 

@@ -1,4 +1,6 @@
-//! A folder as a target. It is never created, because a missing one often means that a volume is not mounted.
+//! A local or mounted folder as a backup target. Each object is a file, and is written atomically by a rename.
+//!
+//! The root folder is never created, because a missing one often means that a volume is not mounted.
 
 use std::fs::{self, File, Metadata, ReadDir};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -11,31 +13,37 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::contract::{Between, OBJECT_BYTES_MAX, Object, Place, UNFINISHED, in_time};
-use super::patience::Patience;
+use super::contract::{NameRange, OBJECT_BYTES_MAX, Object, TargetStore, UNFINISHED, with_timeout};
+use super::retry::RetryPolicy;
 use crate::error::{BackupError, Result};
 
-/// A call to a silent file server keeps its thread.
+/// The limit of concurrent file operations. A call to a hanging file server blocks its thread even after the timeout.
 const CALLS_MAX: usize = 8;
-/// Each step of a list has its own time limit.
+/// A list reads this many entries per call, so that a large folder does not exceed the timeout.
 const LISTED_AT_ONCE: usize = 256;
-/// If the log is on the same disk, its sync waits for all that is on its way.
+/// A file is synced in pieces of this size. If the Raft log is on the same disk, its fsync waits for all unsynced data.
 const SYNCED_BYTES: usize = 256 << 10;
 
 pub(super) struct Folder {
     root: PathBuf,
-    patience: Patience,
+    retry_policy: RetryPolicy,
     calls: Arc<Semaphore>,
     /// The device and the inode of the root at the last call.
     identity: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 impl Folder {
-    pub fn new(root: &Path, patience: Patience) -> Self {
-        Folder { root: root.to_owned(), patience, calls: Arc::new(Semaphore::new(CALLS_MAX)), identity: Arc::default() }
+    pub fn new(root: &Path, retry_policy: RetryPolicy) -> Self {
+        Folder {
+            root: root.to_owned(),
+            retry_policy,
+            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            identity: Arc::default(),
+        }
     }
 
-    /// Gives `work` the full path, on a thread that may block.
+    /// Runs `work` with the full path, on a thread that may block. `bytes` is the size of the transfer, for the
+    /// timeout.
     async fn call<T: Send + 'static>(
         &self,
         path: &str,
@@ -49,32 +57,36 @@ impl Folder {
             let permit = Arc::clone(&self.calls).acquire_owned().await;
             crate::thread::blocking(move || {
                 let _permit = permit;
-                let now = fs::metadata(&root).map(|it| (it.dev(), it.ino())).map_err(|it| explained(&root, &it))?;
-                // One failure makes the caller look at the target again, before it writes more.
-                if identity.lock().unwrap_or_else(PoisonError::into_inner).replace(now).is_some_and(|then| then != now)
-                {
-                    return Err(BackupError::Place(format!("{} was replaced, or its mount was", root.display())));
+                let now = fs::metadata(&root).map(|it| (it.dev(), it.ino())).map_err(|it| with_remedy(&root, &it))?;
+                // After a remount, this may be another folder. The error makes the caller check the target again before
+                // it writes more.
+                let previous = identity.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
+                if previous.is_some_and(|previous| previous != now) {
+                    return Err(BackupError::Place(format!(
+                        "the backup folder {} was replaced or remounted: check that the right volume is mounted",
+                        root.display()
+                    )));
                 }
-                work(&path).map_err(|error| explained(&path, &error))
+                work(&path).map_err(|error| with_remedy(&path, &error))
             })
             .await
         };
         let (mut call, began) = (pin!(call), Instant::now());
         loop {
-            match in_time(&self.root.display(), bytes, &mut call).await {
+            match with_timeout(&self.root.display(), bytes, &mut call).await {
                 Ok(result) => return result,
-                Err(silence) => self.patience.endure(began, silence).await?,
+                Err(timeout) => self.retry_policy.wait_before_retry(began, timeout).await?,
             }
         }
     }
 }
 
-impl Place for Folder {
+impl TargetStore for Folder {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(self.call(path, bytes.len() as u64, move |path| {
             let mut unfinished = path.as_os_str().to_owned();
             unfinished.push(UNFINISHED);
-            // A full disk needs the space.
+            // Remove the temporary file after a failure, because the disk may be full.
             write(unfinished.as_ref(), path, &bytes).inspect_err(|_| drop(fs::remove_file(&unfinished)))
         }))
     }
@@ -82,13 +94,13 @@ impl Place for Folder {
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
         Box::pin(async move {
             let open = |path: &Path| if_present(File::open(path).and_then(|file| Ok((file.metadata()?, file))));
-            let Some((facts, file)) = self.call(path, 0, open).await? else { return Ok(None) };
-            let length = facts.len().min(OBJECT_BYTES_MAX);
+            let Some((metadata, file)) = self.call(path, 0, open).await? else { return Ok(None) };
+            let length = metadata.len().min(OBJECT_BYTES_MAX);
             let mut bytes = Vec::with_capacity(length as usize);
             self.call(path, length, move |_| {
                 (&file).take(length).read_to_end(&mut bytes)?;
                 drop_cache(&file);
-                Ok(Some((bytes, version(&facts))))
+                Ok(Some((bytes, version(&metadata))))
             })
             .await
         })
@@ -97,7 +109,7 @@ impl Place for Folder {
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        names: &'a Between,
+        names: &'a NameRange,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
@@ -105,14 +117,14 @@ impl Place for Folder {
             while let Some(folder) = folders.pop() {
                 let mut rest = self.call(&folder, 0, |path| if_present(fs::read_dir(path))).await?;
                 while let Some(entries) = rest {
-                    let some;
+                    let batch;
                     let names = names.clone();
-                    (some, rest) = self.call(&folder, 0, move |_| next_entries(entries, &names)).await?;
-                    for (name, facts) in some {
+                    (batch, rest) = self.call(&folder, 0, move |_| next_entries(entries, &names)).await?;
+                    for (name, metadata) in batch {
                         let path = format!("{folder}/{name}");
-                        match facts.is_dir() {
+                        match metadata.is_dir() {
                             true => folders.push(path),
-                            false => visit(Object { path, bytes: facts.len(), version: version(&facts) }),
+                            false => visit(Object { path, bytes: metadata.len(), version: version(&metadata) }),
                         }
                     }
                 }
@@ -160,7 +172,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// A check must read the medium, and a backup must not push the database out of the cache.
+/// Evicts a file from the page cache. A verification must read the disk, and a backup must not evict the database.
 fn drop_cache(_file: &File) {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(_file, 0, None, rustix::fs::Advice::DontNeed);
@@ -168,31 +180,31 @@ fn drop_cache(_file: &File) {
 
 type Entries = Vec<(String, Metadata)>;
 
-/// Also returns the rest, if there may be more.
-fn next_entries(mut entries: ReadDir, names: &Between) -> io::Result<(Entries, Option<ReadDir>)> {
-    let mut some = Vec::new();
+/// Reads the next entries of a folder. Also returns the iterator, if there may be more.
+fn next_entries(mut entries: ReadDir, names: &NameRange) -> io::Result<(Entries, Option<ReadDir>)> {
+    let mut batch = Vec::new();
     for _ in 0..LISTED_AT_ONCE {
-        let Some(entry) = entries.next().transpose()? else { return Ok((some, None)) };
+        let Some(entry) = entries.next().transpose()? else { return Ok((batch, None)) };
         if let Some(name) = entry.file_name().into_string().ok().filter(|name| names.contains(name)) {
-            some.extend(if_present(entry.metadata())?.map(|facts| (name, facts)));
+            batch.extend(if_present(entry.metadata())?.map(|metadata| (name, metadata)));
         }
     }
-    Ok((some, Some(entries)))
+    Ok((batch, Some(entries)))
 }
 
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
 }
 
-fn version(facts: &Metadata) -> u32 {
-    crc32c::crc32c([facts.mtime(), facts.mtime_nsec()].map(i64::to_le_bytes).as_flattened())
+fn version(metadata: &Metadata) -> u32 {
+    crc32c::crc32c([metadata.mtime(), metadata.mtime_nsec()].map(i64::to_le_bytes).as_flattened())
 }
 
 fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     result.map(Some).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(None) } else { Err(error) })
 }
 
-fn explained(path: &Path, error: &io::Error) -> BackupError {
+fn with_remedy(path: &Path, error: &io::Error) -> BackupError {
     let remedy = match error.kind() {
         ErrorKind::NotFound => "create the folder of the backups, or mount it",
         ErrorKind::NotADirectory => "name a folder for the backups",

@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 const SHOW_EVERY: Duration = Duration::from_secs(5);
 
-pub(crate) struct Meter {
+pub(crate) struct ProgressLog {
     shown: Instant,
 }
 
-impl Meter {
-    pub fn new() -> Meter {
-        Meter { shown: Instant::now() }
+impl ProgressLog {
+    pub fn new() -> ProgressLog {
+        ProgressLog { shown: Instant::now() }
     }
 
     pub fn show(&mut self, done: usize, all: usize, units: &str) {

@@ -1,4 +1,7 @@
-//! The promises of a target. S3 gives them for single objects, so no upload has several parts.
+//! The trait that a backup target implements, and the guarantees on which `repository` relies.
+//!
+//! The guarantees are those that S3 gives for single objects: atomic writes and strong consistency. So each object is
+//! uploaded in one request, never as a multipart upload.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -8,23 +11,26 @@ use tokio::time::timeout;
 
 use crate::error::{BackupError, Result};
 
-/// A crash may leave an object whose path has this ending. Lists include it.
+/// The suffix of a temporary file, which a crash during a write may leave behind. Lists include such files.
 pub(crate) const UNFINISHED: &str = ".part";
-/// Enough for the manifest of 3 TB. A read ends there.
+/// No more than this is read of one object. The largest object is a manifest, and this fits that of a 3 TB backup.
 pub(super) const OBJECT_BYTES_MAX: u64 = 256 << 20;
-const SILENT_AFTER: Duration = Duration::from_secs(20);
-/// For each of the transfers that run at the same time.
+/// The timeout of a request, without the time for its data.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The lowest throughput that the timeout allows for. It applies to each of several concurrent transfers.
 const BYTES_PER_SECOND_MIN: u64 = 32 << 10;
 
 /// The bytes of an object, and its [`Object::version`].
 type Fetched = (Vec<u8>, u32);
 
-/// Each call sees the effects of all calls that have returned, and each call ends.
-pub(crate) trait Place: Send + Sync {
+/// An object store. It is strongly consistent: each call sees the effects of all calls that have returned. Each call
+/// has a timeout.
+pub(crate) trait TargetStore: Send + Sync {
     /// The object appears whole or not at all, and is durable after a success.
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>>;
 
-    /// Like `put`, for an object that may exist. Returns the answer of a store that works, but refuses this write.
+    /// Like `put`, for an object that may exist. Returns `Ok(Some(refusal))` if the store works but rejects this write,
+    /// as a bucket that forbids overwrites does.
     fn replace<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<Option<BackupError>>> {
         Box::pin(async move { self.put(path, bytes).await.map(|()| None) })
     }
@@ -35,7 +41,7 @@ pub(crate) trait Place: Send + Sync {
     fn scan<'a>(
         &'a self,
         folder: &'a str,
-        names: &'a Between,
+        names: &'a NameRange,
         visit: &'a dyn Fn(Object),
     ) -> LocalBoxFuture<'a, Result<()>>;
 
@@ -43,17 +49,17 @@ pub(crate) trait Place: Send + Sync {
     fn delete<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<()>>;
 }
 
-impl dyn Place {
+impl dyn TargetStore {
     /// The objects in this folder and in its folders, sorted by their paths.
     pub async fn list(&self, folder: &str) -> Result<Vec<Object>> {
-        self.collect(folder, &Between::ALL, Some).await
+        self.collect(folder, &NameRange::ALL, Some).await
     }
 
-    /// Like [`Place::scan`]. Returns what `select` makes of the objects, sorted.
+    /// Like [`TargetStore::scan`]. Returns what `select` makes of the objects, sorted.
     pub async fn collect<T: Ord>(
         &self,
         folder: &str,
-        names: &Between,
+        names: &NameRange,
         select: impl Fn(Object) -> Option<T>,
     ) -> Result<Vec<T>> {
         let all = RefCell::new(Vec::new());
@@ -65,15 +71,15 @@ impl dyn Place {
     }
 }
 
-/// Limits a list to the names between two others, in a folder without folders.
+/// Limits a list to the names between two exclusive bounds. Use bounds only for a folder without subfolders.
 #[derive(Clone)]
-pub(crate) struct Between {
+pub(crate) struct NameRange {
     pub after: Option<String>,
     pub before: Option<String>,
 }
 
-impl Between {
-    pub const ALL: Between = Between { after: None, before: None };
+impl NameRange {
+    pub const ALL: NameRange = NameRange { after: None, before: None };
 
     pub fn contains(&self, name: &str) -> bool {
         self.after.as_deref().is_none_or(|after| name > after)
@@ -85,15 +91,15 @@ impl Between {
 pub(crate) struct Object {
     pub path: String,
     pub bytes: u64,
-    /// It changes when somebody writes other bytes.
+    /// A checksum of the ETag or of the modification time. It changes when somebody writes other bytes.
     pub version: u32,
 }
 
-/// Gives up a step that moves this many bytes, if it takes too long.
-pub(super) async fn in_time<T>(place: &impl ToString, bytes: u64, step: impl Future<Output = T>) -> Result<T> {
-    let time = SILENT_AFTER + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+/// Runs a request that transfers `bytes` bytes, with a timeout that grows with that size.
+pub(super) async fn with_timeout<T>(target: &impl ToString, bytes: u64, step: impl Future<Output = T>) -> Result<T> {
+    let time = REQUEST_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
     timeout(time, step).await.map_err(|_| {
-        let place = place.to_string();
-        BackupError::Place(format!("{place} has not answered for {time:?}: check its server, and the network"))
+        let target = target.to_string();
+        BackupError::Place(format!("{target} has not answered for {time:?}: check its server, and the network"))
     })
 }

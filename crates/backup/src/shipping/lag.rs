@@ -1,4 +1,8 @@
-//! How far the target is behind. The shipper tells the other nodes, so all of them notice if nobody ships.
+//! The shipping lag: the age of the writes that a restore would lose. It feeds the metrics and the health problem
+//! `backup_log_late`.
+//!
+//! The shipping node broadcasts its progress, and each node measures the time since then. So all nodes notice if none
+//! of them ships.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,38 +15,41 @@ use crate::repository::Date;
 use crate::scheduling::Context;
 
 pub(super) const TOPIC: &str = "slimcluster/backup/log";
+/// The key with the Unix time at which a long lag began.
 const LATE_SINCE: &str = "slimcluster/backup/late-since";
-/// An election and a change of the shipper take less.
+/// A longer lag is a health problem. An election and a change of the shipper take less.
 const LATE_AFTER: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REMEDY: &str = "The nodes try again by themselves. Until then, a restore would lose the later writes";
 
 #[derive(Clone)]
-pub(super) struct Delay(Arc<Mutex<Figures>>);
+pub(super) struct ShippingLag(Arc<Mutex<LagStats>>);
 
-pub(super) struct Figures {
-    /// A restore has every write from before this time, unless that is the start of this node.
+pub(super) struct LagStats {
+    /// A restore has every write from before this time. Until the first report of a shipper, it is the start of this
+    /// node.
     safe_until: Instant,
     /// The delay from before the start of this node. `None` once a shipper has reported to it.
     inherited: Option<Duration>,
+    /// The last error of shipping on this node.
     pub reason: Option<String>,
     pub sent_bytes: u64,
     pub gaps: u64,
 }
 
-impl Figures {
-    fn delay(&self) -> Duration {
+impl LagStats {
+    fn lag(&self) -> Duration {
         self.safe_until.elapsed() + self.inherited.unwrap_or_default()
     }
 
     pub fn is_late(&self) -> bool {
-        self.delay() > LATE_AFTER
+        self.lag() > LATE_AFTER
     }
 }
 
-impl Delay {
-    pub fn new() -> Delay {
-        Delay(Arc::new(Mutex::new(Figures {
+impl ShippingLag {
+    pub fn new() -> ShippingLag {
+        ShippingLag(Arc::new(Mutex::new(LagStats {
             safe_until: Instant::now(),
             inherited: Some(Duration::ZERO),
             reason: None,
@@ -51,7 +58,7 @@ impl Delay {
         })))
     }
 
-    pub fn figures(&self) -> MutexGuard<'_, Figures> {
+    pub fn stats(&self) -> MutexGuard<'_, LagStats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -62,20 +69,20 @@ impl Delay {
         let _ = cluster.broadcast(TOPIC, safe_until.elapsed().as_millis().to_string());
     }
 
-    /// Shows the figures and the problem, until the node has stopped.
+    /// Receives the shipper's reports, and shows the metrics and the problem, until the node has stopped.
     pub async fn show(&self, context: &Context, mut messages: Subscription) {
         let table = Table::new("backup_log", "Shipped log")
             .gauge("delay_seconds", "The age of the writes that a restore would lose.")
             .counter("sent_bytes", "The bytes that this node has shipped.")
             .counter("gaps", "How often this node had to skip entries that were freed before they were shipped.");
-        let (delay, place) = (self.clone(), context.settings.address.to_string());
+        let (lag, target) = (self.clone(), context.settings.address.to_string());
         let _table = context.cluster.show_table(table, move || {
-            let figures = delay.figures();
-            vec![(place.clone(), vec![figures.delay().as_secs(), figures.sent_bytes, figures.gaps])]
+            let stats = lag.stats();
+            vec![(target.clone(), vec![stats.lag().as_secs(), stats.sent_bytes, stats.gaps])]
         });
         let mut shown = (None, None);
         loop {
-            match timeout(LOOK_EVERY, messages.next()).await {
+            match timeout(POLL_INTERVAL, messages.next()).await {
                 Ok(None) => return,
                 Ok(Some(Message::Heard { bytes, .. })) => {
                     let age = serde_json::from_slice(&bytes).ok().map(Duration::from_millis);
@@ -83,9 +90,9 @@ impl Delay {
                 }
                 _ => {}
             }
-            // The next look tries again.
-            let _ = timeout(LOOK_EVERY, self.carry_over(&context.cluster)).await;
-            let problem = self.problem().filter(|_| context.works());
+            // After a failure, the next round tries again.
+            let _ = timeout(POLL_INTERVAL, self.persist_long_lag(&context.cluster)).await;
+            let problem = if context.is_node_ready() { self.problem() } else { None };
             if problem != shown.0 {
                 shown = (problem.clone(), problem.map(|problem| context.cluster.show_problem(problem)));
             }
@@ -93,41 +100,41 @@ impl Delay {
     }
 
     /// A restart must not end an alert. So the leader keeps the beginning of a long delay in a key.
-    async fn carry_over(&self, cluster: &Cluster) -> Result<(), WriteError> {
+    async fn persist_long_lag(&self, cluster: &Cluster) -> Result<(), WriteError> {
         let (kv, now) = (cluster.kv(), Date(cluster.wall_time().0).seconds());
         let since: Option<u64> = kv.get_local(LATE_SINCE).and_then(|entry| entry.text().ok()?.parse().ok());
-        let (delay, is_known) = {
-            let mut figures = self.figures();
-            let own = figures.safe_until.elapsed();
-            if let Some(inherited) = &mut figures.inherited {
+        let (lag, is_known) = {
+            let mut stats = self.stats();
+            let own = stats.safe_until.elapsed();
+            if let Some(inherited) = &mut stats.inherited {
                 *inherited = Duration::from_secs(now.saturating_sub(since.unwrap_or(now))).saturating_sub(own);
             }
-            (figures.delay(), figures.inherited.is_none())
+            (stats.lag(), stats.inherited.is_none())
         };
         match since {
             _ if !cluster.is_leader() => Ok(()),
-            None if delay > LATE_AFTER => {
-                kv.put(LATE_SINCE, now.saturating_sub(delay.as_secs()).to_string()).await.map(drop)
+            None if lag > LATE_AFTER => {
+                kv.put(LATE_SINCE, now.saturating_sub(lag.as_secs()).to_string()).await.map(drop)
             }
-            Some(_) if is_known && delay < LATE_AFTER / 2 => kv.delete(LATE_SINCE).await.map(drop),
+            Some(_) if is_known && lag < LATE_AFTER / 2 => kv.delete(LATE_SINCE).await.map(drop),
             _ => Ok(()),
         }
     }
 
     fn advance(&self, safe_until: Instant) {
-        let mut figures = self.figures();
-        figures.safe_until = figures.safe_until.max(safe_until);
-        figures.inherited = None;
-        figures.reason = None;
+        let mut stats = self.stats();
+        stats.safe_until = stats.safe_until.max(safe_until);
+        stats.inherited = None;
+        stats.reason = None;
     }
 
     fn problem(&self) -> Option<Problem> {
-        let figures = self.figures();
-        let reason = figures
-            .reason
-            .as_deref()
-            .unwrap_or("the target is slow, or the log waits for its base, or for the silence of a former owner");
+        let stats = self.stats();
+        let reason = stats.reason.as_deref().unwrap_or(
+            "the backup target is slow, or log shipping waits for a base backup to finish, or for the heartbeats of \
+             the cluster that used this target before to stop",
+        );
         let text = format!("the log in the backup target is more than {LATE_AFTER:?} behind: {reason}");
-        figures.is_late().then(|| Problem::custom("backup_log_late", text, REMEDY))
+        stats.is_late().then(|| Problem::custom("backup_log_late", text, REMEDY))
     }
 }
