@@ -1,4 +1,6 @@
-//! Copies the database into a file that `sqlite3` opens.
+//! [`Database::backup`]: copies one database into an ordinary SQLite file, with SQLite's online backup API.
+//!
+//! The copy goes to a temporary file, which is synced and then renamed. So a crash never leaves half a backup.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -34,14 +36,14 @@ impl Database {
     pub async fn backup(&self, path: impl AsRef<Path>, progress: impl FnMut(Progress) + Send + 'static) -> Result<()> {
         let path = path.as_ref().to_owned();
         let run = move |view: &View<'_>| {
-            let unfinished = beside(&path, ".unfinished");
+            let unfinished = with_suffix(&path, ".unfinished");
             let result = copy(view.connection, &unfinished, progress).and_then(|()| Ok(finish(&unfinished, &path)?));
             // After a success, the file is gone already.
             let _ = fs::remove_file(&unfinished);
             match result {
                 Ok(()) => Ok(Ok(())),
-                Err(Stop::Source(fault)) => Err(fault),
-                Err(Stop::Target(reason)) => Ok(Err(Error::File { path, reason })),
+                Err(CopyError::Source(fault)) => Err(fault),
+                Err(CopyError::Target(reason)) => Ok(Err(Error::File { path, reason })),
             }
         };
         self.catch_up().await?;
@@ -50,25 +52,26 @@ impl Database {
     }
 }
 
-enum Stop {
+/// Why a copy has failed: because of the replicated database, or because of the output file.
+enum CopyError {
     Source(Fault),
     Target(String),
 }
 
-impl From<rusqlite::Error> for Stop {
+impl From<rusqlite::Error> for CopyError {
     fn from(error: rusqlite::Error) -> Self {
-        Fault::of_files().map_or_else(|| Stop::Target(error.to_string()), Stop::Source)
+        Fault::take_file_failure().map_or_else(|| CopyError::Target(error.to_string()), CopyError::Source)
     }
 }
 
-impl From<std::io::Error> for Stop {
+impl From<std::io::Error> for CopyError {
     fn from(error: std::io::Error) -> Self {
-        Stop::Target(error.to_string())
+        CopyError::Target(error.to_string())
     }
 }
 
 /// Copies pages, because `VACUUM INTO` may give rows other rowids.
-fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), Stop> {
+fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), CopyError> {
     File::create(path)?;
     let mut target = Connection::open(path)?;
     target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
@@ -83,13 +86,13 @@ fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) ->
         progress(Progress { done: bytes(pages.pagecount - pages.remaining), total: bytes(pages.pagecount) });
         match step {
             StepResult::Done => break,
-            StepResult::More => limits::renew().map_err(Stop::Source)?,
-            _ => return Err(Stop::Target("another backup writes this file".to_owned())),
+            StepResult::More => limits::renew().map_err(CopyError::Source)?,
+            _ => return Err(CopyError::Target("another backup writes this file".to_owned())),
         }
     }
     drop(backup);
     drop(target);
-    // Before the conversion, the header names a WAL. This makes it one file again.
+    // A database of release 0.1.2 is in WAL mode. Switch that off in the copy, so that it is a single file.
     Ok(Connection::open(path)?.execute_batch("PRAGMA journal_mode = DELETE")?)
 }
 
@@ -99,7 +102,7 @@ fn finish(unfinished: &Path, path: &Path) -> std::io::Result<()> {
     File::open(path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new(".")))?.sync_all()
 }
 
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()

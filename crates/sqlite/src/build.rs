@@ -1,4 +1,5 @@
-//! The migrations, commands and events that this process knows.
+//! The migrations, typed commands and event types that this build of the user's program has registered with the
+//! [`DatabaseBuilder`](crate::DatabaseBuilder).
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -9,7 +10,8 @@ use slimcluster::{Codec as _, Index, MessagePack};
 use crate::events::Decode;
 use crate::{Command, SqlError, SqlErrorKind, Transaction};
 
-/// Names entries that the engine of statements must not run, such as `main:1234,main:1240`.
+/// The variable that names log entries which the statement engine of release 0.1.2 must skip, such as
+/// `main:1234,main:1240`. It is the way out if the SQL of an entry never finishes.
 pub(crate) const SKIP_VARIABLE: &str = "SLIMCLUSTER_SQL_SKIP";
 
 #[derive(Default)]
@@ -20,7 +22,7 @@ pub(crate) struct Build {
     pub skipped: Vec<Index>,
 }
 
-/// A typed command without its type.
+/// The type-erased form of a [`Command`] type.
 pub(crate) struct Handler {
     pub type_id: TypeId,
     pub version: u32,

@@ -1,4 +1,5 @@
-//! Describes a database, and attaches it to a node.
+//! [`DatabaseBuilder`]: collects the migrations, commands and events of a database, and attaches the database to a
+//! node.
 
 use std::any::TypeId;
 use std::fmt;
@@ -21,15 +22,15 @@ use crate::{Command, Database, Result, events, health, shell};
 pub struct DatabaseBuilder {
     name: String,
     build: Build,
-    /// The first mistake in the description.
-    mistake: Option<String>,
+    /// The first error in the builder's calls. `attach` reports it.
+    first_error: Option<String>,
 }
 
 impl Database {
     /// Describes a database. All nodes that use the same name share it. A name has 1 to 40 of the characters `a-z`,
     /// `0-9`, `-` and `_`.
     pub fn builder(name: impl Into<String>) -> DatabaseBuilder {
-        DatabaseBuilder { name: name.into(), build: Build::default(), mistake: None }
+        DatabaseBuilder { name: name.into(), build: Build::default(), first_error: None }
     }
 }
 
@@ -38,17 +39,17 @@ impl DatabaseBuilder {
     ///
     /// A migration runs when the last node has a build with it. Never change one that has run; add another one.
     pub fn migration(self, number: u32, sql: impl Into<String>) -> Self {
-        self.numbered(number.into(), sql.into())
+        self.add_migration(number.into(), sql.into())
     }
 
     /// Lets this build run the command `C`.
     pub fn command<C: Command>(mut self) -> Self {
         if !(1..=999).contains(&C::VERSION) {
-            return self.refuse(format!("the command {:?} has VERSION {}: use 1 to 999", C::NAME, C::VERSION));
+            return self.with_error(format!("the command {:?} has VERSION {}: use 1 to 999", C::NAME, C::VERSION));
         }
         match self.build.commands.insert(C::NAME, Handler::of::<C>()) {
             Some(other) if other.type_id != TypeId::of::<C>() => {
-                self.refuse(format!("two commands have the NAME {:?}: give each its own", C::NAME))
+                self.with_error(format!("two commands have the NAME {:?}: give each its own", C::NAME))
             }
             _ => self,
         }
@@ -62,7 +63,7 @@ impl DatabaseBuilder {
     pub fn event<E: StateEvent + DeserializeOwned>(mut self) -> Self {
         match self.build.events.insert(event_name::<E>(), (TypeId::of::<E>(), events::decode::<E>)) {
             Some((other, _)) if other != TypeId::of::<E>() => {
-                self.refuse(format!("two types of events have the name {}: rename one", event_name::<E>()))
+                self.with_error(format!("two types of events have the name {}: rename one", event_name::<E>()))
             }
             _ => self,
         }
@@ -80,9 +81,9 @@ impl DatabaseBuilder {
 
     fn attach_boxed(self, cluster: &Cluster) -> BoxFuture<'_, Result<Database>> {
         Box::pin(async move {
-            let DatabaseBuilder { name, mut build, mistake } = self;
+            let DatabaseBuilder { name, mut build, first_error } = self;
             let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
-            mistake.map_or(Ok(()), |mistake| Err(refused(mistake)))?;
+            first_error.map_or(Ok(()), |first_error| Err(refused(first_error)))?;
             let skipped = std::env::var_os(SKIP_VARIABLE).unwrap_or_default();
             build.skipped = skipped_entries(&skipped.to_string_lossy(), &name).map_err(refused)?;
             let (engine, machine) = Engine::attach(cluster, name.clone(), build).await?;
@@ -92,20 +93,20 @@ impl DatabaseBuilder {
             let migrations = Migrations::start(&engine);
             let database =
                 Database { machine, engine, migrations, conversion, is_local: false, options: CallOptions::default() };
-            shell::offer(&database);
+            shell::register(&database);
             Ok(database)
         })
     }
 
-    pub(crate) fn numbered(mut self, number: u64, sql: String) -> Self {
+    pub(crate) fn add_migration(mut self, number: u64, sql: String) -> Self {
         match self.build.migrations.insert(number, sql) {
-            Some(_) => self.refuse(format!("two migrations have the number {number}: give each its own")),
+            Some(_) => self.with_error(format!("two migrations have the number {number}: give each its own")),
             None => self,
         }
     }
 
-    pub(crate) fn refuse(mut self, mistake: String) -> Self {
-        self.mistake.get_or_insert(mistake);
+    pub(crate) fn with_error(mut self, first_error: String) -> Self {
+        self.first_error.get_or_insert(first_error);
         self
     }
 }

@@ -47,7 +47,7 @@ pub struct Transaction<'a> {
     pub(crate) events: Vec<Box<dyn Event>>,
 }
 
-/// Runs the statements of a [`Transaction`].
+/// Runs the statements of a [`Transaction`]: on a connection of either engine, or from recorded results.
 pub(crate) trait Backend {
     fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError>;
     fn index(&self) -> Index;

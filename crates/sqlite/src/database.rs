@@ -1,4 +1,4 @@
-//! The handle of a database, and its writes.
+//! [`Database`], the handle of a replicated SQLite database, and its write calls. The queries are in `queries.rs`.
 
 use std::any::TypeId;
 use std::fmt;
@@ -17,7 +17,8 @@ use crate::migrations::Migrations;
 use crate::writer::CallOptions;
 use crate::{Command, Executed, Params, Result, SqlError, SqlErrorKind, Statement};
 
-/// A program ends if it gets no file. So that call waits while people start the other nodes.
+/// [`Database::file`] waits at least this long. A program usually exits if that call fails, and an operator needs time
+/// to start the other nodes.
 const FILE_WAIT_MIN: Duration = Duration::from_secs(300);
 
 /// A database that all nodes share. Clones are cheap, and every method works on every node, leader or not.
@@ -124,7 +125,7 @@ impl Database {
     pub async fn transaction(&self, statements: impl IntoIterator<Item = Statement>) -> Result<Vec<Executed>> {
         match self.write(Body::Statements(statements.into_iter().collect())).await? {
             Done::Statements(results) => Ok(results),
-            _ => Err(unexpected("it is of another kind")),
+            _ => Err(unexpected("the reply does not match the kind of the write")),
         }
     }
 
@@ -137,12 +138,13 @@ impl Database {
             let reason = format!("the command {:?} is unknown: name it in DatabaseBuilder::command", C::NAME);
             return Err(SubmitError::from(Refused::Codec(reason)).into());
         }
-        // In the log of statements, a command that cannot be decoded would halt every node.
+        // Test that the command decodes. The statement engine decodes it on every node, and a failure would halt all of
+        // them.
         let bytes = MessagePack.encode(&command).and_then(|bytes| MessagePack.decode(&bytes).map(|_: C| bytes));
         let bytes = bytes.map_err(|error| SubmitError::from(Refused::Codec(error.to_string())))?;
         match self.write(Body::Typed { name: C::NAME.to_owned(), version: C::VERSION, bytes }).await? {
             Done::Typed(reply) => MessagePack.decode(&reply).map_err(unexpected),
-            _ => Err(unexpected("it is of another kind")),
+            _ => Err(unexpected("the reply does not match the kind of the write")),
         }
     }
 

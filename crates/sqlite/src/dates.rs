@@ -1,4 +1,5 @@
-//! Dates and times as SQLite and its drivers spell them. `foreign` connects them with the types of other crates.
+//! Parses and formats dates and times in the formats of SQLite and its drivers. `foreign.rs` connects them with the
+//! types of chrono, jiff and time.
 
 #![cfg_attr(not(feature = "time"), allow(unused, reason = "only the features write dates"))]
 
@@ -11,28 +12,28 @@ use jiff::tz::Offset;
 
 use crate::{SqlError, Value};
 
-/// A date and a time on the clocks of some place.
+/// A local date and time, with its offset from UTC.
 #[derive(Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct OffsetTime {
     pub local: DateTime,
     pub offset: Offset,
 }
 
-impl Moment {
+impl OffsetTime {
     /// Reads a text, the seconds since 1970, or a Julian day.
-    pub fn read(value: &Value) -> Option<Moment> {
+    pub fn read(value: &Value) -> Option<OffsetTime> {
         match *value {
-            Value::Text(ref text) => Moment::parse(text).or_else(|| Moment::of_julian_day(text.parse().ok()?)),
+            Value::Text(ref text) => OffsetTime::parse(text).or_else(|| OffsetTime::of_julian_day(text.parse().ok()?)),
             // A column of type DATETIME stores the Julian day of a noon as an integer, so this could be either.
             Value::Integer(number) if JULIAN_DAYS.contains(&(number as f64)) => None,
-            Value::Integer(seconds) => Moment::after_1970(SignedDuration::from_secs(seconds)),
-            Value::Real(number) => Moment::of_julian_day(number).or_else(|| Moment::of_seconds(number)),
+            Value::Integer(seconds) => OffsetTime::after_1970(SignedDuration::from_secs(seconds)),
+            Value::Real(number) => OffsetTime::of_julian_day(number).or_else(|| OffsetTime::of_seconds(number)),
             Value::Null | Value::Blob(_) => None,
         }
     }
 
     /// As in SQLite, a missing time is midnight, and a missing offset is UTC.
-    pub fn parse(text: &str) -> Option<Moment> {
+    pub fn parse(text: &str) -> Option<OffsetTime> {
         let mut text = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
         // Old versions of rusqlite wrote a colon before the fraction of a second.
         if text.get(16..17) == Some(":") && text.get(19..20) == Some(":") {
@@ -40,30 +41,33 @@ impl Moment {
         }
         let pieces = Pieces::parse(&text).ok()?;
         let offset = pieces.to_numeric_offset().or(pieces.time_zone_annotation().is_none().then_some(Offset::UTC))?;
-        Some(Moment { local: pieces.date().to_datetime(pieces.time().unwrap_or_default()), offset })
+        Some(OffsetTime { local: pieces.date().to_datetime(pieces.time().unwrap_or_default()), offset })
     }
 
-    /// Like [`Moment::parse`], but the time is required, and the date is not.
-    pub fn parse_time(text: &str) -> Option<Moment> {
-        Moment::parse(&format!("2000-01-01 {text}")).or_else(|| Moment::parse(text)).filter(|_| text.contains(':'))
+    /// Like [`OffsetTime::parse`], but the time is required, and the date is not.
+    pub fn parse_time(text: &str) -> Option<OffsetTime> {
+        OffsetTime::parse(&format!("2000-01-01 {text}"))
+            .or_else(|| OffsetTime::parse(text))
+            .filter(|_| text.contains(':'))
     }
 
-    fn of_julian_day(day: f64) -> Option<Moment> {
-        Moment::of_seconds((day - JULIAN_DAY_OF_1970) * 86_400.0).filter(|_| JULIAN_DAYS.contains(&day))
+    fn of_julian_day(day: f64) -> Option<OffsetTime> {
+        OffsetTime::of_seconds((day - JULIAN_DAY_OF_1970) * 86_400.0).filter(|_| JULIAN_DAYS.contains(&day))
     }
 
     /// Rounds to milliseconds, as SQLite does.
-    fn of_seconds(seconds: f64) -> Option<Moment> {
-        Moment::after_1970(SignedDuration::from_millis((seconds * 1e3).round() as i64)).filter(|_| seconds.is_finite())
+    fn of_seconds(seconds: f64) -> Option<OffsetTime> {
+        OffsetTime::after_1970(SignedDuration::from_millis((seconds * 1e3).round() as i64))
+            .filter(|_| seconds.is_finite())
     }
 
-    fn after_1970(time: SignedDuration) -> Option<Moment> {
-        Some(Moment { local: civil::datetime(1970, 1, 1, 0, 0, 0, 0).checked_add(time).ok()?, offset: Offset::UTC })
+    fn after_1970(time: SignedDuration) -> Option<OffsetTime> {
+        Some(OffsetTime { local: civil::datetime(1970, 1, 1, 0, 0, 0, 0).checked_add(time).ok()?, offset: Offset::UTC })
     }
 
-    pub fn in_utc(self) -> Option<Moment> {
+    pub fn in_utc(self) -> Option<OffsetTime> {
         let local = self.local.checked_sub(SignedDuration::from_secs(self.offset.seconds().into())).ok()?;
-        Some(Moment { local, offset: Offset::UTC })
+        Some(OffsetTime { local, offset: Offset::UTC })
     }
 
     pub fn rfc_3339(self) -> String {

@@ -1,4 +1,11 @@
-//! One database in one process. It takes each call to the pages, or to `legacy` until the conversion.
+//! The state of one database in one process. It routes each write and query to the right engine.
+//!
+//! The *page engine* replicates changed database pages, and serves all new databases. A database of release 0.1.2 uses
+//! the *statement engine* in `legacy` until it is converted. A *blank* database has applied no command yet, and its
+//! first command chooses the engine.
+//!
+//! Each node announces which kinds of commands (*variants*) its build can apply. A blank database gets the page engine
+//! only if all nodes have announced it, so that a rolling upgrade from 0.1.2 can still be rolled back.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -12,25 +19,26 @@ use tokio::time::timeout;
 
 use crate::boxed::SyncBoxFuture;
 use crate::build::Build;
-use crate::machine::{Body, Done, Local, Machine, PAGES, SQL, Stage};
-use crate::readers::{Pending, Pool, Quick, Source, View};
+use crate::machine::{Body, Done, EngineStage, LocalState, Machine, PAGES, SQL};
+use crate::readers::{InlineQueries, Pending, Pool, Source, View};
 use crate::sql::Fault;
-use crate::writer::{CallOptions, Queue, Task};
+use crate::writer::{CallOptions, Task, WriteQueue};
 use crate::{Error, Result, legacy, lock};
 
 pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
-/// The nodes of a new cluster announce their builds one after the other. A node may also never attach the database.
+/// How long a blank database waits for all nodes to announce their variants. They do so one after the other, and a node
+/// may never attach the database.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
-/// No event tells that a full queue has room again.
+/// A refused first command is retried after this time at the latest, because no event tells that an overload has ended.
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Engine {
     /// Does not keep the node running.
     pub machine: OnDisk<Machine>,
-    pub local: Arc<Local>,
+    pub local: Arc<LocalState>,
     pub attached: Attached,
-    pub writes: Arc<Queue>,
-    pub quick: Quick,
+    pub writes: Arc<WriteQueue>,
+    pub inline: InlineQueries,
     pool: Pool,
     started: Instant,
 }
@@ -49,7 +57,7 @@ impl Engine {
     pub async fn attach(cluster: &Cluster, name: String, build: Build) -> Result<(Arc<Self>, OnDisk<Machine>)> {
         // This works only before the first use of SQLite.
         slimcluster_vfs::direct::count_memory();
-        let local = Arc::new(Local::new(build));
+        let local = Arc::new(LocalState::new(build));
         let machine = |pages, has_found| Machine::new(Arc::clone(&local), pages, has_found);
         let (attached, owner) = Attached::new(cluster, &name, machine).await.map_err(|error| match error {
             slimcluster_vfs::Error::Attach(error) => error,
@@ -58,13 +66,13 @@ impl Engine {
         let source = Source::Pages(attached.clone(), Arc::clone(&local));
         let pool = Pool::default();
         pool.open(source.clone());
-        let writes = Queue::new(owner.unowned(), Arc::clone(&local), attached.clone());
+        let writes = WriteQueue::new(owner.unowned(), Arc::clone(&local), attached.clone());
         let engine = Arc::new(Engine {
             machine: owner.unowned(),
             local,
             attached,
             writes,
-            quick: Quick::new(source),
+            inline: InlineQueries::new(source),
             pool,
             started: Instant::now(),
         });
@@ -93,16 +101,18 @@ impl Engine {
         });
     }
 
-    /// This sends no command. A refused one would count as a problem, and could end the way back.
+    /// Checks which nodes can apply a variant, without sending a command. A refused command would be reported as a
+    /// health problem, and an accepted one could rule out a downgrade.
     pub fn support(&self, variant: &str) -> Support {
         let mut lacking = self.machine.nodes_without(variant);
         if lacking.is_empty() {
             return Support::Everywhere;
         }
-        // Every build that can run statements has this variant, and every build of `slimcluster-vfs` the other one.
+        // A node that has attached the database announces `SQL` (any build of this crate) or `PAGES`
+        // (`slimcluster-vfs`).
         let [without_sql, without_pages] = [SQL, PAGES].map(|it| self.machine.nodes_without(it));
         let is_attached = |node: &String| !without_sql.contains(node) || !without_pages.contains(node);
-        // A node may have announced its build between these looks.
+        // Ask again: a node that has announced its variants between the calls above must not count as an older build.
         let still_lacking = self.machine.nodes_without(variant);
         if still_lacking.iter().any(|node| is_attached(node) && lacking.contains(node)) {
             lacking.retain(is_attached);
@@ -121,7 +131,7 @@ impl Engine {
 /// Writes.
 impl Engine {
     pub async fn write(&self, body: Body, options: &CallOptions) -> Result<Done> {
-        if self.local.stage() != Stage::Pages
+        if self.local.stage() != EngineStage::Pages
             && let Some(done) = legacy::write(self, &body, options).await?
         {
             return Ok(done);
@@ -129,12 +139,13 @@ impl Engine {
         self.writes.call(Task::Write(body), options).await
     }
 
-    /// A blank database gets pages now, unless a node has an older build.
+    /// Whether the database uses the page engine. A blank database switches to it now, unless a node has an older
+    /// build.
     pub fn has_pages(&self, within: Duration) -> SyncBoxFuture<'_, Result<bool>> {
         Box::pin(async move {
             let began = Instant::now();
             self.opened().await;
-            while self.local.stage() <= Stage::Blank {
+            while self.local.stage() <= EngineStage::Blank {
                 let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
                 let mut status = self.machine.cluster().watch_status();
                 match self.begin_on_pages().await {
@@ -156,11 +167,12 @@ impl Engine {
                     }
                 }
             }
-            Ok(self.local.stage() == Stage::Pages)
+            Ok(self.local.stage() == EngineStage::Pages)
         })
     }
 
-    /// Returns false if a node has an older build. The command changes no row, so every error is a refusal.
+    /// Chooses the page engine for a blank database, by committing an empty command. Returns false if a node has an
+    /// older build. The command changes no row, so even an unknown outcome is reported as a refusal.
     async fn begin_on_pages(&self) -> Result<bool, Refused> {
         self.machine.latest().await.map_err(|error| match error {
             ReadError::NoLeader { reason } => Refused::NoLeader { reason },
@@ -171,7 +183,7 @@ impl Engine {
         let mut status = self.machine.cluster().watch_status();
         self.wait_while_blank(ANNOUNCED_WITHIN, status.wait_for(|status| self.is_announced_by_all(status))).await;
         match self.support(PAGES) {
-            _ if self.local.stage() > Stage::Blank => Ok(true),
+            _ if self.local.stage() > EngineStage::Blank => Ok(true),
             Support::OlderBuilds(_) => Ok(false),
             Support::Unattached(nodes) => Err(Refused::Unreadable { nodes }),
             Support::Everywhere => match self.machine.submit(Command::nothing().into()).await {
@@ -185,7 +197,7 @@ impl Engine {
     async fn wait_while_blank(&self, time_max: Duration, event: impl Future) {
         tokio::select! {
             _ = timeout(time_max, event) => {}
-            () = self.local.reaches(Stage::Statements) => {}
+            () = self.local.reaches(EngineStage::Statements) => {}
         }
     }
 }
@@ -211,24 +223,24 @@ impl Engine {
         })
     }
 
-    /// Gives a starting node the time to open its files. They may be damaged.
+    /// Gives a starting node time to open its files. The wait is limited, because damaged files may never open.
     async fn opened(&self) {
-        if self.local.stage() == Stage::Closed {
+        if self.local.stage() == EngineStage::Closed {
             let left = self.machine.cluster().request_timeout().saturating_sub(self.started.elapsed());
-            let _ = timeout(left, self.local.reaches(Stage::Blank)).await;
+            let _ = timeout(left, self.local.reaches(EngineStage::Blank)).await;
         }
     }
 
     pub fn pool(&self) -> &Pool {
-        if self.local.stage() == Stage::Pages { &self.pool } else { &self.local.legacy.pool }
+        if self.local.stage() == EngineStage::Pages { &self.pool } else { &self.local.legacy.pool }
     }
 
     /// Whether the files can be read, as far as this process knows.
     pub fn is_open(&self) -> bool {
-        self.pool().is_open() && (self.local.stage() != Stage::Pages || self.attached.pages().trouble().is_none())
+        self.pool().is_open() && (self.local.stage() != EngineStage::Pages || self.attached.pages().trouble().is_none())
     }
 
-    /// Runs a job on the pool. It runs again if the database has just changed to pages.
+    /// Runs a job on the query pool. The job runs again if the conversion to the page engine has finished meanwhile.
     pub async fn read<T: Send + 'static>(
         &self,
         time_max: Duration,
@@ -239,8 +251,9 @@ impl Engine {
             let stage = self.local.stage();
             let job = Arc::clone(&job);
             match self.pool().run(self.machine.cluster().wall_time(), time_max, move |view| job(view)).await {
-                // A new connection to the old file may have found its WAL deleted. So even a result does not count.
-                _ if stage != Stage::Pages && legacy::has_changed_to_pages(self, stage).await => {}
+                // The conversion deletes the WAL of the old file, and the job may have read that file without it. So
+                // even a successful result is discarded.
+                _ if stage != EngineStage::Pages && legacy::has_changed_to_pages(self, stage).await => {}
                 result => return result.map_err(|fault| self.error_of(fault)),
             }
         }
@@ -260,10 +273,10 @@ impl Engine {
             let local = Arc::clone(&self.local);
             let pending = self.pool().run(self.machine.cluster().wall_time(), time_max, move |view| {
                 view.bookmark()?;
-                if stage != Stage::Pages && local.stage() == Stage::Pages {
-                    return Err(Fault::passing("the database has just changed to pages"));
+                if stage != EngineStage::Pages && local.stage() == EngineStage::Pages {
+                    return Err(Fault::transient("the database was just converted to the current engine: try again"));
                 }
-                let (job, _permit) = lock(&job).take().ok_or_else(|| Fault::passing("the query has run before"))?;
+                let (job, _permit) = lock(&job).take().ok_or_else(|| Fault::transient("the query has run before"))?;
                 // The send fails if the caller has gone.
                 let _ = begun.send(());
                 job(view)
@@ -274,10 +287,11 @@ impl Engine {
         }
     }
 
-    /// The node hears of damage here, and begins its repair. The store of pages reports its own.
+    /// Converts a fault, and reports a damaged file of the statement engine to the node, which begins the repair. The
+    /// page store reports its own damage.
     pub fn error_of(&self, fault: Fault) -> Error {
         if let Fault::Node(DiskError::Damaged(reason)) = &fault
-            && self.local.stage() != Stage::Pages
+            && self.local.stage() != EngineStage::Pages
         {
             self.machine.report_damage(reason);
         }

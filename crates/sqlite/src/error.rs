@@ -1,4 +1,5 @@
-//! The errors: those of SQL, and those of one node or of the cluster.
+//! The errors of this crate, and their HTTP status codes. [`SqlError`] means that the SQL was refused. The other
+//! variants of [`Error`] are mostly failures of this node or of the cluster.
 
 use std::fmt;
 use std::path::PathBuf;

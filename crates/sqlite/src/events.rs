@@ -1,7 +1,12 @@
-//! Brings the events of a typed command to all nodes, in the note of its commit.
+//! Delivers the events of a typed command to the subscribers on all nodes.
 //!
-//! A `StateEvent` need not be `Deserialize`. For such a type, each node runs the code of the command again, without
-//! SQL: the note has the results of its statements. Subscribers hear of an event that does not come out the same.
+//! A command runs on one node only, so its events travel in the *note* of its commit: extra bytes beside the changed
+//! pages. An event type that is registered with `DatabaseBuilder::event` is simply serialized.
+//!
+//! Other event types need not implement `Deserialize`, so they are made by record and replay. The note has a
+//! [`Recording`] of the command and of the results of its statements. Each node runs the command's code again with
+//! these results, without any SQL. If an event then has another fingerprint than the original, its subscribers are told
+//! that they have missed one.
 
 use std::any::{Any, TypeId};
 use std::collections::VecDeque;
@@ -18,10 +23,10 @@ use crate::build::Build;
 use crate::command::Backend;
 use crate::{Executed, SqlError, Transaction, Value};
 
-/// The events of one command. The note of a commit must fit into an entry of the log.
+/// The size limit for the events of one command. The note of a commit must fit into one log entry.
 pub(crate) const EVENTS_BYTES_MAX: usize = 1 << 20;
 
-/// An event without its type.
+/// A type-erased event.
 pub(crate) trait Event: Any {
     fn name(&self) -> String;
     fn encode(&self) -> Vec<u8>;
@@ -61,12 +66,12 @@ pub(crate) struct Events {
 #[derive(Debug, Serialize, Deserialize)]
 enum Content {
     Encoded(Bytes),
-    /// The event comes from the recording, and has this fingerprint.
+    /// The event must be made by replaying the recording, and must then have this fingerprint.
     Repeated(u64),
     TooLarge,
 }
 
-/// Everything that the code of a command has got.
+/// All inputs of one run of a command, so that another node can replay it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Recording {
     pub name: String,
@@ -92,6 +97,7 @@ impl Events {
         let mut all = Events { events, recording };
         let mut bytes = all.bytes();
         if bytes > EVENTS_BYTES_MAX {
+            // Keep only one marker for each event type, which tells its subscribers about the loss.
             all.events.sort_by(|one, other| one.0.cmp(&other.0));
             all.events.dedup_by(|one, other| one.0 == other.0);
             all.events.iter_mut().for_each(|(_, content)| *content = Content::TooLarge);
@@ -105,12 +111,13 @@ impl Events {
         MessagePack.encode(self).map_or(usize::MAX, |bytes| bytes.len())
     }
 
-    /// Emits as many events on every node, so that their positions agree. No code of the user can halt the machine.
+    /// Emits the events, or a loss marker in place of one. Every node thus emits the same number, and their event
+    /// positions agree. A panic in user code is caught, so that it cannot halt the state machine.
     pub fn emit(self, build: &Build, cx: &ApplyContext) {
-        let mut repeated = guarded(|| self.recording?.repeat(build)).unwrap_or_default().into_iter();
+        let mut repeated = catch_panic(|| self.recording?.replay(build)).unwrap_or_default().into_iter();
         for (name, content) in self.events {
             let repeated = repeated.next();
-            let emitted = guarded(|| {
+            let emitted = catch_panic(|| {
                 let event = match &content {
                     Content::Encoded(bytes) => build.events.get(&name)?.1(bytes),
                     Content::Repeated(sum) => {
@@ -123,8 +130,13 @@ impl Events {
             if emitted.is_none() {
                 let reason = match content {
                     Content::Encoded(_) => "this build cannot decode it",
-                    Content::Repeated(_) => "its command gives another one here: name it in DatabaseBuilder::event",
-                    Content::TooLarge => "it takes more than 1 MiB: emit less, and name it in DatabaseBuilder::event",
+                    Content::Repeated(_) => {
+                        "replaying its command on this node gives a different event: register the event type with \
+                         DatabaseBuilder::event"
+                    }
+                    Content::TooLarge => {
+                        "it takes more than 1 MiB: emit less, and register the event type with DatabaseBuilder::event"
+                    }
                 };
                 log!(WARN, "the subscribers of {name} miss an event of entry {}, because {reason}", cx.index());
                 cx.emit_lost(name);
@@ -134,20 +146,20 @@ impl Events {
 }
 
 impl Recording {
-    fn repeat(mut self, build: &Build) -> Option<Vec<Box<dyn Event>>> {
+    fn replay(mut self, build: &Build) -> Option<Vec<Box<dyn Event>>> {
         let handler = build.commands.get(self.name.as_str())?;
         let command = self.command.clone();
         let version = self.version;
         let now = WallTime(self.now);
         let mut tx = Transaction::new(&mut self, version, now);
         // The fingerprints decide, whatever the code returns.
-        guarded(|| (handler.apply)(&command, &mut tx).ok());
+        catch_panic(|| (handler.apply)(&command, &mut tx).ok());
         Some(tx.events)
     }
 }
 
 impl Backend for Recording {
-    /// Unwinds at the end of the recording, because the code may try again after each error.
+    /// Unwinds at the end of the recording. An error would not do, because the command's code may retry forever.
     fn execute(&mut self, _: &str, _: &[Value]) -> Result<Executed, SqlError> {
         match self.results.pop_front() {
             Some(result) => result,
@@ -161,11 +173,11 @@ impl Backend for Recording {
     }
 }
 
-fn guarded<T>(user_code: impl FnOnce() -> Option<T>) -> Option<T> {
+fn catch_panic<T>(user_code: impl FnOnce() -> Option<T>) -> Option<T> {
     catch_unwind(AssertUnwindSafe(user_code)).ok()?
 }
 
-/// The order of the bytes does not count, because that of a `HashMap` differs between the nodes.
+/// A hash that ignores the order of the bytes, because a `HashMap` serializes in a different order on each node.
 fn fingerprint(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |sum, byte| sum.wrapping_add(xxh3_64(&[*byte])))
 }

@@ -1,7 +1,8 @@
-//! The types of chrono, jiff, time and uuid as parameters and columns.
+//! Support for the types of other crates (chrono, jiff, time and uuid) as SQL parameters and result columns.
 //!
-//! Each of these types takes only its own spelling from serde, and asks for it just as a `String` does. So a column
-//! recognises the type by its visitor, and spells the value anew for that visitor alone.
+//! Each of these types deserializes only from its own text format, which may differ from the one in the database. It
+//! also asks serde for a plain string, just as a `String` does. So a column recognises the type by the type name of its
+//! serde visitor, and converts the stored value to the format that this visitor expects.
 
 #![cfg_attr(not(all(feature = "time", feature = "uuid")), allow(unused, reason = "each feature uses a part"))]
 
@@ -12,20 +13,21 @@ use serde::de::value::SeqDeserializer;
 use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 
-use crate::dates::Moment;
+use crate::dates::OffsetTime;
 use crate::{SqlError, Value};
 
 /// The form in which a type takes its value.
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
-    Text(Part),
+    Text(DateParts),
     /// The crate `time` takes a list of numbers with any of its features, and a text only with some.
-    Numbers(Part),
+    Numbers(DateParts),
     Uuid,
 }
 
+/// The components of a date and time that a type holds.
 #[derive(Clone, Copy)]
-pub(crate) enum Part {
+pub(crate) enum DateParts {
     Date,
     Time,
     /// Date and time as they are written. An offset is ignored, as in sqlx and diesel.
@@ -47,7 +49,7 @@ impl Form {
             && name.starts_with("time::")
             && (name.contains("Rfc3339") || name.contains("Iso8601"))
         {
-            return Some(Form::Text(Part::WithOffset));
+            return Some(Form::Text(DateParts::WithOffset));
         }
         VISITORS.iter().find(|(known, _)| known == name).map(|(_, form)| *form)
     }
@@ -67,7 +69,7 @@ impl Form {
         visited.map_err(|_| self.mismatch(value))
     }
 
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<DateParts> {
         match self {
             Form::Text(part) | Form::Numbers(part) => Some(part),
             Form::Uuid => None,
@@ -87,44 +89,44 @@ impl Form {
             (_, Value::Integer(_) | Value::Real(_)) => {
                 "has no clear unit of time: convert it in SQL, such as with datetime(millis / 1000, 'unixepoch')"
             }
-            (Some(Part::Date), _) => "is not a date: store it like 2024-12-31",
-            (Some(Part::Time), _) => "is not a time: store it like 23:59:00",
+            (Some(DateParts::Date), _) => "is not a date: store it like 2024-12-31",
+            (Some(DateParts::Time), _) => "is not a time: store it like 23:59:00",
             _ => "is not a date and time that this type can hold: store it like 2024-12-31 23:59:00",
         };
         SqlError::custom(format_args!("{shown} {remedy}"))
     }
 }
 
-impl Part {
-    fn read(self, value: &Value) -> Option<Moment> {
+impl DateParts {
+    fn read(self, value: &Value) -> Option<OffsetTime> {
         match (self, value) {
-            (Part::Date, Value::Text(text)) => Moment::parse(text),
-            (Part::Time, Value::Text(text)) => Moment::parse_time(text),
+            (DateParts::Date, Value::Text(text)) => OffsetTime::parse(text),
+            (DateParts::Time, Value::Text(text)) => OffsetTime::parse_time(text),
             // A number such as 20241231 or 2359 does not count seconds.
-            (Part::Date | Part::Time, _) => None,
-            (Part::Local | Part::WithOffset, _) => Moment::read(value),
-            (Part::Utc, _) => Moment::read(value)?.in_utc(),
+            (DateParts::Date | DateParts::Time, _) => None,
+            (DateParts::Local | DateParts::WithOffset, _) => OffsetTime::read(value),
+            (DateParts::Utc, _) => OffsetTime::read(value)?.in_utc(),
         }
     }
 
-    fn text(self, moment: Moment) -> String {
+    fn text(self, moment: OffsetTime) -> String {
         match self {
-            Part::Date => moment.local.date().to_string(),
-            Part::Time => moment.local.time().to_string(),
-            Part::Local => moment.local.to_string(),
-            Part::Utc | Part::WithOffset => moment.rfc_3339(),
+            DateParts::Date => moment.local.date().to_string(),
+            DateParts::Time => moment.local.time().to_string(),
+            DateParts::Local => moment.local.to_string(),
+            DateParts::Utc | DateParts::WithOffset => moment.rfc_3339(),
         }
     }
 
-    fn numbers(self, Moment { local, offset }: Moment) -> impl Iterator<Item = i32> {
+    fn numbers(self, OffsetTime { local, offset }: OffsetTime) -> impl Iterator<Item = i32> {
         let date = [local.year().into(), local.day_of_year().into()];
         let time = [local.hour().into(), local.minute().into(), local.second().into(), local.subsec_nanosecond()];
         let offset = [offset.seconds() / 3_600, offset.seconds() / 60 % 60, offset.seconds() % 60];
         let parts: &[&[i32]] = match self {
-            Part::Date => &[&date],
-            Part::Time => &[&time],
-            Part::Local | Part::Utc => &[&date, &time],
-            Part::WithOffset => &[&date, &time, &offset],
+            DateParts::Date => &[&date],
+            DateParts::Time => &[&time],
+            DateParts::Local | DateParts::Utc => &[&date, &time],
+            DateParts::WithOffset => &[&date, &time, &offset],
         };
         parts.concat().into_iter()
     }
@@ -134,26 +136,26 @@ static VISITORS: LazyLock<Vec<(String, Form)>> = LazyLock::new(|| {
     let mut all = Vec::new();
     #[cfg(feature = "chrono")]
     all.extend([
-        (visitor_of::<chrono::NaiveDate>(), Form::Text(Part::Date)),
-        (visitor_of::<chrono::NaiveTime>(), Form::Text(Part::Time)),
-        (visitor_of::<chrono::NaiveDateTime>(), Form::Text(Part::Local)),
+        (visitor_of::<chrono::NaiveDate>(), Form::Text(DateParts::Date)),
+        (visitor_of::<chrono::NaiveTime>(), Form::Text(DateParts::Time)),
+        (visitor_of::<chrono::NaiveDateTime>(), Form::Text(DateParts::Local)),
         // All time zones have the same visitor.
-        (visitor_of::<chrono::DateTime<chrono::Utc>>(), Form::Text(Part::WithOffset)),
+        (visitor_of::<chrono::DateTime<chrono::Utc>>(), Form::Text(DateParts::WithOffset)),
     ]);
     #[cfg(feature = "jiff")]
     all.extend([
-        (visitor_of::<jiff::civil::Date>(), Form::Text(Part::Date)),
-        (visitor_of::<jiff::civil::Time>(), Form::Text(Part::Time)),
-        (visitor_of::<jiff::civil::DateTime>(), Form::Text(Part::Local)),
-        (visitor_of::<jiff::Timestamp>(), Form::Text(Part::Utc)),
+        (visitor_of::<jiff::civil::Date>(), Form::Text(DateParts::Date)),
+        (visitor_of::<jiff::civil::Time>(), Form::Text(DateParts::Time)),
+        (visitor_of::<jiff::civil::DateTime>(), Form::Text(DateParts::Local)),
+        (visitor_of::<jiff::Timestamp>(), Form::Text(DateParts::Utc)),
     ]);
     #[cfg(feature = "time")]
     all.extend([
-        (visitor_of::<time::Date>(), Form::Numbers(Part::Date)),
-        (visitor_of::<time::Time>(), Form::Numbers(Part::Time)),
-        (visitor_of::<time::PrimitiveDateTime>(), Form::Numbers(Part::Local)),
-        (visitor_of::<time::UtcDateTime>(), Form::Numbers(Part::Utc)),
-        (visitor_of::<time::OffsetDateTime>(), Form::Numbers(Part::WithOffset)),
+        (visitor_of::<time::Date>(), Form::Numbers(DateParts::Date)),
+        (visitor_of::<time::Time>(), Form::Numbers(DateParts::Time)),
+        (visitor_of::<time::PrimitiveDateTime>(), Form::Numbers(DateParts::Local)),
+        (visitor_of::<time::UtcDateTime>(), Form::Numbers(DateParts::Utc)),
+        (visitor_of::<time::OffsetDateTime>(), Form::Numbers(DateParts::WithOffset)),
     ]);
     #[cfg(feature = "uuid")]
     all.extend([(visitor_of::<uuid::Uuid>(), Form::Uuid)]);
@@ -162,13 +164,13 @@ static VISITORS: LazyLock<Vec<(String, Form)>> = LazyLock::new(|| {
 
 /// The visitors are private, and their names may change with each version. So this function asks the type.
 fn visitor_of<T: DeserializeOwned>() -> String {
-    T::deserialize(Probe).err().map(|error| error.message).unwrap_or_default()
+    T::deserialize(VisitorProbe).err().map(|error| error.message).unwrap_or_default()
 }
 
 /// Fails with the name of the visitor.
-struct Probe;
+struct VisitorProbe;
 
-impl<'de> Deserializer<'de> for Probe {
+impl<'de> Deserializer<'de> for VisitorProbe {
     type Error = SqlError;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, SqlError> {

@@ -1,4 +1,5 @@
-//! Reports a database that takes no writes, although its cluster works.
+//! The background checks of a database. One reports the health problem `slow_statement` if writes make no progress
+//! although the cluster works. The other notes when this node has caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,31 +12,33 @@ use crate::legacy;
 
 /// An ordinary write has reached its limit by then.
 const SLOW_AFTER: Duration = Duration::from_secs(12);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn watch(engine: Arc<Engine>) {
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let text = legacy::slow_entry(&engine, SLOW_AFTER).or_else(|| slow_call(&engine));
         engine.machine.report_problem(ProblemKind::SlowStatement, text);
     }
 }
 
-/// Notes when this node has caught up, so that an orderly stop can say so even if no query has run.
+/// Keeps the flag `is_current` up to date, so that a graceful shutdown can record it even if no query has run.
 pub(crate) async fn watch_progress(engine: Arc<Engine>) {
     loop {
         let is_current = engine.catch_up(true).await.is_ok();
-        sleep(if is_current { LOOK_EVERY } else { LOOK_EVERY / 10 }).await;
+        sleep(if is_current { POLL_INTERVAL } else { POLL_INTERVAL / 10 }).await;
     }
 }
 
 fn slow_call(engine: &Engine) -> Option<String> {
-    let (_, is_running) = engine.writes.busy_for().filter(|(time, _)| *time >= SLOW_AFTER)?;
-    let cause = match is_running {
-        true => "one of them is still running on this node",
-        false => {
-            engine.machine.cluster().leader().map(|_| "they wait for another transaction, or for a large commit")?
-        }
+    let backlog = engine.writes.backlog().filter(|backlog| backlog.age >= SLOW_AFTER)?;
+    let cause = if backlog.is_running {
+        "a write is still running on this node; look for a slow statement, or for a command whose code hangs"
+    } else if engine.machine.cluster().leader().is_some() {
+        "the writes wait for another transaction, which holds the write lock, or for a large commit"
+    } else {
+        // A missing leader is a health problem of its own.
+        return None;
     };
-    Some(format!("no write to {:?} has ended for {SLOW_AFTER:?}: {cause}", engine.machine.name()))
+    Some(format!("no write to the database {:?} has finished for {SLOW_AFTER:?}: {cause}", engine.machine.name()))
 }

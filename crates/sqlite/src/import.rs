@@ -1,4 +1,5 @@
-//! Fills the database from an existing file.
+//! [`Database::import`]: replaces the database by an existing SQLite file or dump. `writer/import.rs` does the work, or
+//! `legacy` for a database of release 0.1.2.
 
 use std::path::Path;
 use std::pin::pin;
@@ -9,7 +10,7 @@ use tokio::sync::watch;
 use crate::writer::{Import, Task};
 use crate::{Database, Progress, Result};
 
-/// An election must not end the import.
+/// An import waits at least this long for the cluster, so that a leader election does not fail it.
 const WAIT_MIN: Duration = Duration::from_secs(3_600);
 
 impl Database {

@@ -1,4 +1,4 @@
-//! SQLite on every node of a service. A write runs on one node, and all others get the bytes that it has changed. Each
+//! SQLite on every node of a service. A write runs on one node, and all others get the pages that it has changed. Each
 //! node answers queries from its own file.
 //!
 //! ```no_run
@@ -28,9 +28,13 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// `database` is the handle. `engine` routes each call to `writer` or `readers`, which share `sql`, or to `legacy` until
-// a database of release 0.1.2 is converted. `machine` applies the commits. `value` converts parameters, `rows` converts
-// results, and `migration_files` reads migrations.
+// Code map. There are two engines. The *page engine* runs a write on one node, and replicates the changed database
+// pages. The *statement engine* of release 0.1.2, in `legacy`, runs the SQL on every node, and serves an old database
+// until that is converted.
+//
+// `database` is the handle. `engine` routes each call to `writer` or `readers`, which share `sql`, or to `legacy`.
+// `machine` applies the commits. `value` converts parameters, `rows` converts results, and `migration_files` reads
+// migrations.
 mod backup;
 mod boxed;
 mod build;
@@ -70,7 +74,7 @@ pub use statement::{Executed, Statement};
 pub use stream::RowStream;
 pub use value::{Param, Params, Value};
 
-/// No code of the user runs under a lock of this crate.
+/// Ignores poisoning. That is safe because no user code, which might panic, runs under a lock of this crate.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

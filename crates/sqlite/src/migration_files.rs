@@ -26,7 +26,7 @@ impl DatabaseBuilder {
         let found = read_folder(folder, Path::new(""), &mut files).and_then(|()| migrations(&files));
         // A relative path often fails because the service runs in another directory.
         let shown = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
-        self.add_found(found.map_err(|mistake| format!("the migrations in {shown:?}: {mistake}")))
+        self.add_found(found.map_err(|problem| format!("the migrations in {shown:?}: {problem}")))
     }
 
     /// Like [`migrations_in`](DatabaseBuilder::migrations_in), for files that are part of the program. Each pair has a
@@ -39,13 +39,13 @@ impl DatabaseBuilder {
     pub fn migration_files(self, files: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<[u8]>)>) -> Self {
         let files = files.into_iter().map(|(path, bytes)| (PathBuf::from(path.as_ref()), bytes.as_ref().to_vec()));
         let found = migrations(&files.filter(|(path, _)| !is_hidden(path)).collect());
-        self.add_found(found.map_err(|mistake| format!("the files of the migrations: {mistake}")))
+        self.add_found(found.map_err(|problem| format!("the files of the migrations: {problem}")))
     }
 
     fn add_found(self, found: Result<BTreeMap<u64, Migration>, String>) -> Self {
         match found {
-            Ok(all) => all.into_iter().fold(self, |builder, (number, found)| builder.numbered(number, found.sql)),
-            Err(mistake) => self.refuse(mistake),
+            Ok(all) => all.into_iter().fold(self, |builder, (number, found)| builder.add_migration(number, found.sql)),
+            Err(problem) => self.with_error(problem),
         }
     }
 }
@@ -58,10 +58,10 @@ struct Migration {
     sql: String,
 }
 
-enum Role {
+enum FileRole {
     Up(u64),
     Down(u64),
-    Stray,
+    Unrelated,
 }
 
 fn read_folder(root: &Path, within: &Path, files: &mut Files) -> Result<(), String> {
@@ -78,7 +78,7 @@ fn read_folder(root: &Path, within: &Path, files: &mut Files) -> Result<(), Stri
         let whole = root.join(&path);
         if whole.is_dir() {
             read_folder(root, &path, files)?;
-        } else if !matches!(role(&path), Ok(Role::Stray)) {
+        } else if !matches!(role(&path), Ok(FileRole::Unrelated)) {
             files.push((path, fs::read(&whole).map_err(|error| unreadable(&whole, &error))?));
         }
     }
@@ -98,16 +98,16 @@ fn migrations(files: &Files) -> Result<BTreeMap<u64, Migration>, String> {
     let mut ups = BTreeMap::new();
     let mut downs = Vec::new();
     for (path, bytes) in files {
-        let named = |mistake: &str| format!("{path:?} {mistake}");
-        let checked_text = || text(bytes).and_then(check_directives).map_err(|mistake| named(&mistake));
+        let named = |problem: &str| format!("{path:?} {problem}");
+        let checked_text = || text(bytes).and_then(check_directives).map_err(|problem| named(&problem));
         match role(path).map_err(named)? {
-            Role::Up(number) => {
+            FileRole::Up(number) => {
                 if let Some(other) = ups.insert(number, Migration { path: path.clone(), sql: checked_text()? }) {
                     return Err(format!("{:?} and {path:?} have the number {number}: give each its own", other.path));
                 }
             }
-            Role::Down(number) => downs.push((number, path)),
-            Role::Stray => {}
+            FileRole::Down(number) => downs.push((number, path)),
+            FileRole::Unrelated => {}
         }
     }
     if let Some((_, path)) = downs.iter().find(|(number, _)| !ups.contains_key(number)) {
@@ -119,10 +119,10 @@ fn migrations(files: &Files) -> Result<BTreeMap<u64, Migration>, String> {
     check_order(&ups).map(|()| ups)
 }
 
-fn role(path: &Path) -> Result<Role, &'static str> {
+fn role(path: &Path) -> Result<FileRole, &'static str> {
     let names: Vec<_> =
         path.iter().filter(|name| *name != ".").map(|name| name.to_string_lossy().to_lowercase()).collect();
-    let Some((file, folders)) = names.split_last() else { return Ok(Role::Stray) };
+    let Some((file, folders)) = names.split_last() else { return Ok(FileRole::Unrelated) };
     let (stem, extension) = file.rsplit_once('.').unwrap_or_default();
     let (stem, direction) =
         stem.rsplit_once('.').filter(|(_, end)| matches!(*end, "up" | "down")).unwrap_or((stem, stem));
@@ -134,11 +134,11 @@ fn role(path: &Path) -> Result<Role, &'static str> {
     });
     let number = |digits: String| digits.parse().map(i64::unsigned_abs).map_err(|_| TOO_LARGE);
     match (extension, digits) {
-        ("sql", Some(digits)) if direction == "down" => number(digits).map(Role::Down),
-        ("sql", Some(digits)) if !matches!(stem, "metadata" | "mod") => number(digits).map(Role::Up),
+        ("sql", Some(digits)) if direction == "down" => number(digits).map(FileRole::Down),
+        ("sql", Some(digits)) if !matches!(stem, "metadata" | "mod") => number(digits).map(FileRole::Up),
         ("sql", _) => Err(MISNAMED),
         ("rs", Some(_)) => Err("is a migration in Rust: replace it by a .sql file with its statements"),
-        _ => Ok(Role::Stray),
+        _ => Ok(FileRole::Unrelated),
     }
 }
 

@@ -1,4 +1,8 @@
-//! Applies the migrations of this build that the database lacks. Every node tries, and the first one succeeds.
+//! Runs the schema migrations of this build that the database lacks, in a background task. Every node tries, and the
+//! first one succeeds; repeating an applied migration does nothing.
+//!
+//! A migration runs only when all nodes have a build with it, so during a rolling upgrade it is *deferred*. Calls wait
+//! while migrations run, but not while they are deferred.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,18 +23,18 @@ use crate::{Error, Result, SqlError};
 /// Calls wait this long for the migrations, or for the `request_timeout` of their node if that is longer.
 const CALLS_WAIT_MIN: Duration = Duration::from_secs(5);
 /// A migration waits this long for other writes. Then it is sent again.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
-pub(crate) struct Migrations(watch::Receiver<Stage>);
+pub(crate) struct Migrations(watch::Receiver<MigrationStage>);
 
 #[derive(Clone, Debug)]
-enum Stage {
-    /// Calls wait, because they expect the new schema. The text says for what.
+enum MigrationStage {
+    /// Calls wait, because they expect the new schema. The text is the current step or the last error.
     Running(String),
-    /// The next migration waits for this. Calls use the old schema.
+    /// The next migration waits for the condition in the text. Calls use the old schema.
     Deferred(String),
     Ended(Result<()>),
 }
@@ -38,9 +42,9 @@ enum Stage {
 impl Migrations {
     pub fn start(engine: &Arc<Engine>) -> Self {
         if engine.local.build.migrations.is_empty() {
-            return Migrations(watch::channel(Stage::Ended(Ok(()))).1);
+            return Migrations(watch::channel(MigrationStage::Ended(Ok(()))).1);
         }
-        let (stage, watched) = watch::channel(Stage::Running("it starts".to_owned()));
+        let (stage, watched) = watch::channel(MigrationStage::Running("the database is still starting".to_owned()));
         engine.spawn(Migrator { engine: Arc::clone(engine), stage }.run());
         Migrations(watched)
     }
@@ -51,24 +55,27 @@ impl Migrations {
     }
 
     pub async fn settled_within(&self, time: Duration) -> Result<()> {
-        let has_settled = |stage: &Stage| !matches!(stage, Stage::Running(_));
+        let has_settled = |stage: &MigrationStage| !matches!(stage, MigrationStage::Running(_));
         if has_settled(&self.0.borrow()) {
             return Ok(());
         }
-        // The clock of the caller's runtime may be paused, and then jumps to the next timer.
+        // Measure real time. In a test, the caller's tokio clock may be paused, and would then skip the timeout at
+        // once.
         let began = Instant::now();
         while let Some(left) = time.checked_sub(began.elapsed())
             && Box::pin(timeout(left, self.0.clone().wait_for(has_settled))).await.is_err()
         {}
         match &*self.0.borrow() {
-            Stage::Running(reason) => Err(Error::Unavailable(format!("its migrations are not done: {reason}"))),
+            MigrationStage::Running(reason) => {
+                Err(Error::Unavailable(format!("its migrations are not done: {reason}")))
+            }
             _ => Ok(()),
         }
     }
 
     pub async fn ended(&self) -> Result<()> {
-        match self.0.clone().wait_for(|stage| matches!(stage, Stage::Ended(_))).await.as_deref() {
-            Ok(Stage::Ended(result)) => result.clone(),
+        match self.0.clone().wait_for(|stage| matches!(stage, MigrationStage::Ended(_))).await.as_deref() {
+            Ok(MigrationStage::Ended(result)) => result.clone(),
             _ => Err(Error::Unavailable("the node has stopped".to_owned())),
         }
     }
@@ -76,8 +83,8 @@ impl Migrations {
     /// SQL often fails because a migration is missing. The error then says so.
     pub fn explain(&self, error: Error) -> Error {
         let hint = match &*self.0.borrow() {
-            Stage::Deferred(reason) => format!("a migration waits until {reason}"),
-            Stage::Ended(Err(failure)) => failure.to_string(),
+            MigrationStage::Deferred(reason) => format!("a migration waits until {reason}"),
+            MigrationStage::Ended(Err(failure)) => failure.to_string(),
             _ => return error,
         };
         match error {
@@ -91,7 +98,7 @@ impl Migrations {
 
 struct Migrator {
     engine: Arc<Engine>,
-    stage: watch::Sender<Stage>,
+    stage: watch::Sender<MigrationStage>,
 }
 
 /// The numbers and the hashes.
@@ -106,11 +113,14 @@ impl Migrator {
             match self.apply_missing().await {
                 Ok(None) => {
                     machine.report_problem(ProblemKind::Migration, None);
-                    return drop(self.stage.send_replace(Stage::Ended(Ok(()))));
+                    return drop(self.stage.send_replace(MigrationStage::Ended(Ok(()))));
                 }
                 Ok(Some(reason)) => {
                     machine.report_problem(ProblemKind::Migration, None);
-                    if !matches!(self.stage.send_replace(Stage::Deferred(reason.clone())), Stage::Deferred(_)) {
+                    if !matches!(
+                        self.stage.send_replace(MigrationStage::Deferred(reason.clone())),
+                        MigrationStage::Deferred(_)
+                    ) {
                         log!(INFO, node, database, "a migration waits until {reason}");
                     }
                     sleep(LONG_PAUSE).await;
@@ -118,23 +128,24 @@ impl Migrator {
                 Err(error @ Error::Migration { .. }) => {
                     log!(ERROR, node, database, "{error}");
                     machine.report_problem(ProblemKind::Migration, Some(format!("in {database:?}, {error}")));
-                    let before = self.circumstances().await;
-                    self.stage.send_replace(Stage::Ended(Err(error)));
-                    while self.circumstances().await.is_none_or(|now| Some(now) == before) {
+                    let before = self.retry_condition().await;
+                    self.stage.send_replace(MigrationStage::Ended(Err(error)));
+                    while self.retry_condition().await.is_none_or(|now| Some(now) == before) {
                         sleep(LONG_PAUSE).await;
                     }
                 }
                 Err(error) => {
-                    self.show(error.to_string());
+                    self.set_running_reason(error.to_string());
                     sleep(PAUSE).await;
                 }
             }
         }
     }
 
-    /// A failed migration is tried again after the conversion, or after another node has applied it.
-    async fn circumstances(&self) -> Option<(bool, Applied)> {
-        Some((self.engine.local.stage() == crate::machine::Stage::Pages, self.applied(true).await.ok()?))
+    /// The state whose change makes a failed migration worth retrying: whether the database is converted, and the
+    /// applied migrations.
+    async fn retry_condition(&self) -> Option<(bool, Applied)> {
+        Some((self.engine.local.stage() == crate::machine::EngineStage::Pages, self.applied(true).await.ok()?))
     }
 
     async fn applied(&self, is_local: bool) -> Result<Applied> {
@@ -172,9 +183,9 @@ impl Migrator {
         if !has_pages && u32::try_from(number).is_err() {
             return Ok(Some("the database is converted".to_owned()));
         }
-        self.show(format!("migration {number} runs"));
+        self.set_running_reason(format!("migration {number} runs"));
         let body = Body::Migrate { number, sql: sql.to_owned() };
-        match engine.write(body, &CallOptions { hold: None, within: PATIENCE }).await {
+        match engine.write(body, &CallOptions { hold: None, within: WRITE_TIMEOUT }).await {
             Err(Error::Submit(SubmitError::NotCommitted(large @ Refused::TooLarge { .. }))) => {
                 Err(Error::of_migration(number, SqlError::invalid(format!("{large}: split it"))))
             }
@@ -191,9 +202,10 @@ impl Migrator {
         }
     }
 
-    fn show(&self, reason: String) {
+    /// Updates the text of [`MigrationStage::Running`], without waking the callers that wait.
+    fn set_running_reason(&self, reason: String) {
         self.stage.send_if_modified(|stage| {
-            if let Stage::Running(before) = stage {
+            if let MigrationStage::Running(before) = stage {
                 *before = reason;
             }
             false

@@ -1,4 +1,7 @@
-//! Queries, and the calls that wait for changes.
+//! The read calls of [`Database`]: queries, `wait_for`, and subscriptions to events.
+//!
+//! A query first waits until this node has caught up. It then runs on this node's own file, on a connection from
+//! `readers`.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +11,7 @@ use slimcluster::{EventPosition, StateEvent};
 
 use crate::boxed::SyncBoxFuture;
 use crate::engine::QUERY_TIME_MAX;
-use crate::machine::Stage;
+use crate::machine::EngineStage;
 use crate::readers::View;
 use crate::sql::results::Limit;
 use crate::{Database, Error, Params, Result, Rows, Statement, Value};
@@ -46,10 +49,10 @@ impl Database {
         let params = params.to_values()?;
         self.catch_up().await?;
         let engine = &self.engine;
-        if engine.local.stage() == Stage::Pages {
+        if engine.local.stage() == EngineStage::Pages {
             // A loop of quick queries must let other tasks run.
             tokio::task::coop::consume_budget().await;
-            if let Some(rows) = engine.quick.query(self.machine.cluster().wall_time(), sql, &params) {
+            if let Some(rows) = engine.inline.query(self.machine.cluster().wall_time(), sql, &params) {
                 return Ok(rows);
             }
         }
@@ -66,7 +69,7 @@ impl Database {
             };
             let (rows, time) =
                 engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.explain(it))?;
-            engine.quick.learn(sql, time);
+            engine.inline.learn(sql, time);
             Ok(rows)
         })
     }
@@ -90,7 +93,8 @@ impl Database {
                 async move {
                     let first_row = move |view: &View<'_>| view.query(&query.sql, &query.params, Limit::FirstRow);
                     match self.engine.read(self.query_time_max(), first_row).await {
-                        // The state is being replaced. That ends with a change.
+                        // The database file is being replaced by a copy from another node. That counts as a change, so
+                        // the query runs again afterwards.
                         Err(Error::Unavailable(_)) if !self.engine.is_open() => Ok(None),
                         rows => Ok::<_, Error>(Some(rows?).filter(|rows| !rows.rows.is_empty())),
                     }

@@ -1,4 +1,4 @@
-//! The rows of a result, and their way into serde types.
+//! [`Rows`], the result of a query, and the serde deserializers that turn a row into a Rust type.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Error as _, IntoDeserializer, Visitor};
@@ -31,8 +31,9 @@ impl Rows {
     /// # Errors
     /// A row does not fit `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<Vec<T>, SqlError> {
-        let decode = |values, respells| T::deserialize(Row { columns: &self.columns, values, respells });
-        // The values as they are come first. So a feature changes no row that fits without it, as old logs require.
+        let decode = |values, converts| T::deserialize(Row { columns: &self.columns, values, converts });
+        // Try the unchanged values first, and convert dates and UUIDs only if that fails. So enabling a feature never
+        // changes a row that decoded before, which the replay of old logs relies on.
         let rows = self.rows.iter().map(|values| match decode(values, false) {
             Err(_) if Form::any_exists() => decode(values, true),
             decoded => decoded,
@@ -64,23 +65,26 @@ impl Rows {
 struct Row<'a> {
     columns: &'a [String],
     values: &'a [Value],
-    /// Whether a type with a [`Form`] gets its value in that form.
-    respells: bool,
+    /// Whether dates and UUIDs are converted to the [`Form`] that their Rust type expects; see `foreign.rs`.
+    converts: bool,
 }
 
 impl<'a> Row<'a> {
     fn cells(self) -> impl Iterator<Item = Cell<'a>> {
-        self.columns.iter().zip(self.values).map(move |(column, value)| Cell { column, value, respells: self.respells })
+        self.columns.iter().zip(self.values).map(move |(column, value)| Cell { column, value, converts: self.converts })
     }
 
     fn only(self) -> Result<Cell<'a>, SqlError> {
         let count = self.values.len();
         let several = || SqlError::custom(format!("the row has {count} columns: read it as a tuple or a struct"));
-        self.cells().next().filter(|_| count == 1).ok_or_else(several)
+        match self.cells().next() {
+            Some(cell) if count == 1 => Ok(cell),
+            _ => Err(several()),
+        }
     }
 }
 
-macro_rules! ask_the_only_cell {
+macro_rules! forward_to_only_cell {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, SqlError> {
             self.only()?.$method($($argument,)* visitor)
@@ -113,7 +117,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, SqlError> {
         // The types of `time` ask for a tuple.
-        if self.respells && Form::of_visitor::<V>().is_some() {
+        if self.converts && Form::of_visitor::<V>().is_some() {
             return self.only()?.nested(visitor);
         }
         SeqDeserializer::new(self.cells()).deserialize_any(visitor)
@@ -136,7 +140,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
         visitor.visit_unit()
     }
 
-    ask_the_only_cell! {
+    forward_to_only_cell! {
         deserialize_bool() deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_u8()
         deserialize_u16() deserialize_u32() deserialize_u64() deserialize_f32() deserialize_f64() deserialize_char()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf() deserialize_option()
@@ -150,7 +154,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
 struct Cell<'a> {
     column: &'a str,
     value: &'a Value,
-    respells: bool,
+    converts: bool,
 }
 
 impl Cell<'_> {
@@ -159,11 +163,11 @@ impl Cell<'_> {
     }
 
     fn form<V>(self) -> Option<Form> {
-        self.respells.then(Form::of_visitor::<V>).flatten()
+        self.converts.then(Form::of_visitor::<V>).flatten()
     }
 
     fn unchanged(self) -> Self {
-        Cell { respells: false, ..self }
+        Cell { converts: false, ..self }
     }
 
     /// Reads a list or a map: from JSON text, or from the bytes of a blob.

@@ -1,4 +1,7 @@
-//! Lets `slimcluster sql` treat a [`Database`] as its own calls do.
+//! Connects the SQL shell, `slimcluster sql`, to a [`Database`].
+//!
+//! `slimcluster-vfs` serves the shell, and knows only the page engine. The [`Wrapper`] here adds this crate's SQL
+//! functions, its import, and the conversion of a database of release 0.1.2.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,17 +11,18 @@ use slimcluster::metrics::ActionAnswer;
 use slimcluster::{ExtensionError, SubmitError};
 use slimcluster_vfs::direct::{Boxed, RawConnection, Wrapper};
 
-use crate::machine::Stage;
+use crate::machine::EngineStage;
 use crate::sql::ffi;
 use crate::{Database, Error};
 
 /// Does not keep the node running.
-struct ForShells(Database);
+struct ShellWrapper(Database);
 
-/// Lasts until the node has stopped.
-pub(crate) fn offer(database: &Database) {
+/// Registers the wrapper until the node has stopped. The registration is a weak reference, so a task keeps the wrapper
+/// alive.
+pub(crate) fn register(database: &Database) {
     let unowned = Database { machine: database.machine.unowned(), ..database.clone() };
-    let wrapper: Arc<dyn Wrapper> = Arc::new(ForShells(unowned));
+    let wrapper: Arc<dyn Wrapper> = Arc::new(ShellWrapper(unowned));
     database.engine.attached.set_wrapper(Arc::downgrade(&wrapper));
     database.engine.spawn(async move {
         let _wrapper = wrapper;
@@ -26,9 +30,9 @@ pub(crate) fn offer(database: &Database) {
     });
 }
 
-impl Wrapper for ForShells {
+impl Wrapper for ShellWrapper {
     fn has_pages(&self) -> bool {
-        self.0.engine.local.stage() == Stage::Pages
+        self.0.engine.local.stage() == EngineStage::Pages
     }
 
     /// This does not wait for the migrations, because the operator may have come to repair one.
@@ -39,9 +43,12 @@ impl Wrapper for ForShells {
             }
             let name = self.0.name();
             let reason = match self.0.engine.local.stage() {
-                Stage::Blank if !writes => format!("the database {name:?} is still empty: give --write to fill it"),
+                EngineStage::Blank if !writes => {
+                    format!("the database {name:?} is still empty: give --write to fill it")
+                }
                 _ => format!(
-                    "the shell needs the present engine: upgrade all nodes, and run `slimcluster convert {name}`"
+                    "the shell needs the present engine, and this database still has that of release 0.1.2: upgrade \
+                     all nodes, and run `slimcluster convert {name}`"
                 ),
             };
             Err(ExtensionError::not_applied(409, reason).into())
@@ -53,10 +60,11 @@ impl Wrapper for ForShells {
     }
 
     fn equip(&self, connection: RawConnection<'_>) {
-        // A statement that needs a missing function says so.
+        // After a failure, a statement that needs one of the functions reports that it is missing.
         let _ = ffi::add_functions(&connection);
     }
 
+    /// The flag in an error says that the outcome is unknown.
     fn import<'a>(&'a self, file: &'a Path) -> Boxed<'a, Result<(), (String, bool)>> {
         Box::pin(async move {
             self.0.import(file, |_| ()).await.map_err(|error| {

@@ -1,4 +1,4 @@
-//! A statement with its parameters, and its result.
+//! [`Statement`], an SQL text with its parameters, and [`Executed`], its result.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,6 @@
-//! A query whose rows come in parts, so that its result may be larger than memory.
+//! [`Database::stream`]: a query whose rows come in parts, so that its result may be larger than memory.
+//!
+//! The query runs on a pool thread, and sends its parts through a bounded channel, which gives backpressure.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use crate::sql::limits;
 use crate::sql::results::Limit;
 use crate::{Database, Params, Result, Rows, Statement};
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The rows of [`Database::stream`]. All are from one moment. Dropping the stream ends the query.
 pub struct RowStream<T> {
@@ -45,8 +47,8 @@ impl Database {
                     Err(TrySendError::Closed(_)) => return Ok(false),
                     Err(TrySendError::Full(unsent)) => part = unsent,
                 }
-                // The loop looks again, whatever has ended the wait.
-                let _ = has_room.recv_timeout(LOOK_EVERY);
+                // The timeout lets the loop notice a cancellation. In either case, it tries to send again.
+                let _ = has_room.recv_timeout(POLL_INTERVAL);
             };
             let rest = view.query(&query.sql, &query.params, Limit::Parts(&mut send))?;
             send(rest).map(drop)

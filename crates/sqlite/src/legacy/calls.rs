@@ -1,4 +1,5 @@
-//! The calls of a program on a database that may not have pages yet.
+//! The caller's side of a database that may still use the statement engine of release 0.1.2: submits a write as SQL,
+//! and handles calls that overlap with the end of the conversion to the page engine.
 
 use std::sync::Mutex;
 use std::sync::mpsc::Sender;
@@ -11,19 +12,20 @@ use super::statements::Snapshot;
 use crate::boxed::SyncBoxFuture;
 use crate::build::SKIP_VARIABLE;
 use crate::engine::{Engine, unknown_outcome};
-use crate::machine::{Body, Done, Stage, Write};
+use crate::machine::{Body, Done, EngineStage, Write};
 use crate::readers::Pool;
 use crate::writer::CallOptions;
 use crate::{Result, lock};
 
-/// A pause of the writes ends by itself, because the converting node may die.
+/// The conversion pauses writes for its last pass. The pause ends by itself after this time, because the converting
+/// node may crash.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Everything that the old engine shares with the other threads of its process.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub pool: Pool,
-    /// The machine answers before its next batch.
+    /// The conversion's request for a snapshot. The state machine answers before it applies its next batch.
     pub(super) wants_snapshot: Mutex<Option<Sender<Result<Snapshot, &'static str>>>>,
     /// The entry that the engine applies or has failed at, and since when.
     running_entry: Mutex<Option<(Index, Instant)>>,
@@ -44,15 +46,18 @@ impl Shared {
     }
 }
 
-/// Returns `None` if the database has pages.
+/// Submits a write to the statement engine. Returns `None` if the database uses the page engine; nothing was written
+/// then.
 pub(crate) fn write<'a>(
     engine: &'a Engine,
     body: &'a Body,
     options: &'a CallOptions,
 ) -> SyncBoxFuture<'a, Result<Option<Done>>> {
     Box::pin(async move {
-        while let Some(left) = engine.local.legacy.pause_left().filter(|_| engine.local.stage() == Stage::Converting) {
-            let _ = timeout(left, engine.local.reaches(Stage::Pages)).await;
+        while let Some(left) = engine.local.legacy.pause_left()
+            && engine.local.stage() == EngineStage::Converting
+        {
+            let _ = timeout(left, engine.local.reaches(EngineStage::Pages)).await;
         }
         if engine.has_pages(options.within).await? {
             return Ok(None);
@@ -60,11 +65,14 @@ pub(crate) fn write<'a>(
         let fenced = options.hold.as_ref().map(|hold| engine.machine.fenced(hold));
         match fenced.as_ref().unwrap_or(&engine.machine).submit_within(options.within, Write::Sql(body.clone())).await {
             Ok(Ok(Done::OtherEngine)) => Ok(None),
-            Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) if engine.local.stage() == Stage::Pages => {
+            Err(SubmitError::NotCommitted(Refused::Unreadable { .. }))
+                if engine.local.stage() == EngineStage::Pages =>
+            {
                 Ok(None)
             }
-            // An image has brought the entry. If the conversion came first, the entry has changed nothing.
-            Err(SubmitError::Reply(_)) if engine.local.stage() == Stage::Pages => {
+            // This node got the entry within a copy of another node's database, so it has no reply. If the conversion
+            // finished before that entry, the write has changed nothing. So the outcome is unknown.
+            Err(SubmitError::Reply(_)) if engine.local.stage() == EngineStage::Pages => {
                 Err(unknown_outcome(&engine.machine).into())
             }
             reply => Ok(Some(reply??)),
@@ -73,21 +81,22 @@ pub(crate) fn write<'a>(
 }
 
 /// Whether a query that began in the stage `before` must run again.
-pub(crate) fn has_changed_to_pages(engine: &Engine, before: Stage) -> SyncBoxFuture<'_, bool> {
+pub(crate) fn has_changed_to_pages(engine: &Engine, before: EngineStage) -> SyncBoxFuture<'_, bool> {
     Box::pin(async move {
         // A blank database closes one engine before it opens the other.
-        if before == Stage::Blank && !engine.pool().is_open() {
+        if before == EngineStage::Blank && !engine.pool().is_open() {
             let _ = engine.machine.latest().await;
         }
-        before != Stage::Pages && engine.local.stage() == Stage::Pages
+        before != EngineStage::Pages && engine.local.stage() == EngineStage::Pages
     })
 }
 
+/// The text of the health problem, if one log entry has been applying for `slow_after`.
 pub(crate) fn slow_entry(engine: &Engine, slow_after: Duration) -> Option<String> {
     let (index, _) = lock(&engine.local.legacy.running_entry).filter(|(_, since)| since.elapsed() >= slow_after)?;
     let name = engine.machine.name();
     Some(format!(
-        "{name:?} has not finished the write of entry {index}. If no node ever does, each one needs \
-         {SKIP_VARIABLE}={name}:{index}, also one that joins later"
+        "the database {name:?} has not finished the write of entry {index}. If it never finishes on any node, skip it: \
+         restart each node with {SKIP_VARIABLE}={name}:{index}, and set that on nodes that join later too"
     ))
 }

@@ -1,4 +1,5 @@
-//! The steps that change the files of a database from one engine to the other. Each can be repeated after a crash.
+//! The file operations that switch a database from the statement engine of release 0.1.2 to the page engine. Each is
+//! safe to repeat after a crash. A *bookmark* is the position of the last log entry that a file has applied.
 
 use std::fs;
 use std::io::{ErrorKind, Write as _};
@@ -11,14 +12,15 @@ use super::statements::{SHARED_MEMORY, WAL};
 use crate::machine::PageStore;
 use crate::machine::folder::{at, move_in, remove, remove_file, sync};
 
-/// Exists during the conversion. Holds a bookmark that the old file has synced, and one that the pages have.
+/// This file exists during the conversion. It holds two synced bookmarks: that of the old file, and that of the page
+/// store.
 const CONVERTING: &str = "converting.note";
 
 pub(super) fn has(folder: &Path, name: &str) -> Result<bool, DiskError> {
     at(folder, folder.join(name).try_exists())
 }
 
-/// The WAL goes first, or SQLite could apply it to the next file.
+/// Deletes all files. The WAL goes first, or after a crash SQLite could apply it to the next database file.
 pub(super) fn clear(folder: &Path) -> Result<(), DiskError> {
     remove(folder, &[WAL, SHARED_MEMORY, MAIN_FILE])?;
     for entry in at(folder, fs::read_dir(folder))? {
@@ -30,7 +32,7 @@ pub(super) fn clear(folder: &Path) -> Result<(), DiskError> {
     sync(folder)
 }
 
-/// The store must be synced.
+/// Makes the converted file the main file. The page store must be synced.
 pub(super) fn replace_by_converted(store: &PageStore, folder: &Path) -> Result<(), DiskError> {
     remove(folder, &[WAL, SHARED_MEMORY, CONVERTING])?;
     move_in(folder, &folder.join(CONVERTED_FILE))?;
@@ -38,7 +40,7 @@ pub(super) fn replace_by_converted(store: &PageStore, folder: &Path) -> Result<(
     Ok(())
 }
 
-/// The note itself needs no sync, because an earlier one is still true.
+/// Records the synced bookmarks. This file needs no sync itself, because older bookmarks are still valid lower bounds.
 pub(super) fn note_synced(folder: &Path, bookmarks: [Bookmark; 2]) -> Result<(), DiskError> {
     let path = folder.join(CONVERTING);
     let file = fs::File::options().write(true).create(true).truncate(false).open(&path);

@@ -1,4 +1,7 @@
-//! The image of a database in the middle of its conversion. The other stages have the image of their engine.
+//! The image of a database in the middle of its conversion from the statement engine to the page engine.
+//!
+//! An *image* is the copy of a database that goes to another node or into a backup. During the conversion it must
+//! contain the files of both engines:
 //!
 //! ```text
 //! the old file | the image of the pages | the size of the old file: u64 | CONVERTING_MAGIC
@@ -16,10 +19,10 @@ use crate::machine::folder::at;
 
 const TAIL_BYTES: u64 = 16;
 
-/// The old file, and the pages.
-pub(super) struct Both(pub [Arc<dyn Image>; 2]);
+/// The images of the old file and of the page store, in this order.
+pub(super) struct ConvertingImage(pub [Arc<dyn Image>; 2]);
 
-impl Image for Both {
+impl Image for ConvertingImage {
     fn bytes(&self) -> u64 {
         self.0.iter().map(|part| part.bytes()).sum::<u64>() + TAIL_BYTES
     }

@@ -1,20 +1,27 @@
-//! Everything that only a database of release 0.1.2 needs. The way of a write on pages has no step here.
+//! Support for databases of release 0.1.2, which replicated SQL statements instead of database pages.
 //!
-//! The log decides the stage of a database, alike on all nodes. This folder serves the stages before `Pages`:
+//! This folder has that *statement engine*, and the online *conversion* to the current *page engine*. A write to a
+//! converted or new database does not pass through here.
+//!
+//! The log decides the stage of a database, so it is the same on all nodes. This folder serves the stages before
+//! `Pages`:
 //!
 //! ```text
 //! Blank ─ a statement ─► Statements ─ Convert ─► Converting ─ Note::Converted ─► Pages
 //!   └──────────────────────── a command of pages ──────────────────────────────────▲
 //! ```
 //!
-//! Invariants:
-//! 1. The names of the files tell the stage, and one atomic step changes them.
-//! 2. While both engines are open, one is synced before the other applies a command. So the later of their bookmarks
-//!    is that of the whole state, also after a power loss.
-//! 3. A note has the bookmarks of that sync. So the later one cannot hide that the other engine has lost a file.
+//! During the conversion, both engines have a file. Each file stores a *bookmark*: the position of the last log entry
+//! that it has applied. Invariants:
 //!
-//! The exports below are the whole interface. Reading order: `calls` (the side of the program), `old_engine` (that of
-//! the log), `files`, `image`, `statements` (the engine itself), `conversion`.
+//! 1. The names of the files tell the stage, and one atomic step changes them.
+//! 2. While both engines are open, one is synced before the other applies a command. So the later of their bookmarks is
+//!    that of the whole state, also after a power loss.
+//! 3. The file `converting.note` has both bookmarks of that sync. So the later bookmark cannot hide that the other
+//!    engine has lost data.
+//!
+//! The exports below are the whole interface. Reading order: `calls` (writes and queries of the program), `old_engine`
+//! (applies the log), `files`, `image`, `statements` (the engine itself), `conversion`.
 
 mod calls;
 mod conversion;

@@ -1,4 +1,6 @@
-//! Gives each command to its engine, and changes the stage.
+//! Applies the log to a database that is not converted yet. It gives each command to the statement engine (release
+//! 0.1.2) or to the page store, and moves the database from stage to stage. `legacy/mod.rs` has the stages and the
+//! invariants.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,15 +10,15 @@ use slimcluster::disk::{Batch, Bookmark, DiskError, Image};
 use slimcluster_pages::{CONVERTED_FILE, MAIN_FILE, MANIFEST, Pages, StdFile, StdFolder};
 
 use super::files;
-use super::image::{self, Both};
+use super::image::{self, ConvertingImage};
 use super::statements::Replica;
 use crate::lock;
-use crate::machine::{Local, Machine, Note, PageStore, Stage, Write, folder};
+use crate::machine::{EngineStage, LocalState, Machine, Note, PageStore, Write, folder};
 use crate::readers::Source;
 
-/// `DiskStateMachine` has the promises of most methods.
+/// Most methods implement the method of `DiskStateMachine` with the same name, which documents their contract.
 pub(crate) struct OldEngine {
-    local: Arc<Local>,
+    local: Arc<LocalState>,
     pages: Arc<Pages>,
     /// Open before the stage `Pages`.
     replica: Option<Replica>,
@@ -30,26 +32,26 @@ enum Engine {
     Pages,
 }
 
-/// Leaves a command where it is.
-enum Stop {
+/// Ends `Batch::apply_next` without consuming the command, to peek at it.
+enum Peek {
     For(Engine),
     Node(DiskError),
 }
 
-impl From<DiskError> for Stop {
+impl From<DiskError> for Peek {
     fn from(error: DiskError) -> Self {
-        Stop::Node(error)
+        Peek::Node(error)
     }
 }
 
 impl OldEngine {
-    pub fn new(local: Arc<Local>, pages: Arc<Pages>) -> Self {
+    pub fn new(local: Arc<LocalState>, pages: Arc<Pages>) -> Self {
         OldEngine { local, pages, replica: None, unsynced: Engine::Statements }
     }
 
     /// Returns `None`, and opens nothing, if the folder has only pages.
-    pub fn open(&mut self, store: &mut PageStore) -> Result<Option<(Stage, Bookmark)>, DiskError> {
-        self.give_up();
+    pub fn open(&mut self, store: &mut PageStore) -> Result<Option<(EngineStage, Bookmark)>, DiskError> {
+        self.abandon();
         self.unsynced = Engine::Statements;
         let folder = self.local.folder();
         let is_converting = files::has(folder, CONVERTED_FILE)?;
@@ -57,10 +59,12 @@ impl OldEngine {
         if is_converting {
             store.open(folder, CONVERTED_FILE)?;
             if self.pages.is_imported() {
-                return files::replace_by_converted(store, folder).map(|()| Some((Stage::Pages, store.bookmark)));
+                // The conversion was complete, but a crash came before the rename.
+                return files::replace_by_converted(store, folder).map(|()| Some((EngineStage::Pages, store.bookmark)));
             }
         } else if files::has(folder, MANIFEST)? {
-            // In a conversion, the store would overwrite the old file.
+            // The converted file is gone in the middle of a conversion. Without this error, the page store would open
+            // the old file and overwrite it.
             return synced.map_or(Ok(None), |_| Err(DiskError::Damaged(format!("{CONVERTED_FILE} is lost"))));
         }
         let bookmark = self.replica.insert(Replica::open(&self.local.main_file(), &self.local.legacy.pool)?).bookmark;
@@ -69,9 +73,9 @@ impl OldEngine {
         check_includes(CONVERTED_FILE, store.bookmark, store_synced)?;
         let stage = match (bookmark == Bookmark::default(), is_converting) {
             (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is lost"))),
-            (true, false) => Stage::Blank,
-            (false, false) => Stage::Statements,
-            (false, true) => Stage::Converting,
+            (true, false) => EngineStage::Blank,
+            (false, false) => EngineStage::Statements,
+            (false, true) => EngineStage::Converting,
         };
         if is_converting {
             self.sync_both(store)?;
@@ -85,8 +89,8 @@ impl OldEngine {
         match (self.prepare(stage, store, batch)?, &mut self.replica) {
             (Engine::Statements, Some(replica)) => {
                 replica.apply(&self.local, batch)?;
-                if stage == Stage::Blank {
-                    self.local.stage.send_replace(Stage::Statements);
+                if stage == EngineStage::Blank {
+                    self.local.stage.send_replace(EngineStage::Statements);
                 }
                 Ok(())
             }
@@ -103,18 +107,18 @@ impl OldEngine {
     pub fn export(&mut self, pages: Option<Arc<dyn Image>>) -> Result<Option<Arc<dyn Image>>, DiskError> {
         let Some(replica) = &mut self.replica else { return Ok(pages) };
         Ok(replica.export()?.map(|old| match pages {
-            Some(pages) => Arc::new(Both([old, pages])),
+            Some(pages) => Arc::new(ConvertingImage([old, pages])),
             None => old,
         }))
     }
 
     /// Deletes the files of both engines.
     pub fn clear(&mut self, folder: &Path) -> Result<(), DiskError> {
-        self.give_up();
+        self.abandon();
         files::clear(folder)
     }
 
-    /// Takes an image that has an old file.
+    /// Installs an image from another node that contains a file of the statement engine.
     pub fn import(store: &mut PageStore, path: &Path, file: &Path) -> Result<(), DiskError> {
         if !image::split(file, path)? {
             return folder::move_in(path, file);
@@ -134,26 +138,27 @@ impl OldEngine {
     /// Chooses the engine by the first command, and makes it ready.
     fn prepare(
         &mut self,
-        stage: Stage,
+        stage: EngineStage,
         store: &mut PageStore,
         batch: &mut Batch<'_, Machine>,
     ) -> Result<Engine, DiskError> {
-        let engine = match batch.apply_next(|_, command, _| Err(Stop::For(engine_of(stage, &command)))) {
-            Err(Stop::For(engine)) => engine,
-            Err(Stop::Node(error)) => return Err(error),
+        let engine = match batch.apply_next(|_, command, _| Err(Peek::For(engine_of(stage, &command)))) {
+            Err(Peek::For(engine)) => engine,
+            Err(Peek::Node(error)) => return Err(error),
             Ok(_) => Engine::Statements,
         };
-        let wish = lock(&self.local.legacy.wants_snapshot).take();
-        if let (Some(wish), Some(replica)) = (wish, &mut self.replica) {
+        let request = lock(&self.local.legacy.wants_snapshot).take();
+        if let (Some(request), Some(replica)) = (request, &mut self.replica) {
             // The send fails if the conversion has given this attempt up.
-            let _ = wish.send(replica.snapshot()?);
+            let _ = request.send(replica.snapshot()?);
         }
-        if engine != self.unsynced && stage != Stage::Blank {
+        // Sync before the other engine applies anything (invariant 2).
+        if engine != self.unsynced && stage != EngineStage::Blank {
             self.sync_both(store)?;
             self.unsynced = engine;
         }
         match (stage, engine) {
-            (Stage::Blank, Engine::Pages) => {
+            (EngineStage::Blank, Engine::Pages) => {
                 // After a full disk, the store continues with the files that it has created.
                 if self.replica.is_some() {
                     self.local.legacy.pool.close();
@@ -161,11 +166,11 @@ impl OldEngine {
                     self.replica = None;
                 }
                 store.open(self.local.folder(), MAIN_FILE)?;
-                self.local.stage.send_replace(Stage::Pages);
+                self.local.stage.send_replace(EngineStage::Pages);
             }
-            (Stage::Statements, Engine::Pages) => {
+            (EngineStage::Statements, Engine::Pages) => {
                 store.open(self.local.folder(), CONVERTED_FILE)?;
-                self.local.stage.send_replace(Stage::Converting);
+                self.local.stage.send_replace(EngineStage::Converting);
             }
             _ => {}
         }
@@ -174,7 +179,7 @@ impl OldEngine {
 
     fn sync_both(&self, store: &mut PageStore) -> Result<(), DiskError> {
         self.sync()?;
-        if self.local.stage() >= Stage::Converting {
+        if self.local.stage() >= EngineStage::Converting {
             store.store.sync()?;
         }
         self.replica.iter().try_for_each(|old| files::note_synced(self.local.folder(), [old.bookmark, store.bookmark]))
@@ -190,6 +195,7 @@ impl OldEngine {
                     Note::Converted { after } if last.0 < after => {
                         Err(DiskError::Damaged(format!("{MAIN_FILE} lacks entry {after}")))
                     }
+                    // Accept the copy only if no write has followed the entry at which it was taken.
                     Note::Converted { after } => Ok(last.0 == after),
                     _ => Ok(true),
                 }
@@ -201,21 +207,22 @@ impl OldEngine {
         })?;
         store.bookmark = batch.bookmark();
         if self.pages.is_imported() {
-            // The batch is stored, so it must not come again. The next start would finish this.
+            // The batch is stored, so an error must not cause a retry of it. `Failed` prevents that, and the next start
+            // finishes the conversion.
             self.finish_conversion(store).map_err(|error| DiskError::Failed(error.to_string()))?;
         }
         Ok(())
     }
 
     fn finish_conversion(&mut self, store: &mut PageStore) -> Result<(), DiskError> {
-        self.local.stage.send_replace(Stage::Pages);
+        self.local.stage.send_replace(EngineStage::Pages);
         self.local.legacy.pool.retire();
         store.store.sync()?;
         self.replica = None;
         files::replace_by_converted(store, self.local.folder())
     }
 
-    fn give_up(&mut self) {
+    fn abandon(&mut self) {
         self.local.legacy.pool.close();
         self.replica = None;
     }
@@ -229,9 +236,9 @@ fn check_includes(file: &str, found: Bookmark, synced: Bookmark) -> Result<(), D
 }
 
 /// An engine also gets the commands that it must refuse.
-fn engine_of(stage: Stage, command: &Write) -> Engine {
+fn engine_of(stage: EngineStage, command: &Write) -> Engine {
     match (stage, command) {
-        (_, Write::Sql(_)) | (Stage::Statements, Write::Pages(_)) => Engine::Statements,
+        (_, Write::Sql(_)) | (EngineStage::Statements, Write::Pages(_)) => Engine::Statements,
         _ => Engine::Pages,
     }
 }

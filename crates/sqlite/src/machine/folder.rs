@@ -1,4 +1,5 @@
-//! The steps that change which files the folder of a database has. Each can be repeated after a crash.
+//! File operations in the folder of a database: rename, delete and fsync, and the marker of a graceful shutdown. Each
+//! is safe to repeat after a crash.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -7,20 +8,23 @@ use std::path::Path;
 use slimcluster::disk::{Bookmark, DiskError, disk_error};
 use slimcluster_pages::MAIN_FILE;
 
-/// Holds the bookmark of an orderly stop. `slimcluster recover` ignores files with this ending.
+/// The marker of a graceful shutdown. It holds the bookmark: the position of the last applied log entry.
+/// `slimcluster recover` ignores files with this ending.
 const STOPPED: &str = "stopped.note";
 
+/// Makes `file` the main file of the database.
 pub(crate) fn move_in(folder: &Path, file: &Path) -> Result<(), DiskError> {
     at(file, fs::rename(file, folder.join(MAIN_FILE)))?;
     sync(folder)
 }
 
-/// The state must be synced. If the note gets lost, the next start only waits for the log.
+/// Writes the marker. The state must be synced. If the marker gets lost, local queries after the next start only have
+/// to wait until the node has caught up.
 pub(super) fn note_stop(folder: &Path, bookmark: Bookmark) {
     let _ = fs::write(folder.join(STOPPED), bookmark.to_bytes());
 }
 
-/// Returns whether the last process has stopped in order with this state.
+/// Removes the marker. Returns whether the last process shut down gracefully with exactly this state.
 pub(super) fn take_stop(folder: &Path, bookmark: Bookmark) -> Result<bool, DiskError> {
     let Ok(noted) = fs::read(folder.join(STOPPED)) else { return Ok(false) };
     remove(folder, &[STOPPED]).map(|()| noted == bookmark.to_bytes())
@@ -40,10 +44,11 @@ pub(crate) fn remove_file(path: &Path) -> Result<(), DiskError> {
 
 pub(crate) fn sync(path: &Path) -> Result<(), DiskError> {
     let file = fs::File::open(path).map_err(|error| disk_error(path, &error))?;
-    // After a failed sync, a second one may succeed without the data.
+    // A failed fsync is fatal, because a second one may succeed although the data is lost.
     file.sync_all().map_err(|error| DiskError::Failed(format!("{} cannot be synced: {error}", path.display())))
 }
 
+/// Adds the path to an I/O error.
 pub(crate) fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|error| disk_error(path, &error))
 }

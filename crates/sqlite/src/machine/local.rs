@@ -1,4 +1,5 @@
-//! Everything that the machine shares with the other threads of its process.
+//! The state that the database's state machine shares with the other threads of its process: above all, which engine
+//! the database uses.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -10,40 +11,44 @@ use tokio::sync::watch;
 use crate::build::Build;
 use crate::legacy;
 
+/// The engine that a database uses. `legacy/mod.rs` shows the transitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
+pub(crate) enum EngineStage {
     /// This process has not opened the files yet.
     #[default]
     Closed,
     /// No command was applied. The first one chooses the engine.
     Blank,
+    /// The statement engine of release 0.1.2, which runs the SQL on every node.
     Statements,
-    /// The engine of statements serves, while its file is copied into pages.
+    /// The statement engine serves, while its file is copied into the page store.
     Converting,
+    /// The page engine, which replicates changed database pages.
     Pages,
 }
 
 #[derive(Default)]
-pub(crate) struct Local {
+pub(crate) struct LocalState {
     pub build: Build,
-    pub stage: watch::Sender<Stage>,
+    pub stage: watch::Sender<EngineStage>,
     pub folder: OnceLock<PathBuf>,
     pub legacy: legacy::Shared,
-    /// The files have everything that this node has ever shown, so local queries need not wait for the log.
+    /// The files have every write that this node has ever shown to a reader. So a local query cannot go back in time,
+    /// and need not wait for the log.
     is_current: AtomicBool,
 }
 
-impl Local {
+impl LocalState {
     pub fn new(build: Build) -> Self {
-        Local { build, ..Local::default() }
+        LocalState { build, ..LocalState::default() }
     }
 
-    pub fn stage(&self) -> Stage {
+    pub fn stage(&self) -> EngineStage {
         *self.stage.borrow()
     }
 
     /// Waits for this stage, or a later one.
-    pub async fn reaches(&self, wanted: Stage) {
+    pub async fn reaches(&self, wanted: EngineStage) {
         // The sender lives as long as `self`.
         let _ = self.stage.subscribe().wait_for(|stage| *stage >= wanted).await;
     }
@@ -61,6 +66,7 @@ impl Local {
     }
 
     pub fn set_current(&self, is_current: bool) {
+        // Each query comes here. Avoid the write, which would make the cores contend for the cache line.
         if self.is_current() != is_current {
             self.is_current.store(is_current, Ordering::Release);
         }

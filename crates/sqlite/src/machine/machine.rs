@@ -1,4 +1,7 @@
-//! The trait of a machine on disk, over the store of pages.
+//! Implements `DiskStateMachine` for a database: opens its files, applies committed commands, and exports or imports an
+//! *image* (the copy for another node or a backup).
+//!
+//! The page store does the work. `OldEngine` takes part until a database of release 0.1.2 is converted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,13 +12,15 @@ use slimcluster::log;
 use slimcluster_pages::{MAIN_FILE, Pages, StdFile, StdFolder, Store, bytes_in_image};
 
 use super::wire::{self, Done, Write};
-use super::{Local, PageStore, Stage, folder};
+use super::{EngineStage, LocalState, PageStore, folder};
 use crate::SqlError;
 use crate::legacy::OldEngine;
 
 pub(crate) struct Machine {
-    local: Arc<Local>,
+    local: Arc<LocalState>,
+    /// Tells `slimcluster-vfs` that the files already held data of the page engine when they were opened.
     has_found_pages: Arc<AtomicBool>,
+    /// The position of the last applied log entry.
     bookmark: Bookmark,
     /// Open from the stage `Converting` on.
     pages: PageStore,
@@ -26,7 +31,7 @@ pub(crate) struct Machine {
 impl DiskStateMachine for Machine {
     type Command = Write;
     type Reply = Result<Done, SqlError>;
-    type Reader = Arc<Local>;
+    type Reader = Arc<LocalState>;
 
     fn variants(&self) -> Vec<String> {
         let build = &self.local.build;
@@ -38,12 +43,13 @@ impl DiskStateMachine for Machine {
         commands.chain(migrations).chain(built_in).collect()
     }
 
-    /// This concerns only statements. The number has a fixed width, so that a newer version sorts later.
+    /// The SQLite version, which matters only for the statement engine. The number has a fixed width, so that a newer
+    /// version sorts later.
     fn engine(&self) -> String {
         format!("sqlite {:08}", rusqlite::version_number())
     }
 
-    fn reader(&self) -> Arc<Local> {
+    fn reader(&self) -> Arc<LocalState> {
         Arc::clone(&self.local)
     }
 
@@ -53,10 +59,10 @@ impl DiskStateMachine for Machine {
         let stage;
         (stage, self.bookmark) = match self.old.open(&mut self.pages)? {
             Some(found) => found,
-            None => (Stage::Pages, self.pages.open(path, MAIN_FILE)?),
+            None => (EngineStage::Pages, self.pages.open(path, MAIN_FILE)?),
         };
         let has_stopped_in_order = folder::take_stop(path, self.bookmark)?;
-        let has_found = stage == Stage::Pages && self.bookmark != Bookmark::default();
+        let has_found = stage == EngineStage::Pages && self.bookmark != Bookmark::default();
         self.has_found_pages.fetch_or(has_found, Ordering::Relaxed);
         self.local.stage.send_modify(|shown| {
             *shown = stage;
@@ -66,7 +72,7 @@ impl DiskStateMachine for Machine {
     }
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
-        if self.local.stage() == Stage::Pages {
+        if self.local.stage() == EngineStage::Pages {
             self.pages.apply(&self.local.build, batch)?;
         } else {
             self.old.apply(&mut self.pages, batch)?;
@@ -103,14 +109,14 @@ impl DiskStateMachine for Machine {
 }
 
 impl Machine {
-    pub fn new(local: Arc<Local>, pages: Arc<Pages>, has_found_pages: Arc<AtomicBool>) -> Self {
+    pub fn new(local: Arc<LocalState>, pages: Arc<Pages>, has_found_pages: Arc<AtomicBool>) -> Self {
         let old = OldEngine::new(Arc::clone(&local), Arc::clone(&pages));
         let pages = PageStore { folder: None, store: Store::new(pages), bookmark: Bookmark::default() };
         Machine { local, has_found_pages, bookmark: Bookmark::default(), pages, old }
     }
 
     fn store(&mut self) -> Option<&mut Store> {
-        (self.local.stage() >= Stage::Converting).then_some(&mut self.pages.store)
+        (self.local.stage() >= EngineStage::Converting).then_some(&mut self.pages.store)
     }
 }
 
@@ -119,7 +125,13 @@ impl Drop for Machine {
         match self.old.close().and(self.pages.store.close()) {
             Ok(()) if self.local.is_current() => folder::note_stop(self.local.folder(), self.bookmark),
             Ok(()) => {}
-            Err(error) => log!(WARN, "{MAIN_FILE} is not up to date, so open it with no other program: {error}"),
+            Err(error) => {
+                log!(
+                    WARN,
+                    "{MAIN_FILE} is not up to date, so do not open it with another program, and read it only through \
+                     `slimcluster extract`: {error}"
+                )
+            }
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Applies the commits of the log to the pages, and emits their events.
+//! Applies committed page changes to this node's database file, and emits the events that came with them.
+//!
+//! `slimcluster_pages::Store` does the writing. A commit may carry a [`Note`] beside its pages: the events of its
+//! commands, or a step in the conversion of a database of release 0.1.2.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -55,7 +58,10 @@ impl PageStore {
                 return Ok(Ok(Done::Nothing));
             }
             draft.apply(command, Some(digest))?;
-            if let Some(Note::Events(all)) = note.filter(|_| draft.has_accepted()) {
+            // The store refuses some commits, such as one that is based on outdated pages. Their events never happened.
+            if let Some(Note::Events(all)) = note
+                && draft.has_accepted()
+            {
                 all.into_iter().for_each(|events| events.emit(build, cx));
             }
             Ok(Ok(Done::Nothing))

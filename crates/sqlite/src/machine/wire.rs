@@ -1,4 +1,8 @@
-//! The commands in the log, and their replies. Logs keep commands for long, so only additive changes are allowed.
+//! The commands of a database in the log, and their replies.
+//!
+//! They are stored by the names of their variants and fields, and old logs must stay readable. So only additive changes
+//! are allowed. The *statement engine* is that of release 0.1.2, which replicates SQL; the current one replicates
+//! database pages.
 
 use std::fmt;
 
@@ -10,18 +14,20 @@ use slimcluster_pages::Command;
 use crate::events::Events;
 use crate::{Executed, Statement, Value};
 
-/// A command. It is encoded like a variant, so the cluster refuses it until all nodes have announced its name.
+/// A command in the log. It is encoded like an enum variant with a computed name. The cluster refuses it until all
+/// nodes have announced that name, so no node gets a command that its build cannot apply.
 #[derive(Debug)]
 pub(crate) enum Write {
     /// A write for the engine of statements. Its name is [`Body::variant`].
     Sql(Body),
-    /// Equal to the command of `slimcluster-vfs`, so that a program can add `Database` in a deployment.
+    /// A commit of changed pages. It is encoded like the command of `slimcluster-vfs`, so that a program can switch to
+    /// `Database` in a rolling upgrade.
     Pages(Command),
     /// Begins the conversion to pages.
     Convert,
 }
 
-/// The note of a commit of pages, as MessagePack.
+/// Extra data in a commit of pages, as MessagePack.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Note {
     Events(Vec<Events>),
@@ -35,6 +41,7 @@ pub(crate) enum Note {
     },
 }
 
+/// The content of one write call.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
     Statements(Vec<Statement>),
@@ -72,6 +79,7 @@ pub(crate) enum ImportStep {
     End,
 }
 
+/// The reply to a successful write.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Done {
     Statements(Vec<Executed>),
@@ -136,13 +144,13 @@ impl Serialize for Write {
 
 impl<'de> Deserialize<'de> for Write {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(ByName)
+        deserializer.deserialize_map(WriteVisitor)
     }
 }
 
-struct ByName;
+struct WriteVisitor;
 
-impl<'de> de::Visitor<'de> for ByName {
+impl<'de> de::Visitor<'de> for WriteVisitor {
     type Value = Write;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

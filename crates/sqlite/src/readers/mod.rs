@@ -1,11 +1,12 @@
-//! Queries. Most run on a pool of threads, and those that have proved quick on the thread of their caller.
+//! Runs queries on this node's copy of the database. Most run on a thread pool. A query that has proved to be fast runs
+//! inline, on the thread of its caller.
 //!
-//! Reading order: `reader`, `pool`, `quick`.
+//! Reading order: `reader` (one connection), `pool`, `inline`.
 
+mod inline;
 mod pool;
-mod quick;
 mod reader;
 
+pub(crate) use inline::InlineQueries;
 pub(crate) use pool::{Pending, Pool};
-pub(crate) use quick::Quick;
 pub(crate) use reader::{Source, View};

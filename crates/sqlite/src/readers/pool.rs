@@ -1,4 +1,8 @@
-//! The threads that run queries. Each has a connection of its own, and ends when it has no work.
+//! The thread pool for queries. Each thread has a read-only connection of its own. Threads start on demand, and end
+//! after 10 s without work.
+//!
+//! The owner of the database files can *evict* the running queries, which cancels them. It does that before it replaces
+//! the files, and when long queries block a checkpoint.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,11 +34,13 @@ struct Shared {
     queue: Mutex<Queue>,
     has_jobs: Condvar,
     long_jobs: Arc<Semaphore>,
-    /// `None` while the database is closed. The number counts how often it was opened.
+    /// The files to read, or `None` while the database is closed. The number counts how often it was opened, so that a
+    /// thread notices when its connection is outdated.
     source: Mutex<(u64, Option<Source>)>,
-    /// Each query holds this lock, so that the files are not replaced under it.
+    /// Each query holds a read lock. [`Pool::close`] takes the write lock to wait for all of them, so that no file is
+    /// replaced under a query.
     running: RwLock<()>,
-    /// A query ends when this changes.
+    /// Counts the evictions. A query is cancelled when this changes.
     evictions: Arc<AtomicU64>,
 }
 
@@ -52,16 +58,17 @@ type Job = Box<dyn FnOnce(Result<&mut Reader, Fault>) + Send>;
 /// The result of a job. Dropping it ends the job.
 pub(crate) struct Pending<T> {
     result: oneshot::Receiver<Result<T, Fault>>,
-    interest: Arc<Interest>,
+    cancellation: Arc<Cancellation>,
 }
 
-struct Interest {
+/// Tells a running query whether it is cancelled: by a drop of its [`Pending`], or by an eviction.
+struct Cancellation {
     is_dropped: AtomicBool,
     evictions: Arc<AtomicU64>,
     evictions_before: u64,
 }
 
-impl Caller for Interest {
+impl Caller for Cancellation {
     fn has_gone(&self) -> bool {
         self.is_dropped.load(Ordering::Relaxed) || self.evictions.load(Ordering::Relaxed) != self.evictions_before
     }
@@ -73,13 +80,13 @@ impl<T> Future for Pending<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.result)
             .poll(cx)
-            .map(|result| result.unwrap_or_else(|_| Err(Fault::passing("the query has panicked"))))
+            .map(|result| result.unwrap_or_else(|_| Err(Fault::transient("the query has panicked"))))
     }
 }
 
 impl<T> Drop for Pending<T> {
     fn drop(&mut self) {
-        self.interest.is_dropped.store(true, Ordering::Relaxed);
+        self.cancellation.is_dropped.store(true, Ordering::Relaxed);
     }
 }
 
@@ -136,38 +143,38 @@ impl Pool {
         let (answer, result) = oneshot::channel();
         let evictions = Arc::clone(&self.0.evictions);
         let evictions_before = evictions.load(Ordering::SeqCst);
-        let interest = Arc::new(Interest { is_dropped: AtomicBool::new(false), evictions, evictions_before });
-        let caller = Arc::clone(&interest);
+        let cancellation = Arc::new(Cancellation { is_dropped: AtomicBool::new(false), evictions, evictions_before });
+        let caller = Arc::clone(&cancellation);
         self.push(Box::new(move |reader| {
             if !answer.is_closed() {
                 // The send fails if the caller no longer waits.
                 let _ = answer.send(reader.and_then(|reader| reader.read(now, time_max, Some(caller), job)));
             }
         }));
-        Pending { result, interest }
+        Pending { result, cancellation }
     }
 
-    /// A job that may keep its thread for long must hold the result.
+    /// Reserves a slot for a stream or a backup, which may keep its thread for long. The job must hold the permit.
     pub fn admit_long_job(&self) -> Result<OwnedSemaphorePermit, Fault> {
         let permit = Arc::clone(&self.0.long_jobs).try_acquire_owned();
-        permit.map_err(|_| Fault::passing("eight streams and backups are open: finish or drop one"))
+        permit.map_err(|_| Fault::transient("eight streams and backups are open: finish or drop one"))
     }
 
     fn push(&self, job: Job) {
         let mut queue = self.0.queue();
         if queue.jobs.len() >= WAITING_MAX {
             drop(queue);
-            return job(Err(Fault::passing("too many queries are waiting")));
+            return job(Err(Fault::transient("too many queries are waiting")));
         }
         queue.jobs.push_back(job);
-        self.0.call_thread(queue);
+        self.0.wake_one_thread(queue);
     }
 }
 
 impl Shared {
     /// Makes sure that one thread is on its way to the queue. That thread calls the next one if jobs are left. So no
     /// job waits behind a slow one, and a burst of quick jobs costs few wake-ups.
-    fn call_thread(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
+    fn wake_one_thread(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
         if queue.woken > 0 || queue.jobs.is_empty() {
             return;
         }
@@ -184,7 +191,7 @@ impl Shared {
             {
                 Ok(_) => (queue.threads, queue.idle, queue.woken) = (queue.threads + 1, 1, 1),
                 Err(_) if queue.threads > 0 => {}
-                Err(_) => queue.jobs.drain(..).for_each(|job| job(Err(Fault::passing("no thread can be started")))),
+                Err(_) => queue.jobs.drain(..).for_each(|job| job(Err(Fault::transient("no thread can be started")))),
             }
         }
     }
@@ -202,7 +209,7 @@ impl Shared {
                 return;
             }
             while let Some(job) = queue.jobs.pop_front() {
-                self.call_thread(queue);
+                self.wake_one_thread(queue);
                 self.run(&mut reader, job);
                 queue = self.queue();
             }
@@ -216,14 +223,15 @@ impl Shared {
     fn run(&self, reader: &mut Option<(u64, Reader)>, job: Job) {
         let _running = self.running.read();
         let last = reader.take();
-        let Some((opened, mut next)) = self.reader_after(last) else {
-            return job(Err(Fault::passing("its file is closed or being replaced")));
+        let Some((opened, mut next)) = self.reuse_or_open_reader(last) else {
+            return job(Err(Fault::transient("its file is closed or being replaced")));
         };
         // A job may call code of the user. After a panic, its connection is given up.
         *reader = catch_unwind(AssertUnwindSafe(|| job(Ok(&mut next)))).ok().map(|()| (opened, next));
     }
 
-    fn reader_after(&self, last: Option<(u64, Reader)>) -> Option<(u64, Reader)> {
+    /// Reuses the `last` connection, unless the database was reopened since. Returns `None` while it is closed.
+    fn reuse_or_open_reader(&self, last: Option<(u64, Reader)>) -> Option<(u64, Reader)> {
         let (opened, Some(source)) = &*lock(&self.source) else { return None };
         Some(last.filter(|(then, _)| then == opened).unwrap_or_else(|| (*opened, Reader::new(source, CACHE_KIB))))
     }

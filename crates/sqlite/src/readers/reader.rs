@@ -1,4 +1,4 @@
-//! A connection that only reads.
+//! One read-only SQLite connection. It runs a job on a [`View`], which is a consistent snapshot of the database.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use slimcluster::disk::Bookmark;
 use slimcluster_pages::Intent;
 use slimcluster_vfs::direct::Attached;
 
-use crate::machine::Local;
+use crate::machine::LocalState;
 use crate::sql::connection::{PagedFile, equip};
 use crate::sql::limits::{self, Caller, Limits};
 use crate::sql::results::{self, Limit};
@@ -21,8 +21,9 @@ use crate::{Rows, SqlError, SqlErrorKind, Value, legacy};
 
 #[derive(Clone)]
 pub(crate) enum Source {
-    Pages(Attached, Arc<Local>),
-    /// The file of the engine of statements.
+    /// The page store of the current engine.
+    Pages(Attached, Arc<LocalState>),
+    /// The file of the statement engine, for a database of release 0.1.2.
     File(PathBuf),
 }
 
@@ -65,19 +66,21 @@ impl Reader {
             job(&View { connection: self.connection.insert(connection), storage: &self.storage })
         });
         self.storage.pages().inspect(|pages| pages.file.end());
+        // End the read transaction that `View::bookmark` may have begun. Drop the connection if that fails.
         self.connection.take_if(|it| !it.is_autocommit() && it.execute_batch("COMMIT").is_err());
         // Some functions of SQLite hide the errors of files.
-        Fault::of_files().map_or(result, Err)
+        Fault::take_file_failure().map_or(result, Err)
     }
 
     fn begin(&mut self) -> Result<Connection, Fault> {
+        // Discard the file errors that earlier work has left on this thread.
         legacy::begin_query();
-        Fault::of_files();
+        Fault::take_file_failure();
         let access = OpenFlags::SQLITE_OPEN_READ_ONLY;
         #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = match (&mut self.storage, self.connection.take()) {
             (Storage::Pages(pages), last) => {
-                match (pages.begin(Intent::Read, Duration::ZERO, false).map_err(Fault::passing)?, last) {
+                match (pages.begin(Intent::Read, Duration::ZERO, false).map_err(Fault::transient)?, last) {
                     (true, Some(last)) => return Ok(last),
                     _ => pages.connect(access)?,
                 }
@@ -98,10 +101,11 @@ impl Storage {
 }
 
 impl View<'_> {
-    /// A job with several reads must call this first.
+    /// The position of the last log entry in this view. A job with several reads must call this first, because the
+    /// statement engine begins its read transaction here.
     pub fn bookmark(&self) -> Result<Bookmark, Fault> {
         if let Some(pages) = self.storage.pages() {
-            return pages.file.with(|it| it.bookmark()).map_err(Fault::passing);
+            return pages.file.with(|it| it.bookmark()).map_err(Fault::transient);
         }
         self.connection.execute_batch("BEGIN")?;
         legacy::bookmark(self.connection).map_err(Fault::Node)
@@ -126,7 +130,7 @@ impl View<'_> {
     }
 }
 
-/// The connection cannot write, but it serves other queries later.
+/// Denies pragmas that change settings. They would affect the later queries on this connection.
 fn authorize(context: AuthContext<'_>) -> Authorization {
     match context.action {
         AuthAction::Pragma { pragma_name, pragma_value } if !text::only_reads(pragma_name, pragma_value) => {

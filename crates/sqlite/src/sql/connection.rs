@@ -1,4 +1,4 @@
-//! Opens and sets up connections.
+//! Opens SQLite connections with this crate's settings, SQL functions and limits.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::versions::Checked as _;
 use super::{functions, limits};
 
 /// SQLite asks after this many steps whether to go on. A step with a large value may take a millisecond.
-const STEPS_PER_LOOK: u16 = 200;
+const STEPS_PER_CHECK: u16 = 200;
 /// The time and the stack of `LIKE` and `GLOB` grow with their pattern.
 const PATTERN_BYTES_MAX: i32 = 2_000;
 const STATEMENTS_CACHED: usize = 128;
@@ -37,11 +37,11 @@ pub(crate) fn open(path: &Path, access: OpenFlags, vfs: &str, value_bytes_max: i
 #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
 pub(crate) fn equip(mut connection: Connection) -> rusqlite::Result<Connection> {
     functions::add(&connection)?;
-    connection.progress_handler(STEPS_PER_LOOK.into(), Some(|| limits::check().is_err())).checked()?;
+    connection.progress_handler(STEPS_PER_CHECK.into(), Some(|| limits::check().is_err())).checked()?;
     Ok(connection)
 }
 
-/// The pages of a database, for one connection at a time.
+/// A handle to the replicated database pages, on which one connection at a time works.
 pub(crate) struct PagedFile {
     pub file: DirectFile,
     /// SQLite only shows this path.
@@ -54,7 +54,8 @@ impl PagedFile {
         PagedFile { file, path, layout: Default::default() }
     }
 
-    /// Returns whether the last connection still fits the file. An import may have brought another layout.
+    /// Begins a transaction on the pages. Returns whether the previous connection can be reused: an import may have
+    /// changed the page size or the encoding, which SQLite reads only once.
     pub fn begin(&mut self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
         if self.file.begin(intent, wait, is_essential)? {
             return Ok(true);
@@ -64,7 +65,7 @@ impl PagedFile {
         Ok(std::mem::replace(&mut self.layout, LAYOUT.map(|at| header[at])) == self.layout)
     }
 
-    /// The file must be entered.
+    /// The caller must have called [`DirectFile::enter`], which tells the VFS on this thread which file to open.
     pub fn connect(&self, access: OpenFlags) -> rusqlite::Result<Connection> {
         equip(open(&self.path, access, &VFS.to_string_lossy(), limits::VALUE_BYTES_MAX)?)
     }

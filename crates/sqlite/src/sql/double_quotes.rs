@@ -1,12 +1,15 @@
-//! Texts in double quotes. A call must not have them, or a misspelt "column" would be a text. But SQLite stores a
-//! trigger or a view without that check, and those of an imported file must work.
+//! Handles SQLite's double-quoted string literals, a legacy feature that turns an unknown "identifier" into a string.
+//!
+//! The feature is off, because it hides a misspelt "column". But the triggers and views of an imported file may rely on
+//! it, and must keep working.
 
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML;
 use rusqlite::{Connection, Error};
 
 use super::Failure;
 
-/// Runs a statement. If it fails at an unknown column, it runs again, and only the schema may have such texts.
+/// Runs a statement. If it fails at an unknown column, it runs again with the feature on. Its own double quotes become
+/// backticks for that run, so that only triggers and views can use the feature.
 pub(crate) fn allow_in_schema<T>(
     connection: &Connection,
     sql: &str,
@@ -33,7 +36,7 @@ fn is_unknown_column(failure: &Failure) -> bool {
     }
 }
 
-/// A name in backticks is never a text.
+/// Replaces double quotes by backticks. SQLite never reads a name in backticks as a string.
 fn with_backticks(mut sql: &str) -> String {
     let mut strict = String::new();
     while !sql.is_empty() {

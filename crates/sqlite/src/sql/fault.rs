@@ -1,4 +1,10 @@
-//! Tells an error of the SQL, which is a reply, from an error of this node, which must never become one.
+//! Classifies errors: is the SQL wrong, or has this node failed?
+//!
+//! An error of the SQL is the reply to the caller. A failure of this node, such as a full disk, must never become such
+//! a reply: the same SQL would succeed on another node.
+//!
+//! SQLite may hide an I/O error, or report it as something else. So the VFS stores each failure of a file in a
+//! thread-local, and that takes precedence over SQLite's error code.
 
 use std::cell::RefCell;
 
@@ -10,17 +16,18 @@ use super::versions;
 use crate::{SqlError, SqlErrorKind};
 
 thread_local! {
-    static TROUBLE: RefCell<Option<DiskError>> = const { RefCell::new(None) };
+    static FILE_ERROR: RefCell<Option<DiskError>> = const { RefCell::new(None) };
 }
 
 /// The first failure of a file on this thread since the last call.
-pub(crate) fn take_trouble() -> Option<DiskError> {
-    TROUBLE.take()
+pub(crate) fn take_file_error() -> Option<DiskError> {
+    FILE_ERROR.take()
 }
 
+/// Stores a failure of a file, unless an earlier one is still stored.
 pub(crate) fn note(error: DiskError) {
     // The access fails only while the thread ends, when no statement runs any more.
-    let _ = TROUBLE.try_with(|trouble| trouble.replace_with(|first| first.take().or(Some(error))));
+    let _ = FILE_ERROR.try_with(|stored| stored.replace_with(|first| first.take().or(Some(error))));
 }
 
 #[derive(Debug)]
@@ -30,22 +37,22 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// The failure of a file since the last look. SQLite may report it as another error, or not at all.
-    pub fn of_files() -> Option<Self> {
+    /// Takes the failure of a file, of either engine, that has happened on this thread since the last call.
+    pub fn take_file_failure() -> Option<Self> {
         let of_pages = slimcluster_vfs::Failure::take_from_thread().map(|failure| match failure.cause() {
             Cause::TooLarge => SqlError::new(SqlErrorKind::Limit, failure.to_string()).into(),
-            _ => Fault::passing(failure),
+            _ => Fault::transient(failure),
         });
-        take_trouble().map(Fault::Node).or(of_pages)
+        take_file_error().map(Fault::Node).or(of_pages)
     }
 
-    /// A failure of this node that needs no repair by this crate.
-    pub fn passing(reason: impl ToString) -> Self {
+    /// A temporary failure of this node, which needs no repair. `DiskError::Full` stands for all such failures.
+    pub fn transient(reason: impl ToString) -> Self {
         Fault::Node(DiskError::Full(reason.to_string()))
     }
 }
 
-/// For a statement of this crate that no SQL of a user can spoil.
+/// Converts the error of an internal statement. A user's SQL cannot cause it, so it is always a failure of this node.
 pub(crate) fn node_error(error: Error) -> DiskError {
     let is_malformed = error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt);
     match Fault::from(error) {
@@ -72,7 +79,7 @@ impl From<SqlError> for Fault {
 
 impl From<Error> for Fault {
     fn from(error: Error) -> Self {
-        if let Some(fault) = Fault::of_files() {
+        if let Some(fault) = Fault::take_file_failure() {
             return fault;
         }
         let (code, message) = match error {
@@ -90,7 +97,7 @@ impl From<Error> for Fault {
                 SqlErrorKind::Duplicate
             }
             (ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch, _) => SqlErrorKind::Constraint,
-            // A full disk is a failure of a file, so this is a limit.
+            // A really full disk was caught above as a failure of a file. So this code means a size limit.
             (ErrorCode::TooBig | ErrorCode::DiskFull, _) => SqlErrorKind::Limit,
             (ErrorCode::AuthorizationForStatementDenied, _) => SqlErrorKind::NotAllowed,
             // The pages have passed their checksums, so SQL has done this, on every node. It can make an index differ

@@ -1,5 +1,5 @@
-//! Adds the [math functions](https://www.sqlite.org/lang_mathfunc.html), which the bundled SQLite lacks, and takes
-//! away a function that can end the process.
+//! Adds the [math functions](https://www.sqlite.org/lang_mathfunc.html), which the bundled SQLite lacks. Also disables
+//! `fts3_tokenizer`, which takes raw pointers and could crash the process.
 
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};

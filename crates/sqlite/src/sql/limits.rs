@@ -1,4 +1,7 @@
-//! Ends the SQL of one call at its limit of time or memory, or when it is no longer wanted.
+//! The time and memory limits of one call, and its cancellation.
+//!
+//! The limits live in a thread-local. SQLite's progress handler calls [`check`] regularly, and interrupts the statement
+//! if that fails.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -55,7 +58,7 @@ impl Drop for Limits {
     }
 }
 
-/// A stream or a backup has made progress, or waits for its caller.
+/// Restarts the limits, because a stream or a backup has made progress, or waits for its caller.
 pub(crate) fn renew() -> Result<(), Fault> {
     RUNNING.with_borrow_mut(|running| {
         if let Some(running) = running {
@@ -68,9 +71,10 @@ pub(crate) fn renew() -> Result<(), Fault> {
 
 pub(crate) fn check() -> Result<(), Fault> {
     RUNNING.with_borrow(|running| match running {
-        Some(Running { caller: Some(caller), .. }) if caller.has_gone() => {
-            Err(Fault::passing("the SQL was ended, because it held up writes, a transfer, or the stop of this node"))
-        }
+        Some(Running { caller: Some(caller), .. }) if caller.has_gone() => Err(Fault::transient(
+            "the SQL was cancelled, because it held up writes, a transfer of the database between nodes, or the \
+             shutdown of this node: try again",
+        )),
         Some(Running { began, time_max, .. }) if began.elapsed() > *time_max => Err(too_slow(*time_max).into()),
         Some(Running { memory_before: Some(before), .. }) if memory_used() - before > MEMORY_BYTES_MAX => {
             Err(too_much_memory().into())
@@ -79,10 +83,10 @@ pub(crate) fn check() -> Result<(), Fault> {
     })
 }
 
-/// The limit behind a failure, if there is one.
-pub(crate) fn behind(failure: &Failure) -> Option<Fault> {
+/// The limit that has caused a failure, if there is one.
+pub(crate) fn exceeded_limit(failure: &Failure) -> Option<Fault> {
     match failure.code()? {
-        // The memory is free again by now.
+        // If no limit is exceeded now, it was the memory, which the interrupted statement has freed again.
         ErrorCode::OperationInterrupted => Some(check().err().unwrap_or_else(|| too_much_memory().into())),
         ErrorCode::OutOfMemory => Some(too_much_memory().into()),
         _ => None,
@@ -95,7 +99,7 @@ pub(crate) fn explain(failure: Failure, refusal: Option<String>) -> Fault {
         let message = format!("a value or a row has more than {} MiB: store it in parts", VALUE_BYTES_MAX >> 20);
         return SqlError::new(SqlErrorKind::Limit, message).into();
     }
-    behind(&failure).unwrap_or_else(|| failure.into_fault(refusal))
+    exceeded_limit(&failure).unwrap_or_else(|| failure.into_fault(refusal))
 }
 
 pub(crate) fn too_slow(time_max: Duration) -> SqlError {

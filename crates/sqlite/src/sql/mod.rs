@@ -1,4 +1,4 @@
-//! The work with SQLite that queries and writes have in common.
+//! The layer over rusqlite that queries and writes share: connection setup, limits, parameters, results and errors.
 //!
 //! Reading order: `connection`, `limits` (ends statements that take too much time or memory), `results`, `fault`,
 //! `text`, `double_quotes`, `slow_log`, `functions`, `versions`, `ffi` (has unsafe code).

@@ -1,4 +1,4 @@
-//! Binds the parameters of a statement, and gathers its rows.
+//! Binds the parameters of a statement, and collects its rows within a size limit.
 
 use rusqlite::types::ValueRef;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -40,8 +40,9 @@ impl Limit<'_> {
     }
 }
 
-/// For SQLite, `$2` is a name, and takes the place of its first use. People mean the second value.
-pub(crate) fn meant_by(statement: &rusqlite::Statement<'_>, place: usize) -> Option<usize> {
+/// The number in a parameter such as `$2`. SQLite treats that as a name, and numbers it by its first use. Users mean
+/// the second value, as in PostgreSQL.
+pub(crate) fn dollar_number(statement: &rusqlite::Statement<'_>, place: usize) -> Option<usize> {
     statement.parameter_name(place)?.strip_prefix('$')?.parse().ok()
 }
 
@@ -58,10 +59,10 @@ pub(crate) fn check_count(statement: &rusqlite::Statement<'_>, params: &[Value])
 pub(crate) fn bind(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> Result<(), Failure> {
     check_count(statement, params)?;
     let places = 1..=params.len();
-    let first = usize::from(!places.clone().any(|place| meant_by(statement, place) == Some(0)));
+    let first = usize::from(!places.clone().any(|place| dollar_number(statement, place) == Some(0)));
     let mut unused: Vec<_> = params.iter().map(Some).collect();
     for place in places {
-        let meant = meant_by(statement, place).map(|number| number - first).filter(|at| *at < params.len());
+        let meant = dollar_number(statement, place).map(|number| number - first).filter(|at| *at < params.len());
         let twice = || SqlError::invalid("two parameters would get the same value: number all of them, from $1 on");
         versions::bind(statement, place, unused[meant.unwrap_or(place - 1)].take().ok_or_else(twice)?)?;
     }
@@ -112,7 +113,7 @@ pub(crate) fn collect(statement: &mut rusqlite::Statement<'_>, mut limit: Limit<
     Ok(result)
 }
 
-/// The digests of old databases have these hashes, so they must not change.
+/// Adds a value to a running hash. Nodes compare and store these hashes, so the function must not change.
 pub(crate) fn hash(before: u64, value: ValueRef<'_>) -> u64 {
     let with = |kind: u64, bytes: &[u8]| xxh3_64_with_seed(bytes, before.wrapping_add(kind));
     match value {

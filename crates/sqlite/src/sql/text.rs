@@ -1,4 +1,5 @@
-//! The little that this crate reads from the text of SQL.
+//! Simple checks on SQL text, without a parser: the first keywords of a statement, the quoting of names, and the hash
+//! of a migration.
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,4 +1,5 @@
-//! The thread that writes: it fills one batch after the other.
+//! The loop of the writer thread, which implements group commit. It takes the write lock, runs waiting calls until the
+//! *batch* is full, commits their changes together, and only then answers the callers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,12 +16,13 @@ use crate::Result;
 use crate::events::{EVENTS_BYTES_MAX, Events};
 use crate::machine::{Done, Machine, Note};
 
-/// No further call begins after this time, because the first callers and the other nodes wait.
+/// A batch takes no further call after this time, because its first callers and the other nodes are waiting.
 const TIME_MAX: Duration = Duration::from_millis(10);
-/// A commit of more than 256 blocks needs several entries of the log.
+/// A batch takes no further call after this many changed blocks. A commit of more than 256 needs several log entries.
 const BLOCKS_MAX: usize = 224;
+/// The same for the size of its events, which travel in the note of the commit.
 const NOTE_BYTES_MAX: usize = EVENTS_BYTES_MAX / 16;
-/// The thread looks after this time whether any call still waits.
+/// The wait for the write lock is interrupted after this time, to check whether any call still waits.
 const LOCK_WAIT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -29,14 +31,21 @@ struct Batch {
     results: Vec<Result<Done>>,
     events: Vec<Events>,
     note_bytes: usize,
-    /// A command of the log has one fence. This is its encoding, and a handle that sends it.
-    fence: Option<(Option<Vec<u8>>, OnDisk<Machine>)>,
+    /// A commit has only one fence, so all fenced calls of a batch must have the same.
+    fence: Option<Fence>,
+}
+
+/// Makes a commit apply only while a hold lasts; see `Database::fenced`.
+struct Fence {
+    encoded: Option<Vec<u8>>,
+    /// A handle that submits its commands with this fence.
+    machine: OnDisk<Machine>,
 }
 
 pub(super) fn run(worker: &Worker, file: DirectFile) {
     let mut session = Session::new(file.clone(), Arc::clone(&worker.queue.local));
     while worker.wait_for_calls() {
-        let is_sound = match session.begin(LOCK_WAIT, worker.is_next_large()) {
+        let is_reusable = match session.begin(LOCK_WAIT, worker.is_next_large()) {
             Ok(()) => run_batch(worker, &mut session, &file),
             Err(error) => {
                 worker.put_back(Vec::new(), Some(error));
@@ -44,25 +53,27 @@ pub(super) fn run(worker: &Worker, file: DirectFile) {
                 true
             }
         };
-        session.end(is_sound);
+        session.end(is_reusable);
     }
 }
 
-/// Returns whether the connection has seen only changes that are committed.
+/// Returns whether the connection can be reused, which requires that all changes it has seen are committed.
 fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool {
     let filled = fill(worker, session, file);
+    // If the watchdog has replaced this thread, its calls are back in the queue, and it must not commit them.
     let Some(calls) = worker.seal() else { return false };
     let Batch { results, events, fence, .. } = match filled {
         Ok(_) if calls.is_empty() => return true,
         Ok(batch) => batch,
         Err(BatchAborted(error)) => {
+            // The last call may have left partial changes. It gets the error, and the others run again in a new batch.
             calls.last().inspect(|culprit| culprit.answer(Err(error)));
             worker.put_back(calls, None);
             return false;
         }
     };
     let note = if events.is_empty() { Vec::new() } else { Note::Events(events).encode() };
-    let machine = fence.map_or_else(|| worker.queue.machine.clone(), |(_, fenced)| fenced);
+    let machine = fence.map_or_else(|| worker.queue.machine.clone(), |fence| fence.machine);
     let sent = calls.clone();
     match file.commit(Kind::Hidden, calls.len(), note, |command| commit::submit(machine, command, sent)) {
         Ok(()) => {
@@ -70,7 +81,8 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
             calls.iter().zip(results).for_each(|(call, result)| call.answer(result));
             return true;
         }
-        Err(PageError::Unknown(_)) => commit::give_up(&worker.queue.machine, &calls),
+        // The commit may still be applied, so these calls must not run again.
+        Err(PageError::Unknown(_)) => commit::answer_unknown_outcome(&worker.queue.machine, &calls),
         Err(error) => worker.put_back(calls, Some(error)),
     }
     false
@@ -104,15 +116,15 @@ impl Batch {
     fn fits(&self, machine: &OnDisk<Machine>, call: &Call) -> bool {
         match (&call.hold, &self.fence) {
             _ if call.is_large => self.results.is_empty(),
-            (Some(hold), Some((fence, _))) => machine.fenced(hold).fence().as_ref() == Ok(fence),
+            (Some(hold), Some(fence)) => machine.fenced(hold).fence().as_ref() == Ok(&fence.encoded),
             _ => true,
         }
     }
 
     fn add_fence(&mut self, machine: &OnDisk<Machine>, call: &Call) -> Result<()> {
         if let Some(fenced) = call.hold.as_ref().map(|hold| machine.fenced(hold)) {
-            let fence = fenced.fence().map_err(refused).inspect_err(|lost| call.answer(Err(lost.clone())))?;
-            self.fence = Some((fence, fenced));
+            let encoded = fenced.fence().map_err(refused).inspect_err(|lost| call.answer(Err(lost.clone())))?;
+            self.fence = Some(Fence { encoded, machine: fenced });
         }
         Ok(())
     }

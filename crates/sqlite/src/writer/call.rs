@@ -1,4 +1,4 @@
-//! One write, and its caller.
+//! One write call while it waits in the queue or runs: its content, its time limits, and the channel to its caller.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -11,9 +11,9 @@ use crate::machine::{Body, Done};
 use crate::sql::limits::Caller;
 use crate::{Result, Statement, Value, lock};
 
-/// All other writers of the cluster wait meanwhile.
+/// The usual limit for running one call. All other writers of the cluster wait meanwhile.
 const TIME_MAX: Duration = Duration::from_secs(10);
-/// An index of many gigabytes takes minutes.
+/// The limit for a large call. Building an index of many gigabytes takes minutes.
 const TIME_OF_LARGE_MAX: Duration = Duration::from_secs(3_600);
 /// The memory of a waiting call, apart from its content.
 const OVERHEAD_BYTES: usize = 512;
@@ -34,11 +34,14 @@ pub(crate) struct CallOptions {
 pub(super) struct Call {
     pub task: Task,
     pub hold: Option<Hold>,
-    /// The call may change the whole database. It has a batch of its own, and no limit of space.
+    /// A migration, an import or a script, which may change the whole database. It has a batch of its own, and no limit
+    /// of space.
     pub is_large: bool,
+    /// How long its SQL may run.
     pub time_max: Duration,
     pub bytes: usize,
     pub began: Instant,
+    /// How long the caller waits for the write lock and the commit.
     wait_max: Duration,
     answer: Mutex<Option<oneshot::Sender<Result<Done>>>>,
 }
@@ -68,7 +71,7 @@ impl Call {
         now.saturating_duration_since(self.began) >= self.wait_max
     }
 
-    /// A longer limit than the usual one holds only while the caller waits.
+    /// The running time after which the call counts as hanging. An extended limit holds only while the caller waits.
     pub fn hangs_after(&self) -> Duration {
         if self.has_gone() { TIME_MAX } else { self.time_max }
     }

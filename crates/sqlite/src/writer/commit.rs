@@ -1,4 +1,7 @@
-//! Brings the commit of a batch to the log. The store reports its success, so only failures are answered here.
+//! Submits the commit of a batch of write calls to the Raft log, and handles an unknown outcome.
+//!
+//! A success is reported by the page store, once it has applied the commit. So this file answers callers only after
+//! failures.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,11 +17,12 @@ use crate::engine::unknown_outcome;
 use crate::machine::Machine;
 use crate::sql::limits::Caller as _;
 
-/// A refused commit is sent again for this time. After that, its calls run again.
+/// A refused commit is submitted again for this time. After that, its calls go back to the queue.
 const REPEAT_FOR: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Asks for the outcome as long as any caller waits.
+/// Submits the commit. While its outcome is unknown, this resubmits it under the same command id, which the cluster
+/// deduplicates. That goes on as long as any caller waits.
 pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Vec<Arc<Call>>) -> Result<(), PageError> {
     let mut result = machine.submit_within(REPEAT_FOR, command.into()).await;
     while let Err(unknown @ SubmitError::Unknown { id }) = &result {
@@ -32,7 +36,9 @@ pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Ve
     }
     result.map(drop).map_err(|error| match error {
         SubmitError::NotCommitted(Refused::Lost) => {
-            // Otherwise this handle may have only a part of the hold. The next batch then asks each call's own.
+            // The commit was refused because a hold was lost. If this handle's fence is no longer valid either, it may
+            // stand for only a part of the calls' hold. The calls then stay unanswered, and the next batch checks the
+            // hold of each.
             if machine.fence().is_ok() {
                 let fenced = calls.iter().filter(|call| call.hold.is_some());
                 fenced.for_each(|call| call.answer(Err(refused(Refused::Lost))));
@@ -40,7 +46,7 @@ pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Ve
             PageError::Displaced
         }
         SubmitError::NotCommitted(reason) => PageError::Unavailable(reason.to_string()),
-        // The entry is applied, but the ledger may have refused it.
+        // The log entry is applied, but its reply is lost. The page store may have refused the commit in it.
         SubmitError::Reply(reason) => PageError::Unknown(reason),
         error => {
             calls.iter().for_each(|call| call.answer(Err(error.clone().into())));
@@ -49,8 +55,9 @@ pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Ve
     })
 }
 
-/// The store cannot tell the outcome: it has stopped, has no space, or takes the state of another node.
-pub(super) fn give_up(machine: &OnDisk<Machine>, calls: &[Arc<Call>]) {
+/// Tells the callers that the outcome is unknown. The page store cannot find it out, because it has stopped, has no
+/// space, or is being replaced by another node's copy.
+pub(super) fn answer_unknown_outcome(machine: &OnDisk<Machine>, calls: &[Arc<Call>]) {
     let error = unknown_outcome(machine);
     calls.iter().for_each(|call| call.answer(Err(error.clone().into())));
 }

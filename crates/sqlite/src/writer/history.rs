@@ -1,18 +1,21 @@
-//! Finds the migrations that a database has had before this crate kept its history.
+//! Adopts the migration history of a database that another tool (sqlx, diesel, refinery, ..) has migrated, so that
+//! those migrations do not run again. This is also known as baselining.
+//!
+//! The other tool's history table is used if its numbers match this build's migrations. Otherwise the schema decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::Connection;
 use slimcluster::log;
 
-use super::rules::{Author, Guarded};
+use super::rules::{Author, GuardedConnection};
 use super::{schema, script};
 use crate::SqlError;
 use crate::sql::Fault;
 use crate::sql::connection::equip;
 
 /// The tables in which sqlx, diesel and refinery list their migrations.
-const HISTORIES: [&str; 3] = ["_sqlx_migrations", "__diesel_schema_migrations", "refinery_schema_history"];
+const HISTORY_TABLES: [&str; 3] = ["_sqlx_migrations", "__diesel_schema_migrations", "refinery_schema_history"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -21,31 +24,36 @@ pub(super) enum Origin {
     InPlace,
 }
 
-/// Records those of `migrations` that must not run again.
-pub(super) fn adopt(file: &Guarded, migrations: &BTreeMap<u64, String>, origin: Origin) -> Result<(), Fault> {
-    let recorded = file.own(schema::applied_migrations)?;
-    let mut listed = file.own(listed_by_other_tools)?;
-    let counted = file.own(counted_by_other_tools)?;
+/// Records those of `migrations` as applied that the database already has.
+pub(super) fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>, origin: Origin) -> Result<(), Fault> {
+    let recorded = file.internal(schema::applied_migrations)?;
+    let mut listed = file.internal(listed_by_other_tools)?;
+    let counted = file.internal(counted_by_other_tools)?;
     let applied = if !recorded.is_empty() {
-        // Two histories may use the same small numbers for different migrations.
+        // This crate already has a history. Take only timestamps from the other one, because the two may use the same
+        // small numbers for different migrations.
         listed.split_off(&schema::FIRST_DATE)
     } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
         listed
     } else if origin == Origin::Import || !listed.is_empty() || counted != 0 {
-        by_schema(file, migrations, counted)?
+        applied_by_schema(file, migrations, counted)?
     } else {
         return Ok(());
     };
     for (number, sql) in migrations.iter().filter(|(it, _)| applied.contains(it) && !recorded.contains_key(it)) {
-        log!(INFO, "migration {number} counts as applied, because the database has had it before");
-        file.own(|it| schema::record_migration(it, *number, sql))?;
+        log!(
+            INFO,
+            "migration {number} counts as applied, because the database's schema or another tool's migration table \
+             shows that it has already run"
+        );
+        file.internal(|it| schema::record_migration(it, *number, sql))?;
     }
     Ok(())
 }
 
 fn listed_by_other_tools(file: &Connection) -> rusqlite::Result<BTreeSet<u64>> {
     let mut listed = BTreeSet::new();
-    for table in HISTORIES {
+    for table in HISTORY_TABLES {
         if schema::has_table(file, table)? {
             let mut query = file.prepare(&format!("SELECT CAST(version AS INTEGER) FROM {table}"))?;
             for number in query.query_map([], |row| row.get::<_, i64>(0))? {
@@ -68,28 +76,35 @@ fn counted_by_other_tools(file: &Connection) -> rusqlite::Result<i32> {
 /// Runs the migrations in memory, and finds the last one after which the schema is that of the file. The columns must
 /// agree, and the other objects as far as possible. Objects that no migration knows do not count. Among equals,
 /// the number of migrations that another tool has `counted` decides.
-fn by_schema(file: &Guarded, migrations: &BTreeMap<u64, String>, counted: i32) -> Result<BTreeSet<u64>, Fault> {
-    let model = Connection::open_in_memory().and_then(equip).and_then(Guarded::new)?;
-    let mut stages = vec![BTreeSet::new()];
+fn applied_by_schema(
+    file: &GuardedConnection,
+    migrations: &BTreeMap<u64, String>,
+    counted: i32,
+) -> Result<BTreeSet<u64>, Fault> {
+    let model = Connection::open_in_memory().and_then(equip).and_then(GuardedConnection::new)?;
+    let mut schemas = vec![BTreeSet::new()];
     for sql in migrations.values() {
         // A migration may rely on tables that only the file has. It then runs on the file, like all later ones.
         if script::run(&model, Author::User, sql).is_err() {
             break;
         }
-        stages.push(model.own(objects)?);
+        schemas.push(model.internal(objects)?);
     }
-    let mut found = file.own(objects)?;
-    found.retain(|object| stages.iter().any(|stage| stage.contains(object)));
-    let differences = stages
-        .iter()
-        .map(|stage| stage.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column ")));
+    let mut found = file.internal(objects)?;
+    found.retain(|object| schemas.iter().any(|schema| schema.contains(object)));
+    let differences = schemas.iter().map(|schema| {
+        schema.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column "))
+    });
     let closest = differences
         .enumerate()
         .rev()
         .min_by_key(|(count, (columns, others))| (columns.len(), others.len(), usize::try_from(counted) != Ok(*count)));
     let (count, (columns, _)) = closest.unwrap_or_default();
     if let Some(column) = columns.first() {
-        let reason = format!("its schema is not that after any migration: compare the {column}, and correct the file");
+        let reason = format!(
+            "its schema is not that after any migration of this build: compare the {column} with the migrations, and \
+             correct the file"
+        );
         return Err(SqlError::invalid(reason).into());
     }
     Ok(migrations.keys().copied().take(count).collect())

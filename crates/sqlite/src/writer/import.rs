@@ -1,4 +1,6 @@
-//! Replaces the database by a file, and runs the migrations that the file lacks. One commit has all of that.
+//! Runs `Database::import` on the writer thread. It replaces the database by a file or a dump, and then runs the
+//! migrations that the database had applied but the file lacks. All of that is one commit, so a failure changes
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,7 +14,7 @@ use slimcluster_vfs::direct::checked_source;
 use tokio::sync::watch;
 
 use super::history::{self, Origin};
-use super::rules::{Author, Guarded};
+use super::rules::{Author, GuardedConnection};
 use super::session::Session;
 use super::{schema, script};
 use crate::sql::connection::equip;
@@ -31,15 +33,16 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    pub(super) fn run(&self, session: &Session, before: Guarded) -> Result<()> {
-        if !before.own(schema::has_only_seeds)? {
+    pub(super) fn run(&self, session: &Session, before: GuardedConnection) -> Result<()> {
+        if !before.internal(schema::has_only_seeds)? {
             let reason = "the database has rows that no migration has added: import into a new one";
             return Err(SqlError::invalid(reason).into());
         }
-        let due = before.own(schema::applied_migrations)?;
+        // The running program relies on these migrations, so the imported data must get them too.
+        let required_migrations = before.internal(schema::applied_migrations)?;
         let version = script::schema_version(&before)?;
         drop(before);
-        session.pages.file.resize(0).map_err(Fault::passing)?;
+        session.pages.file.resize(0).map_err(Fault::transient)?;
         let of_file = |fault| match fault {
             Fault::Sql(error) => self.unusable(error),
             fault => fault.into(),
@@ -57,14 +60,22 @@ impl Import {
         }
         let migrations = &session.local.build.migrations;
         let rows = adopt(&session.connect().map_err(of_file)?, migrations).map_err(of_file)?;
-        for number in due.keys() {
-            let unknown = || SqlError::invalid("this build does not have it").into();
+        for number in required_migrations.keys() {
+            let unknown = || {
+                SqlError::invalid(
+                    "the database has applied it, but this build does not have it: import on a node with the newest \
+                     build",
+                )
+                .into()
+            };
             let sql = migrations.get(number).ok_or_else(unknown);
             sql.and_then(|sql| schema::migrate(&session.connect()?, *number, sql)).map_err(|fault| match fault {
                 Fault::Sql(error) => Error::of_migration(*number, error),
                 fault => fault.into(),
             })?;
         }
+        // The file may have the same schema version as the old database. Other connections would then keep their cached
+        // schema.
         script::raise_schema_version(&session.connect()?, version)?;
         self.progress.send_modify(|progress| progress.total = rows);
         Ok(())
@@ -90,7 +101,7 @@ impl Import {
         Ok(Some(text).filter(|text| begins_with(text, &["pragma begin create drop . #"])))
     }
 
-    fn copy(&self, path: PathBuf, mut target: Guarded) -> Result<(), Fault> {
+    fn copy(&self, path: PathBuf, mut target: GuardedConnection) -> Result<(), Fault> {
         let source = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).and_then(equip)?;
         source.execute_batch("BEGIN")?;
         let total = count_rows(&source)?;
@@ -118,11 +129,11 @@ fn count_rows(connection: &Connection) -> rusqlite::Result<u64> {
 }
 
 /// Checks the imported file, and records which migrations it has had. Returns the number of its rows.
-fn adopt(file: &Guarded, migrations: &BTreeMap<u64, String>) -> Result<u64, Fault> {
-    if file.own(schema::tables)?.is_empty() {
+fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>) -> Result<u64, Fault> {
+    if file.internal(schema::tables)?.is_empty() {
         return Err(SqlError::invalid("the file has no tables").into());
     }
     script::check_keys(file)?;
     history::adopt(file, migrations, Origin::Import)?;
-    file.own(count_rows)
+    file.internal(count_rows)
 }

@@ -1,19 +1,22 @@
-//! Writes on pages. Each runs once, in the process of its caller.
+//! The write path of `Database`. A write runs in the process of its caller, and only the changed database pages are
+//! replicated.
+//!
+//! A commit costs a round trip to a majority, so this module uses *group commit*: one thread runs the waiting calls one
+//! after the other, and commits them together as a *batch*.
 //!
 //! ```text
-//! Call ─► Queue ─► thread: write lock ─► Session runs call after call ─► one commit ─► all answers
+//! Call ─► WriteQueue ─► thread: write lock ─► Session runs call after call ─► one commit ─► all answers
 //! ```
 //!
-//! Each call is a transaction of SQLite, so its rollback and its deferred keys concern no other call. The calls of a
-//! *batch* share one transaction of the pages. The write token goes from node to node with their commits.
+//! Each call is an SQLite transaction of its own, so its rollback and its deferred foreign keys concern no other call.
+//! These transactions change only a private copy of the pages. The commit of the batch publishes all of them.
 //!
-//! Invariants:
-//! 1. A result counts only after the commit, even that of a failed call. It may rest on rows that are then lost.
-//! 2. A call runs again only if its batch was certainly not committed.
+//! # Invariants
+//!
+//! 1. A result is returned only after the commit, even the error of a failed call. It may depend on rows of an earlier
+//!    call in the batch, which could still be lost.
+//! 2. A call runs again only if its batch was certainly not committed. So each write is applied at most once.
 //! 3. A caller hears "not committed" only if no batch that can still commit has its call.
-//!
-//! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `transaction`, `rules`, `script`, `schema`, `history`,
-//! `import`.
 //!
 //! # The path of a write
 //!
@@ -21,8 +24,11 @@
 //! 2. `writer/batch.rs` takes the same write lock as a driver's connection, through `vfs/src/direct.rs`. It runs as
 //!    many waiting calls as fit into one batch. `writer/rules.rs` rejects SQL that would change the connection for
 //!    later calls.
-//! 3. `writer/commit.rs` submits the batch as one commit, with the events and the fence of its calls. The rest is the
-//!    path of every SQL commit; see `vfs/src/session/mod.rs`.
+//! 3. `writer/commit.rs` submits the batch as one commit, with the events of its calls, and the fence if they were made
+//!    through a hold. The rest is the path of every SQL commit; see `vfs/src/session/mod.rs`.
+//!
+//! Reading order: `call`, `queue`, `batch`, `commit`, `session`, `transaction`, `rules`, `script`, `schema`, `history`,
+//! `import`.
 
 mod batch;
 mod call;
@@ -38,5 +44,5 @@ mod transaction;
 
 pub(crate) use call::{CallOptions, Task};
 pub(crate) use import::Import;
-pub(crate) use queue::Queue;
+pub(crate) use queue::WriteQueue;
 pub(crate) use schema::applied_migrations;

@@ -1,7 +1,20 @@
-//! The calls of one process that wait or run. A task ends their waits, and replaces a thread that hangs.
+//! The queue of this process's write calls, and the watchdog of the writer thread.
+//!
+//! ```text
+//! push ─► waiting ─ take ─► running ─ seal ─► owned by the thread ─► answered
+//!            ▲                 │                      │
+//!            └─────────────────┴── put_back: certainly not committed
+//! ```
+//!
+//! The watchdog is an async task. It fails *waiting* calls at their timeout, which is safe because no batch has them.
+//! If a *running* call hangs, for example in a typed command's own code, it replaces the thread, because a thread
+//! cannot be killed. The old thread then fails to seal its batch, and so can never commit it. After the seal, only the
+//! thread answers a call.
+//!
+//! One mutex guards the whole [`State`]. The writer thread does not hold it while it runs a call or commits.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use slimcluster::disk::{DiskError, OnDisk};
@@ -13,26 +26,34 @@ use tokio::time::sleep;
 
 use super::batch;
 use super::call::{Call, CallOptions, Task};
-use crate::machine::{Done, Local, Machine, PAGES};
+use crate::machine::{Done, LocalState, Machine, PAGES};
 use crate::sql::limits::{self, Caller as _, STACK_BYTES};
 use crate::{Error, Result, lock};
 
-/// A call of any size is admitted below this limit.
+/// A call of any size is admitted while the waiting calls take less memory than this.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const ADMISSION_RETRY_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A call that has not ended this long after its limit is in the user's code, or in one long step of SQLite.
 const GRACE: Duration = Duration::from_secs(1);
-/// The thread that works, and those that hang.
+/// The limit for the working thread plus the replaced ones that still hang.
 const THREADS_MAX: usize = 8;
 
-pub(crate) struct Queue {
+pub(crate) struct WriteQueue {
     pub(super) machine: OnDisk<Machine>,
-    pub(super) local: Arc<Local>,
+    pub(super) local: Arc<LocalState>,
     attached: Attached,
     state: Mutex<State>,
     wake_thread: Condvar,
-    wake_task: Notify,
+    wake_watchdog: Notify,
+}
+
+/// The calls that wait for a commit, for the health check.
+pub(crate) struct Backlog {
+    /// How long calls have been here without any commit.
+    pub age: Duration,
+    /// Whether one of them is running.
+    pub is_running: bool,
 }
 
 #[derive(Default)]
@@ -42,9 +63,11 @@ struct State {
     /// The batch before its commit. Its last call began at `running_since`.
     running: Vec<Arc<Call>>,
     running_since: Option<Instant>,
-    /// The file of the thread that works. All threads with another number have been replaced.
+    /// The file handle of the current writer thread, if there is one.
     file: Option<DirectFile>,
+    /// The number of the current writer thread. A thread with another number has been replaced.
     thread: u64,
+    /// The number of live threads, including replaced ones.
     threads: usize,
     is_asleep: bool,
     is_watched: bool,
@@ -55,19 +78,19 @@ struct State {
     failure: Option<PageError>,
 }
 
-impl Queue {
-    pub fn new(machine: OnDisk<Machine>, local: Arc<Local>, attached: Attached) -> Arc<Self> {
-        Arc::new(Queue {
+impl WriteQueue {
+    pub fn new(machine: OnDisk<Machine>, local: Arc<LocalState>, attached: Attached) -> Arc<Self> {
+        Arc::new(WriteQueue {
             machine,
             local,
             attached,
             state: Default::default(),
             wake_thread: Default::default(),
-            wake_task: Default::default(),
+            wake_watchdog: Default::default(),
         })
     }
 
-    /// Dropping the future ends the call, unless it has run to its end.
+    /// Queues a call, and waits for its result. Dropping the future cancels the call, unless it has already run.
     pub async fn call(self: &Arc<Self>, task: Task, options: &CallOptions) -> Result<Done> {
         let (answer, answered) = oneshot::channel();
         let call = Arc::new(Call::new(task, options, self.machine.cluster().request_timeout(), answer));
@@ -75,24 +98,25 @@ impl Queue {
             if reason != Refused::Overloaded || call.began.elapsed() >= options.within {
                 return Err(refused(reason));
             }
-            Box::pin(sleep(LOOK_FOR_ROOM_EVERY)).await;
+            Box::pin(sleep(ADMISSION_RETRY_INTERVAL)).await;
         }
-        // The wait must end if a thread loses the call in a panic.
+        // Keep no reference. If the thread panics and drops the call, the channel then closes and ends the wait.
         drop(call);
         answered.await.unwrap_or(Err(SubmitError::NodeStopped.into()))
     }
 
-    /// How long calls have been here without any commit, and whether one of them runs.
-    pub fn busy_for(&self) -> Option<(Duration, bool)> {
+    /// Returns `None` if no call has waited since the last commit.
+    pub fn backlog(&self) -> Option<Backlog> {
         let state = lock(&self.state);
-        Some((state.busy_since?.elapsed(), state.running_since.is_some()))
+        Some(Backlog { age: state.busy_since?.elapsed(), is_running: state.running_since.is_some() })
     }
 
+    /// The watchdog. It polls only while calls wait or run.
     pub async fn watch(self: &Arc<Self>) {
         loop {
-            self.wake_task.notified().await;
-            while self.look(Instant::now()) {
-                sleep(LOOK_EVERY).await;
+            self.wake_watchdog.notified().await;
+            while self.poll(Instant::now()) {
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -117,7 +141,7 @@ impl Queue {
         state.waiting.push_back(Arc::clone(call));
         self.start_thread(&mut state);
         if !std::mem::replace(&mut state.is_watched, true) {
-            self.wake_task.notify_one();
+            self.wake_watchdog.notify_one();
         }
         if std::mem::take(&mut state.is_asleep) {
             drop(state);
@@ -126,8 +150,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Returns false if nothing is left to watch.
-    fn look(self: &Arc<Self>, now: Instant) -> bool {
+    /// One round of the watchdog. Returns false if nothing is left to watch.
+    fn poll(self: &Arc<Self>, now: Instant) -> bool {
         let mut state = lock(&self.state);
         if let (Some(call), Some(since)) = (state.running.last(), state.running_since)
             && now.saturating_duration_since(since) > call.hangs_after().saturating_add(GRACE)
@@ -136,7 +160,10 @@ impl Queue {
             state.dismiss_thread();
             if state.threads >= THREADS_MAX {
                 let name = self.machine.name();
-                self.machine.report_stuck(format!("{THREADS_MAX} writes to {name:?} hang in their code"));
+                self.machine.report_stuck(format!(
+                    "{THREADS_MAX} writes to the database {name:?} hang in a typed command's code or in SQLite, and \
+                     block all writer threads"
+                ));
             }
         }
         self.end_late_waits(&mut state, now);
@@ -150,16 +177,19 @@ impl Queue {
 
     fn end_late_waits(&self, state: &mut State, now: Instant) {
         let failure = state.failure.clone();
-        // This node stays slow for seconds at least, and the caller can go to another one.
-        let is_hopeless = failure == Some(PageError::slow_copy()) && self.attached.pages().figures().is_refusing;
+        // This node is refusing writes because it is slow, which lasts for seconds at least. Fail the calls now, so
+        // that their callers can go to another node.
+        let is_too_slow_to_write =
+            failure == Some(PageError::slow_copy()) && self.attached.pages().figures().is_refusing;
         let mut error = None;
         state.end_waits(|call| {
-            let is_over = is_hopeless && !call.is_large || call.is_late(now) || call.has_gone();
-            is_over.then(|| error.get_or_insert_with(|| refused(self.why_late(failure.as_ref()))).clone())
+            let is_over = is_too_slow_to_write && !call.is_large || call.is_late(now) || call.has_gone();
+            is_over.then(|| error.get_or_insert_with(|| refused(self.timeout_reason(failure.as_ref()))).clone())
         });
     }
 
-    fn why_late(&self, failure: Option<&PageError>) -> Refused {
+    /// The most likely reason why a call could not run, for its error.
+    fn timeout_reason(&self, failure: Option<&PageError>) -> Refused {
         let status = self.machine.cluster().status();
         if let Stage::Stopped { reason } = status.stage {
             return Refused::Failed { reason };
@@ -185,7 +215,7 @@ impl Queue {
         }
     }
 
-    /// If no thread can be started, the next look tries again.
+    /// Starts a writer thread if calls wait and there is none. After a failure, the watchdog tries again.
     fn start_thread(self: &Arc<Self>, state: &mut State) {
         if state.file.is_some() || state.waiting.is_empty() || state.threads >= THREADS_MAX {
             return;
@@ -203,9 +233,10 @@ impl Queue {
 }
 
 impl State {
-    /// The thread can no longer commit its batch, so those calls wait again.
+    /// Replaces the writer thread. It can no longer commit its unsealed batch, so those calls go back to the queue.
     fn dismiss_thread(&mut self) {
-        // The thread blocks on its file only while it runs no call.
+        // Release the write lock only if the thread is running a call. At other times it may block inside the file
+        // handle, and this would block too.
         if let (Some(file), Some(_)) = (self.file.take(), self.running_since.take()) {
             file.with(Connection::release);
         }
@@ -221,15 +252,15 @@ impl State {
         }
     }
 
-    fn end_waits(&mut self, mut judge: impl FnMut(&Call) -> Option<Error>) {
-        self.waiting.retain(|call| judge(call).map(|error| call.answer(Err(error))).is_none());
+    fn end_waits(&mut self, mut error_for: impl FnMut(&Call) -> Option<Error>) {
+        self.waiting.retain(|call| error_for(call).map(|error| call.answer(Err(error))).is_none());
         self.waiting_bytes = self.waiting.iter().map(|call| call.bytes).sum();
     }
 }
 
 /// The queue as one thread sees it. A thread that was replaced gets nothing.
 pub(super) struct Worker {
-    pub queue: Arc<Queue>,
+    pub queue: Arc<WriteQueue>,
     number: u64,
 }
 
@@ -256,12 +287,15 @@ impl Worker {
 
     /// Moves the next call into the batch, if it `fits`.
     pub fn take(&self, fits: impl FnOnce(&Call) -> bool) -> Option<Arc<Call>> {
-        let mut state = Some(lock(&self.queue.state)).filter(|state| state.thread == self.number)?;
-        // Such a call would end at its first statement, and abort the batch.
+        let mut state = self.lock_if_current()?;
+        // Skip calls whose caller has gone. They would be cancelled at their first statement, which aborts the whole
+        // batch.
         while state.waiting.front().is_some_and(|call| call.has_gone()) {
             state.waiting_bytes -= state.waiting.pop_front()?.bytes;
         }
-        state.waiting.front().filter(|call| fits(call))?;
+        if !fits(state.waiting.front()?) {
+            return None;
+        }
         let call = state.waiting.pop_front()?;
         state.waiting_bytes -= call.bytes;
         state.running.push(Arc::clone(&call));
@@ -269,11 +303,17 @@ impl Worker {
         Some(call)
     }
 
-    /// Ends the batch. From now on, only this thread answers its calls.
+    /// Closes the batch. From now on, only this thread answers its calls. Returns `None` if the thread was replaced.
     pub fn seal(&self) -> Option<Vec<Arc<Call>>> {
-        let mut state = Some(lock(&self.queue.state)).filter(|state| state.thread == self.number)?;
+        let mut state = self.lock_if_current()?;
         state.running_since = None;
         Some(std::mem::take(&mut state.running))
+    }
+
+    /// Returns `None` if this thread was replaced.
+    fn lock_if_current(&self) -> Option<MutexGuard<'_, State>> {
+        let state = lock(&self.queue.state);
+        if state.thread == self.number { Some(state) } else { None }
     }
 
     pub fn on_committed(&self) {
@@ -282,7 +322,7 @@ impl Worker {
         state.failure = None;
     }
 
-    /// These calls are certainly not committed.
+    /// Returns calls to the front of the queue. They must certainly not be committed.
     pub fn put_back(&self, calls: Vec<Arc<Call>>, failure: Option<PageError>) {
         let mut state = lock(&self.queue.state);
         state.put_back(calls);
@@ -301,7 +341,7 @@ impl Drop for Worker {
             self.queue.machine.report_problem(ProblemKind::NeedsRestart, None);
         }
         state.threads -= 1;
-        // The thread has panicked.
+        // A thread that ends without being replaced has panicked.
         if state.thread == self.number {
             state.dismiss_thread();
         }

@@ -1,4 +1,5 @@
-//! Keeps a call from changing the connection for later calls, and from touching other files or this crate's tables.
+//! The SQLite authorizer of the writing connection, which all write calls of a process share. It keeps a call from
+//! changing the connection for later calls, and from touching other files or this crate's own tables.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
@@ -36,8 +37,8 @@ pub(super) enum Author {
     Library,
 }
 
-/// A connection with its rules.
-pub(super) struct Guarded {
+/// A connection with the authorizer installed.
+pub(super) struct GuardedConnection {
     pub connection: Connection,
     rules: Arc<Mutex<Rules>>,
 }
@@ -50,14 +51,14 @@ struct Rules {
     is_altered: bool,
 }
 
-impl Guarded {
+impl GuardedConnection {
     #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
     pub fn new(mut connection: Connection) -> rusqlite::Result<Self> {
         connection.execute_batch(SETTINGS)?;
         let rules = Arc::<Mutex<Rules>>::default();
         let of_hook = Arc::clone(&rules);
         connection.authorizer(Some(move |context: AuthContext<'_>| lock(&of_hook).authorize(&context))).checked()?;
-        Ok(Guarded { connection, rules })
+        Ok(GuardedConnection { connection, rules })
     }
 
     /// Whether the connection may serve another call.
@@ -75,8 +76,9 @@ impl Guarded {
         std::mem::replace(&mut lock(&self.rules).author, author)
     }
 
-    /// Runs statements without rules. They must stay out of the cache, where a user could find them.
-    pub fn own<T>(&self, run: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Fault> {
+    /// Runs internal statements, to which no rules apply. They must not be cached: a user could send the same text, and
+    /// a cached statement is not authorized again.
+    pub fn internal<T>(&self, run: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Fault> {
         let author = self.set_author(Author::Library);
         let result = run(self).map_err(Failure::from);
         self.set_author(author);
@@ -88,7 +90,7 @@ impl Guarded {
     }
 }
 
-impl Deref for Guarded {
+impl Deref for GuardedConnection {
     type Target = Connection;
 
     fn deref(&self) -> &Connection {

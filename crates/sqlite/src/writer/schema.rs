@@ -1,11 +1,16 @@
-//! This crate's own tables. Each is created with its first row.
+//! This crate's own tables in a database, and the step that applies a migration. Each table is created with its first
+//! row.
+//!
+//! * `_slimcluster_migrations` lists the applied migrations, each with the hash of its SQL.
+//! * `_slimcluster_numbers` has the last `Transaction::index`, and a fingerprint of the *seed rows*: the rows that
+//!   migrations have inserted. An import may replace those, but no other rows.
 
 use std::collections::BTreeMap;
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension as _};
 
-use super::rules::{Author, Guarded};
+use super::rules::{Author, GuardedConnection};
 use super::script;
 use crate::SqlError;
 use crate::sql::text::{self, OWN_PREFIX};
@@ -14,7 +19,8 @@ use crate::sql::{Fault, results};
 const MIGRATIONS: &str = "CREATE TABLE IF NOT EXISTS main._slimcluster_migrations
                           (number INTEGER PRIMARY KEY, hash TEXT NOT NULL, applied_at TEXT NOT NULL)";
 const NUMBERS: &str = "CREATE TABLE IF NOT EXISTS main._slimcluster_numbers (name PRIMARY KEY, value) WITHOUT ROWID";
-/// A number from here on is a date. Branches of a program bring such migrations in any order.
+/// A migration number from here on is a date. Such migrations may run out of order, because they come from different
+/// branches of a program.
 pub(super) const FIRST_DATE: u64 = 19_700_101;
 
 /// The numbers and the hashes.
@@ -26,18 +32,18 @@ pub(crate) fn applied_migrations(connection: &Connection) -> rusqlite::Result<BT
     all.query_map([], |row| Ok((row.get::<_, i64>(0)?.cast_unsigned(), row.get(1)?)))?.collect()
 }
 
-/// It does no harm to ask for a migration twice.
-pub(super) fn migrate(connection: &Guarded, number: u64, sql: &str) -> Result<(), Fault> {
-    match connection.own(applied_migrations)?.range(number..).next() {
+/// Applies and records a migration. If it is already applied, this only checks that its text is unchanged.
+pub(super) fn migrate(connection: &GuardedConnection, number: u64, sql: &str) -> Result<(), Fault> {
+    match connection.internal(applied_migrations)?.range(number..).next() {
         Some((found, hash)) if *found == number => return Ok(text::check_migration(sql, hash)?),
         Some((later, _)) if number < FIRST_DATE => {
             return Err(SqlError::invalid(format!("migration {later} has run: give it a higher number")).into());
         }
         _ => {}
     }
-    let has_only_seeds = connection.own(has_only_seeds)?;
+    let has_only_seeds = connection.internal(has_only_seeds)?;
     script::run(connection, Author::User, sql)?;
-    connection.own(|it| {
+    connection.internal(|it| {
         if has_only_seeds && let (rows @ 1.., hash) = fingerprint(it, i64::MAX)? {
             store(it, "seed rows", rows)?;
             store(it, "seed hash", hash)?;
@@ -59,19 +65,20 @@ pub(super) fn has_only_seeds(connection: &Connection) -> rusqlite::Result<bool> 
 }
 
 /// The last result of `Transaction::index`.
-pub(super) fn last_index(connection: &Guarded) -> Result<u64, Fault> {
-    connection.own(|it| load(it, "index")).map(i64::cast_unsigned)
+pub(super) fn last_index(connection: &GuardedConnection) -> Result<u64, Fault> {
+    connection.internal(|it| load(it, "index")).map(i64::cast_unsigned)
 }
 
-pub(super) fn store_index(connection: &Guarded, index: u64) -> Result<(), Fault> {
-    connection.own(|it| store(it, "index", index.cast_signed()))
+pub(super) fn store_index(connection: &GuardedConnection, index: u64) -> Result<(), Fault> {
+    connection.internal(|it| store(it, "index", index.cast_signed()))
 }
 
 pub(super) fn has_table(connection: &Connection, name: &str) -> rusqlite::Result<bool> {
     connection.prepare("SELECT 1 FROM main.sqlite_schema WHERE type = 'table' AND name = ?")?.exists([name])
 }
 
-/// The quoted names of the user's tables. Those of a virtual table stand for it, since its module may be missing.
+/// The quoted names of the user's tables. A virtual table is represented by its shadow tables, because its module may
+/// be missing.
 pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<String>> {
     let all = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage ORDER BY name";
     let names: Vec<String> = connection.prepare(all)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;

@@ -1,10 +1,13 @@
-//! Scripts: migrations, the output of `sqlite3 .dump`, and `VACUUM`. Their connection is not used again.
+//! Runs SQL scripts with many statements as one write call: migrations, the output of `sqlite3 .dump`, and `VACUUM`.
+//!
+//! The crate `slimcluster_script` splits a script, and handles its `BEGIN`, `COMMIT` and pragmas. A script may change
+//! the settings of its connection, so that connection is not used again.
 
 use rusqlite::config::DbConfig;
 use rusqlite::{OptionalExtension as _, Row};
 use slimcluster_script::{Connection, Kind, Origin, Refusal, Script, Switch, split};
 
-use super::rules::{Author, Guarded};
+use super::rules::{Author, GuardedConnection};
 use super::transaction::CallTransaction;
 use crate::sql::Fault;
 use crate::sql::text::{self, is_any_of};
@@ -20,43 +23,45 @@ pub(super) fn is_script(statements: &[Statement]) -> bool {
     text::begins_with(text::without_comments(first), "PRAGMA foreign_keys") && all.nth(1).is_some()
 }
 
-pub(super) fn run(connection: &Guarded, author: Author, sql: &str) -> Result<(), Fault> {
+pub(super) fn run(connection: &GuardedConnection, author: Author, sql: &str) -> Result<(), Fault> {
     within_call(connection, author, |script, call| {
         call.run(script, sql, &[])?;
-        if author == Author::Dump { script.check_whole::<Call<'_>>() } else { Ok(()) }
+        if author == Author::Dump { script.check_whole::<ScriptCall<'_>>() } else { Ok(()) }
     })
 }
 
 /// Returns the result of the last statement in each text.
-pub(super) fn run_all(connection: &Guarded, texts: &[Statement]) -> Result<Vec<Executed>, Fault> {
+pub(super) fn run_all(connection: &GuardedConnection, texts: &[Statement]) -> Result<Vec<Executed>, Fault> {
     within_call(connection, Author::User, |script, call| {
         let all = texts.iter().map(|text| call.run(script, &text.sql, &text.params)).collect::<Result<_, _>>()?;
-        script.check_whole::<Call<'_>>().map(|()| all)
+        script.check_whole::<ScriptCall<'_>>().map(|()| all)
     })
 }
 
 fn within_call<'a, T>(
-    connection: &'a Guarded,
+    connection: &'a GuardedConnection,
     author: Author,
-    run: impl FnOnce(&mut Script, &mut Call<'a>) -> Result<T, SqlError>,
+    run: impl FnOnce(&mut Script, &mut ScriptCall<'a>) -> Result<T, SqlError>,
 ) -> Result<T, Fault> {
     connection.set_author(author);
-    // The rules see a pragma only when it is compiled.
+    // Turn the cache off, because the authorizer sees a pragma only when it is compiled.
     connection.set_prepared_statement_cache_capacity(0);
-    let mut call = Call { work: CallTransaction::begin(connection)?, count: 0, params: &[], last: Executed::default() };
+    let mut call =
+        ScriptCall { work: CallTransaction::begin(connection)?, count: 0, params: &[], last: Executed::default() };
     let mut script = Script::new(Origin::Program);
     let result = run(&mut script, &mut call).and_then(|value| script.finish(&mut call).map(|()| value));
     Ok(call.work.end(result)??)
 }
 
-struct Call<'a> {
+/// The connection on which `slimcluster_script` runs the statements.
+struct ScriptCall<'a> {
     work: CallTransaction<'a>,
     count: usize,
     params: &'a [Value],
     last: Executed,
 }
 
-impl<'a> Call<'a> {
+impl<'a> ScriptCall<'a> {
     fn run(&mut self, script: &mut Script, sql: &str, params: &'a [Value]) -> Result<Executed, SqlError> {
         text::check_characters(sql)?;
         self.params = params;
@@ -71,7 +76,7 @@ impl<'a> Call<'a> {
     }
 }
 
-impl Connection for Call<'_> {
+impl Connection for ScriptCall<'_> {
     type Error = SqlError;
 
     fn execute(&mut self, sql: &str) -> Result<(), SqlError> {
@@ -80,7 +85,7 @@ impl Connection for Call<'_> {
     }
 
     fn own(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
-        self.work.own(|connection| first_cell(connection, sql))
+        self.work.internal(|connection| first_cell(connection, sql))
     }
 
     fn switch(&mut self, switch: Switch) -> Result<(), SqlError> {
@@ -88,12 +93,13 @@ impl Connection for Call<'_> {
             Switch::ForeignKeys(is_on) => (DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on),
             Switch::NotDefensive => (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false),
         };
-        self.work.own(|connection| connection.own(|it| it.set_db_config(setting, is_on).map(drop)))
+        self.work.internal(|connection| connection.internal(|it| it.set_db_config(setting, is_on).map(drop)))
     }
 
-    /// SQLite's transactions only change private blocks here, so the call still has one commit.
+    /// `VACUUM` cannot run in a transaction. This `COMMIT` changes only the batch's private pages, so the call stays
+    /// atomic.
     fn vacuum(&mut self) -> Result<(), SqlError> {
-        self.work.own(|connection| connection.own(|it| it.execute_batch("COMMIT; VACUUM; BEGIN")))
+        self.work.internal(|connection| connection.internal(|it| it.execute_batch("COMMIT; VACUUM; BEGIN")))
     }
 
     fn error(refusal: Refusal, reason: String) -> SqlError {
@@ -105,23 +111,23 @@ impl Connection for Call<'_> {
     }
 }
 
-fn first_cell(connection: &Guarded, sql: &str) -> Result<Option<String>, Fault> {
+fn first_cell(connection: &GuardedConnection, sql: &str) -> Result<Option<String>, Fault> {
     let as_text = |row: &Row<'_>| row.get(0).or_else(|_| row.get(0).map(|number: i64| number.to_string()));
-    connection.own(|it| it.query_row(sql, [], as_text).optional())
+    connection.internal(|it| it.query_row(sql, [], as_text).optional())
 }
 
-pub(super) fn schema_version(connection: &Guarded) -> Result<i32, Fault> {
-    connection.own(|it| it.query_row("PRAGMA schema_version", [], |row| row.get(0)))
+pub(super) fn schema_version(connection: &GuardedConnection) -> Result<i32, Fault> {
+    connection.internal(|it| it.query_row("PRAGMA schema_version", [], |row| row.get(0)))
 }
 
 /// Makes all connections load the schema again, also those that know a version up to `known`.
-pub(super) fn raise_schema_version(connection: &Guarded, known: i32) -> Result<(), Fault> {
+pub(super) fn raise_schema_version(connection: &GuardedConnection, known: i32) -> Result<(), Fault> {
     let next = schema_version(connection)?.max(known).wrapping_add(1);
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
-    connection.own(|it| it.pragma_update(None, "schema_version", next))
+    connection.internal(|it| it.pragma_update(None, "schema_version", next))
 }
 
-pub(super) fn check_keys(connection: &Guarded) -> Result<(), Fault> {
+pub(super) fn check_keys(connection: &GuardedConnection) -> Result<(), Fault> {
     let verdict = slimcluster_script::check_keys(|sql| first_cell(connection, sql))?;
-    Ok(verdict.map_err(|reason| Call::error(Refusal::Constraint, reason))?)
+    Ok(verdict.map_err(|reason| ScriptCall::error(Refusal::Constraint, reason))?)
 }

@@ -1,4 +1,8 @@
-//! The connection that writes, and the effect of each kind of call.
+//! The writer thread's SQLite connection. It runs one write call at a time: statements, a typed command, a migration or
+//! an import.
+//!
+//! The changes stay in private pages until `batch.rs` commits them. A failed call is normally rolled back alone. If
+//! that is not certain, the result is [`BatchAborted`].
 
 use std::any::Any;
 use std::cell::OnceCell;
@@ -14,12 +18,12 @@ use slimcluster_vfs::direct::DirectFile;
 
 use super::call::{Call, Task};
 use super::history::{self, Origin};
-use super::rules::Guarded;
+use super::rules::GuardedConnection;
 use super::transaction::CallTransaction;
 use super::{schema, script};
 use crate::command::Backend;
 use crate::events::{EVENTS_BYTES_MAX, Events, Recording};
-use crate::machine::{Body, Done, Local};
+use crate::machine::{Body, Done, LocalState};
 use crate::sql::connection::PagedFile;
 use crate::sql::limits::Limits;
 use crate::sql::{Fault, text};
@@ -32,16 +36,17 @@ pub(super) struct BatchAborted(pub Error);
 pub(super) type Effect = (Done, Option<(Events, usize)>);
 
 pub(super) struct Session {
-    connection: Option<Guarded>,
+    connection: Option<GuardedConnection>,
     pub(super) pages: PagedFile,
-    pub(super) local: Arc<Local>,
+    pub(super) local: Arc<LocalState>,
 }
 
 impl Session {
-    pub fn new(file: DirectFile, local: Arc<Local>) -> Self {
+    pub fn new(file: DirectFile, local: Arc<LocalState>) -> Self {
         Session { connection: None, pages: PagedFile::new(file, local.main_file()), local }
     }
 
+    /// Takes the write lock for a batch. A slow node may refuse that, unless the batch `is_essential`.
     pub fn begin(&mut self, wait: Duration, is_essential: bool) -> Result<(), PageError> {
         if !self.pages.begin(Intent::Write, wait, is_essential)? {
             self.connection = None;
@@ -49,24 +54,26 @@ impl Session {
         Ok(())
     }
 
-    /// A connection would keep the schema of a lost commit.
-    pub fn end(&mut self, is_sound: bool) {
-        self.connection.take_if(|_| !is_sound);
+    /// Ends the batch. After a failed one, the connection is dropped, because it may have cached the schema of the lost
+    /// commit.
+    pub fn end(&mut self, is_reusable: bool) {
+        self.connection.take_if(|_| !is_reusable);
         self.pages.file.end();
     }
 
     pub fn run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, BatchAborted> {
-        Fault::of_files();
+        // Discard a file error that earlier work has left on this thread.
+        Fault::take_file_failure();
         let _entered = self.pages.file.enter(now);
         self.pages.file.limit_space(!call.is_large);
         let result = catch_unwind(AssertUnwindSafe(|| self.try_run(call, now)));
         let result = result.unwrap_or_else(|panic| Err(BatchAborted(panicked(&*panic).into())));
         // Some functions of SQLite hide the errors of files.
-        result.and_then(|result| Fault::of_files().map_or(Ok(result), |fault| Err(BatchAborted(fault.into()))))
+        result.and_then(|result| Fault::take_file_failure().map_or(Ok(result), |fault| Err(BatchAborted(fault.into()))))
     }
 
-    pub(super) fn connect(&self) -> Result<Guarded, Fault> {
-        Ok(self.pages.connect(OpenFlags::SQLITE_OPEN_READ_WRITE).and_then(Guarded::new)?)
+    pub(super) fn connect(&self) -> Result<GuardedConnection, Fault> {
+        Ok(self.pages.connect(OpenFlags::SQLITE_OPEN_READ_WRITE).and_then(GuardedConnection::new)?)
     }
 
     fn try_run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, BatchAborted> {
@@ -77,10 +84,10 @@ impl Session {
             let _limits = limits();
             return self.run_large(connection, &call.task).map(|done| Ok((done, None))).map_err(BatchAborted);
         }
-        let is_bare = matches!(&call.task, Task::Write(Body::Statements(all)) if is_one_change(all));
+        let is_autocommit = matches!(&call.task, Task::Write(Body::Statements(all)) if is_one_change(all));
         let writes_before = self.pages.file.writes();
-        let mut work = if is_bare {
-            CallTransaction::bare(&connection)
+        let mut work = if is_autocommit {
+            CallTransaction::autocommit(&connection)
         } else {
             CallTransaction::begin(&connection).map_err(aborted)?
         };
@@ -92,19 +99,19 @@ impl Session {
         };
         drop(limits);
         let effect = work.end(effect).map_err(aborted)?;
-        // SQLite commits a part of a failed statement after `OR FAIL`.
+        // With `OR FAIL`, SQLite commits the part of a statement before its error. Only aborting the batch undoes that.
         if let Err(error) = &effect
-            && is_bare
+            && is_autocommit
             && self.pages.file.writes() != writes_before
         {
             return Err(BatchAborted(error.clone().into()));
         }
-        self.connection = Some(connection).filter(Guarded::is_clean);
+        self.connection = Some(connection).filter(GuardedConnection::is_clean);
         Ok(effect.map_err(Error::from))
     }
 
     /// Such a call may have several transactions of SQLite. After an error, its batch undoes them all.
-    fn run_large(&self, connection: Guarded, task: &Task) -> Result<Done> {
+    fn run_large(&self, connection: GuardedConnection, task: &Task) -> Result<Done> {
         match task {
             Task::Write(Body::Statements(all)) => return Ok(Done::Statements(script::run_all(&connection, all)?)),
             Task::Write(Body::Migrate { number, sql }) => {
@@ -112,7 +119,11 @@ impl Session {
                 schema::migrate(&connection, *number, sql)?;
             }
             Task::Import(import) => import.run(self, connection)?,
-            Task::Write(_) => return Err(Error::Unavailable("it was just converted: import again".to_owned())),
+            Task::Write(_) => {
+                return Err(Error::Unavailable(
+                    "it was converted to the current engine during the import: import again".to_owned(),
+                ));
+            }
         }
         Ok(Done::Nothing)
     }
@@ -125,7 +136,11 @@ impl Session {
         now: WallTime,
     ) -> Result<Effect, SqlError> {
         let build = &self.local.build;
-        let handler = build.commands.get(name).ok_or_else(|| SqlError::invalid(format!("{name:?} is no command")))?;
+        let handler = build.commands.get(name).ok_or_else(|| {
+            SqlError::invalid(format!(
+                "{name:?} is no command of this build: register it with DatabaseBuilder::command"
+            ))
+        })?;
         let mut recorder = Recorder {
             work,
             file: &self.pages.file,
@@ -140,7 +155,7 @@ impl Session {
         let emitted = tx.events;
         let index = recorder.index.take().unwrap_or(Ok(0))?;
         if index > 0 {
-            recorder.work.own(|connection| schema::store_index(connection, index))?;
+            recorder.work.internal(|connection| schema::store_index(connection, index))?;
         }
         let events = (!emitted.is_empty()).then(|| {
             let name = name.to_owned();
@@ -156,7 +171,7 @@ impl Session {
     }
 }
 
-/// Keeps the results that a typed command gets, because its events may need them.
+/// Records the results that a typed command gets, so that other nodes can replay it for its events; see `events.rs`.
 struct Recorder<'a, 'b> {
     work: &'a mut CallTransaction<'b>,
     file: &'a DirectFile,
@@ -169,24 +184,27 @@ impl Backend for Recorder<'_, '_> {
     fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
         let result = self.work.execute(sql, params);
         self.bytes += size_of::<Executed>() + result.as_ref().map_or(0, Executed::size);
-        // A small value counts with 16 bytes here, and takes one in the note.
+        // Stop recording once the note is certainly too large. A small value counts as 16 bytes here, but takes one
+        // there.
         if self.bytes <= 16 * EVENTS_BYTES_MAX {
             self.results.push(result.clone());
         }
         result
     }
 
-    /// The number is above all entries of the log, which commands got before the conversion.
+    /// Computes `Transaction::index`. The statement engine of release 0.1.2 used the log index, so the number stays
+    /// above that.
     fn index(&self) -> Index {
-        let next = |connection: &Guarded| {
-            let applied = self.file.with(|it| it.bookmark()).map_err(Fault::passing)?.index();
+        let next = |connection: &GuardedConnection| {
+            let applied = self.file.with(|it| it.bookmark()).map_err(Fault::transient)?.index();
             Ok(schema::last_index(connection)?.max(self.file.cluster().recovery_base() + applied.0) + 1)
         };
-        Index(self.index.get_or_init(|| self.work.own(next)).clone().unwrap_or(0))
+        Index(self.index.get_or_init(|| self.work.internal(next)).clone().unwrap_or(0))
     }
 }
 
-/// Such a call saves `BEGIN` and `COMMIT`.
+/// Whether the call is a single `INSERT`, `UPDATE` or `DELETE`. That runs in autocommit mode, which saves `BEGIN` and
+/// `COMMIT`.
 fn is_one_change(statements: &[Statement]) -> bool {
     matches!(statements, [only] if text::is_any_of(text::first_word(&only.sql), &["insert", "update", "delete"]))
 }

@@ -1,17 +1,21 @@
-//! The transaction of one call, and the meaning of its errors.
+//! The SQLite transaction of one write call. It decides how much an error undoes:
+//!
+//! * **The statement,** for an ordinary SQL error. A typed command may handle that and go on.
+//! * **The call,** if SQLite has rolled the transaction back, or a result was too large.
+//! * **The whole batch** of calls that commit together, after a failure of a file, an interrupt or a lack of memory.
 
 use std::cell::RefCell;
 
 use rusqlite::ErrorCode;
 
-use super::rules::{self, Guarded};
+use super::rules::{self, GuardedConnection};
 use crate::sql::results::{self, Limit, RESULT_BYTES_MAX};
 use crate::sql::{Failure, Fault, double_quotes, ffi, limits, slow_log, text, versions};
 use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
 
 pub(super) struct CallTransaction<'a> {
-    connection: &'a Guarded,
-    /// All later statements fail, and the code of a command cannot hide it.
+    connection: &'a GuardedConnection,
+    /// Once this is set, all later statements fail. So a typed command cannot swallow the error and commit.
     broken: RefCell<Option<Broken>>,
     reply_bytes: usize,
 }
@@ -24,13 +28,13 @@ enum Broken {
 }
 
 impl<'a> CallTransaction<'a> {
-    pub fn begin(connection: &'a Guarded) -> Result<Self, Fault> {
+    pub fn begin(connection: &'a GuardedConnection) -> Result<Self, Fault> {
         connection.control("BEGIN")?;
-        Ok(CallTransaction::bare(connection))
+        Ok(CallTransaction::autocommit(connection))
     }
 
     /// For one statement, which is its own transaction.
-    pub fn bare(connection: &'a Guarded) -> Self {
+    pub fn autocommit(connection: &'a GuardedConnection) -> Self {
         ffi::forget_last_rowid(connection);
         CallTransaction { connection, broken: RefCell::default(), reply_bytes: 0 }
     }
@@ -55,7 +59,7 @@ impl<'a> CallTransaction<'a> {
     }
 
     pub fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
-        self.own(|_| limits::check())?;
+        self.internal(|_| limits::check())?;
         rules::check_text(sql)?;
         let connection = self.connection;
         let before = connection.total_changes();
@@ -64,7 +68,7 @@ impl<'a> CallTransaction<'a> {
             results::bind(&mut statement, params)?;
             slow_log::timed(sql, || results::collect(&mut statement, Limit::Whole))
         });
-        let returned = result.map_err(|failure| self.judge(failure))?;
+        let returned = result.map_err(|failure| self.classify(failure))?;
         // After other statements, SQLite still names the changes of an earlier one.
         let has_changes = connection.total_changes() > before
             && text::is_any_of(text::first_word(sql), &["insert", "update", "delete", "replace", "with"]);
@@ -72,20 +76,21 @@ impl<'a> CallTransaction<'a> {
         Ok(Executed { changes, last_insert_rowid: connection.last_insert_rowid(), returned })
     }
 
-    /// Takes a step of this crate. The call cannot go on without it.
-    pub fn own<T>(&self, step: impl FnOnce(&Guarded) -> Result<T, Fault>) -> Result<T, SqlError> {
+    /// Runs an internal step. Its failure aborts the batch.
+    pub fn internal<T>(&self, step: impl FnOnce(&GuardedConnection) -> Result<T, Fault>) -> Result<T, SqlError> {
         if let Some(broken) = &*self.broken.borrow() {
             return Err(broken.reply());
         }
-        step(self.connection).map_err(|fault| self.give_up(Broken::Batch(fault)))
+        step(self.connection).map_err(|fault| self.mark_broken(Broken::Batch(fault)))
     }
 
     /// Keeps the changes if the call has succeeded. After the outer error, the batch must not commit.
     pub fn end<T>(self, result: Result<T, SqlError>) -> Result<Result<T, SqlError>, Fault> {
         let result = result.and_then(|value| {
-            self.own(|_| Ok(()))?;
+            // This fails if an earlier error has broken the transaction.
+            self.internal(|_| Ok(()))?;
             if !self.connection.is_autocommit() {
-                self.connection.control("COMMIT").map_err(|error| self.judge(error.into()))?;
+                self.connection.control("COMMIT").map_err(|error| self.classify(error.into()))?;
             }
             Ok(value)
         });
@@ -100,23 +105,23 @@ impl<'a> CallTransaction<'a> {
         Ok(result)
     }
 
-    fn judge(&self, failure: Failure) -> SqlError {
+    fn classify(&self, failure: Failure) -> SqlError {
         let refusal = self.connection.take_refusal();
-        if let Some(fault) = Fault::of_files().or_else(|| limits::behind(&failure)) {
-            return self.give_up(Broken::Batch(fault));
+        if let Some(fault) = Fault::take_file_failure().or_else(|| limits::exceeded_limit(&failure)) {
+            return self.mark_broken(Broken::Batch(fault));
         }
         // SQLite keeps the changes of a statement whose rows are not read to their end.
         let is_cut = matches!(&failure, Failure::Other(Fault::Sql(error)) if error.kind == SqlErrorKind::Limit);
         let is_malformed = failure.code() == Some(ErrorCode::DatabaseCorrupt);
         match limits::explain(failure, refusal) {
-            fault @ Fault::Node(_) => self.give_up(Broken::Batch(fault)),
-            fault if is_malformed => self.give_up(Broken::Batch(fault)),
-            Fault::Sql(error) if is_cut || self.connection.is_autocommit() => self.give_up(Broken::Call(error)),
+            fault @ Fault::Node(_) => self.mark_broken(Broken::Batch(fault)),
+            fault if is_malformed => self.mark_broken(Broken::Batch(fault)),
+            Fault::Sql(error) if is_cut || self.connection.is_autocommit() => self.mark_broken(Broken::Call(error)),
             Fault::Sql(error) => error,
         }
     }
 
-    fn give_up(&self, broken: Broken) -> SqlError {
+    fn mark_broken(&self, broken: Broken) -> SqlError {
         self.broken.borrow_mut().insert(broken).reply()
     }
 }

@@ -1,4 +1,5 @@
-//! Copies the old file of this node into the pages, pass after pass, until they are equal.
+//! The copy loop of the conversion. It sends this node's old database file through the log into the page store, in
+//! repeated *passes*, until both are equal. `conversion/mod.rs` explains the method.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -11,20 +12,20 @@ use slimcluster_vfs::direct::DirectFile;
 use super::Conversion;
 use crate::legacy::statements::{CHECKSUM_BYTES, PAGE_BYTES, Snapshot};
 use crate::lock;
-use crate::machine::{Note, Stage};
+use crate::machine::{EngineStage, Note};
 
-/// One commit has this many pages, and a pass compares at most `LOOKED_MAX` without one.
+/// A commit follows after this many changed pages, or after `COMPARED_PAGES_MAX` compared ones.
 const PAGES_MAX: usize = 224;
-const LOOKED_MAX: usize = 16_384;
-/// The writes pause once a pass takes less than this time, or after `OPEN_PASSES_MAX` passes.
-const QUICK: Duration = Duration::from_millis(300);
-const OPEN_PASSES_MAX: usize = 8;
-/// A write may already be on its way when the pause begins.
+const COMPARED_PAGES_MAX: usize = 16_384;
+/// The writes pause once a pass takes less than this time, or after `UNPAUSED_PASSES_MAX` passes.
+const QUICK_PASS: Duration = Duration::from_millis(300);
+const UNPAUSED_PASSES_MAX: usize = 8;
+/// The pass with paused writes may need repeating, because a write may already be on its way when the pause begins.
 const PAUSED_PASSES_MAX: usize = 8;
 const WRITES_ARRIVE_WITHIN: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Makes one attempt, when no other node does.
+/// Takes the conversion lock, and makes one attempt.
 pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
     let machine = &conversion.engine.machine;
     let Ok(guard) = machine.cluster().lock(conversion.topic()).acquire().await else { return };
@@ -35,16 +36,16 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
     };
     match tokio::task::spawn_blocking(move || copier.run()).await.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(()) => log!(INFO, database = machine.name(), "the conversion to pages is done"),
-        Err(_) if conversion.engine.local.stage() == Stage::Pages => {}
+        Err(_) if conversion.engine.local.stage() == EngineStage::Pages => {}
         Err(error) => {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
                 machine.report_damage(reason);
             }
-            let progress = format!("the conversion tries again: {error}");
+            let progress = format!("the conversion to the current engine was interrupted, and tries again: {error}");
             if lock(&conversion.progress).replace(progress.clone()).as_ref() != Some(&progress) {
                 log!(WARN, database = machine.name(), "{progress}");
             }
-            // The writes must have their time before the next node pauses them.
+            // Keep the lock for a moment, so that writes can proceed before the next node pauses them again.
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
     }
@@ -60,36 +61,39 @@ impl Copier {
     fn run(&self) -> Result<(), BoxError> {
         self.file.limit_space(false);
         self.begin()?;
-        for pass in 0..OPEN_PASSES_MAX {
+        for pass in 0..UNPAUSED_PASSES_MAX {
             let began = Instant::now();
             let mut snapshot = self.snapshot(&Note::Copy)?;
+            // The first pass compares all pages, because the page store may hold nothing, or the copy of another node.
             snapshot.changed.take_if(|_| pass == 0);
             self.copy(snapshot, &Note::Copy)?;
-            if began.elapsed() < QUICK {
+            if began.elapsed() < QUICK_PASS {
                 break;
             }
         }
         for _ in 0..PAUSED_PASSES_MAX {
-            self.commit_and_go_on(&Note::Pause)?;
+            self.commit_and_continue(&Note::Pause)?;
             std::thread::sleep(WRITES_ARRIVE_WITHIN);
             let snapshot = self.snapshot(&Note::Pause)?;
             let after = snapshot.index.0;
             self.copy(snapshot, &Note::Pause)?;
-            self.commit_and_go_on(&Note::Pause)?;
+            self.commit_and_continue(&Note::Pause)?;
             let version = self.file.with(|it| it.version());
             match self.commit(Kind::Import, &Note::Converted { after }) {
-                Err(PageError::Displaced) => self.go_on(version)?,
+                // A write came after the snapshot, so the commit was refused.
+                Err(PageError::Displaced) => self.continue_at(version)?,
                 result => return Ok(result?),
             }
         }
-        Err("the writes do not pause".into())
+        Err("new writes kept arriving during the last step, which needs a short pause of all writes".into())
     }
 
-    /// The machine makes it when it applies the next command.
+    /// Asks the state machine for a snapshot of the old file. It answers when it applies the next command, so this
+    /// commits one.
     fn snapshot(&self, note: &Note) -> Result<Snapshot, BoxError> {
-        let (wish, answer) = mpsc::channel();
-        *lock(&self.conversion.engine.local.legacy.wants_snapshot) = Some(wish);
-        self.commit_and_go_on(note)?;
+        let (request, answer) = mpsc::channel();
+        *lock(&self.conversion.engine.local.legacy.wants_snapshot) = Some(request);
+        self.commit_and_continue(note)?;
         Ok(answer.recv_timeout(WAIT_MAX)??)
     }
 
@@ -101,14 +105,14 @@ impl Copier {
             None => Box::new((0..bytes).step_by(PAGE_BYTES)),
         };
         let [mut old, mut new] = [[0; PAGE_BYTES]; 2];
-        for (looked, offset) in (1..).zip(offsets) {
+        for (compared, offset) in (1..).zip(offsets) {
             image.read(offset, &mut old)?;
             old[PAGE_BYTES - CHECKSUM_BYTES..].fill(0);
             if self.file.with(|it| it.read(offset, &mut new))? < PAGE_BYTES || old != new {
                 self.file.write(offset, &old)?;
             }
-            if self.file.with(|it| it.written()) >= PAGES_MAX || looked % LOOKED_MAX == 0 {
-                self.commit_and_go_on(note)?;
+            if self.file.with(|it| it.written()) >= PAGES_MAX || compared % COMPARED_PAGES_MAX == 0 {
+                self.commit_and_continue(note)?;
                 let sent = self.file.with(|it| it.bytes());
                 *lock(&self.conversion.progress) = Some(format!("{} of {} MiB are sent", sent >> 20, bytes >> 20));
             }
@@ -116,21 +120,27 @@ impl Copier {
         Ok(self.file.resize(bytes)?)
     }
 
-    fn commit_and_go_on(&self, note: &Note) -> Result<(), BoxError> {
+    fn commit_and_continue(&self, note: &Note) -> Result<(), BoxError> {
         self.commit(Kind::Hidden, note)?;
-        self.go_on(self.file.with(|it| it.version()))
+        self.continue_at(self.file.with(|it| it.version()))
     }
 
-    fn go_on(&self, version: Option<CommitId>) -> Result<(), BoxError> {
+    /// Begins the next transaction. Fails if the page store is no longer at `version`, because another node wrote to
+    /// it.
+    fn continue_at(&self, version: Option<CommitId>) -> Result<(), BoxError> {
         self.begin()?;
-        if version == self.file.with(|it| it.version()) { Ok(()) } else { Err("another node converts, too".into()) }
+        if version == self.file.with(|it| it.version()) {
+            Ok(())
+        } else {
+            Err("another node is converting the same database".into())
+        }
     }
 
     fn begin(&self) -> Result<(), BoxError> {
         self.file.end();
         self.file.begin(Intent::WriteSettled, WAIT_MAX, true)?;
-        if self.conversion.engine.local.stage() != Stage::Converting || !self.hold.is_held() {
-            return Err("another node has taken over".into());
+        if self.conversion.engine.local.stage() != EngineStage::Converting || !self.hold.is_held() {
+            return Err("another node has taken over the conversion".into());
         }
         Ok(())
     }

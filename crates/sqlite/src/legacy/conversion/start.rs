@@ -1,4 +1,8 @@
-//! Begins the conversion when an operator asks, or when all nodes have had a build with pages for a day.
+//! Decides when a database of release 0.1.2 is converted to the page engine: when an operator asks, or when all nodes
+//! have run a newer build for a day.
+//!
+//! A conversion rules out a downgrade, which is the reason for that day. Before it begins, every node is asked for
+//! objections, such as a lack of disk space.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,18 +17,18 @@ use tokio::time::timeout;
 use super::passes;
 use crate::engine::{Engine, Support};
 use crate::legacy::statements::WAL;
-use crate::machine::{CONVERT, Stage, Write};
+use crate::machine::{CONVERT, EngineStage, Write};
 use crate::{Error, Result, SqlError, SqlErrorKind, lock};
 
 const DUE_AFTER: Duration = Duration::from_secs(24 * 3_600);
-/// Holds since when all nodes have had pages, and when this node last saw that.
-const UPGRADED: &str = "upgraded.note";
-const NOTE_EVERY: Duration = Duration::from_secs(60);
+/// A file with two times: since when all nodes have supported the page engine, and when this node last saw that.
+const UPGRADED_FILE: &str = "upgraded.note";
+const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// After a longer stop, the day begins anew, because the old release may have run meanwhile.
 const STOP_MAX: Duration = Duration::from_secs(600);
 /// The room for the log and the journals, beside that for the copy.
 const SPARE_BYTES_MAX: u64 = 1 << 30;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 // The questions between nodes. An empty answer means yes.
@@ -33,7 +37,7 @@ const IS_DUE: &[u8] = b"due";
 
 pub(crate) struct Conversion {
     pub(super) engine: Arc<Engine>,
-    /// The progress or the hindrance, if this node converts.
+    /// The progress or the last error, if this node is the one that converts.
     pub(super) progress: Mutex<Option<String>>,
     is_due: AtomicBool,
 }
@@ -56,12 +60,12 @@ impl Conversion {
     }
 
     /// Begins the conversion, unless it has begun. Returns whether it is done.
-    pub async fn ask(&self) -> Result<bool> {
+    pub async fn ensure_started(&self) -> Result<bool> {
         self.engine.machine.latest().await?;
-        if self.engine.local.stage() < Stage::Converting {
+        if self.engine.local.stage() < EngineStage::Converting {
             self.begin(IS_READY).await?;
         }
-        Ok(self.engine.local.stage() == Stage::Pages)
+        Ok(self.engine.local.stage() == EngineStage::Pages)
     }
 
     async fn run(self: Arc<Self>) {
@@ -70,9 +74,9 @@ impl Conversion {
         let mut last_refusal = None;
         loop {
             match self.engine.local.stage() {
-                Stage::Closed | Stage::Blank => {}
-                Stage::Statements => {
-                    let is_due = self.count_day(&mut day);
+                EngineStage::Closed | EngineStage::Blank => {}
+                EngineStage::Statements => {
+                    let is_due = self.is_upgraded_for_a_day(&mut day);
                     self.is_due.store(is_due, Ordering::Relaxed);
                     if is_due
                         && self.engine.machine.cluster().is_leader()
@@ -82,16 +86,19 @@ impl Conversion {
                         log!(WARN, database = self.engine.machine.name(), "{error}");
                     }
                 }
-                Stage::Converting => passes::take_turn(&self).await,
-                Stage::Pages => return drop(fs::remove_file(self.engine.local.main_file().with_file_name(UPGRADED))),
+                EngineStage::Converting => passes::take_turn(&self).await,
+                EngineStage::Pages => {
+                    return drop(fs::remove_file(self.engine.local.main_file().with_file_name(UPGRADED_FILE)));
+                }
             }
-            let _ = timeout(LOOK_EVERY, stages.changed()).await;
+            let _ = timeout(POLL_INTERVAL, stages.changed()).await;
         }
     }
 
-    /// Returns whether the day is over. `day` is the content of [`UPGRADED`]. If that file is lost, it begins anew.
-    fn count_day(&self, day: &mut Option<[WallTime; 2]>) -> bool {
-        let path = self.engine.local.main_file().with_file_name(UPGRADED);
+    /// Returns whether all nodes have been upgraded for a day. `day` caches the two times of [`UPGRADED_FILE`]. If that
+    /// file is lost, the day begins anew.
+    fn is_upgraded_for_a_day(&self, day: &mut Option<[WallTime; 2]>) -> bool {
+        let path = self.engine.local.main_file().with_file_name(UPGRADED_FILE);
         let now = self.engine.machine.cluster().wall_time();
         match self.engine.support(CONVERT) {
             Support::Everywhere => {}
@@ -107,7 +114,7 @@ impl Conversion {
             (since <= seen && seen <= now && now <= seen + STOP_MAX).then_some(since)
         };
         let [since, seen] = day.get_or_insert_with(|| [stored().unwrap_or(now), WallTime(0)]);
-        if now >= *seen + NOTE_EVERY {
+        if now >= *seen + SAVE_EVERY {
             *seen = now;
             let _ = fs::write(path, format!("[{}, {}]\n", since.0, now.0));
         }
@@ -143,9 +150,14 @@ impl Conversion {
         }
     }
 
+    /// Answers `slimcluster convert`.
     pub async fn answer_operator(&self) -> slimcluster::Result<ActionAnswer> {
-        let progress = || lock(&self.progress).clone().unwrap_or_else(|| "a node sends its file".to_owned());
-        match self.ask().await {
+        let progress = || {
+            lock(&self.progress)
+                .clone()
+                .unwrap_or_else(|| "another node is sending its database file, or is about to".to_owned())
+        };
+        match self.ensure_started().await {
             Ok(true) => Ok(ActionAnswer::Whole(Vec::new())),
             Ok(false) => Ok(ActionAnswer::Running(progress())),
             Err(Error::Sql(refusal)) => Err(ExtensionError::not_applied(409, refusal).into()),
@@ -154,7 +166,8 @@ impl Conversion {
         }
     }
 
-    /// A conversion cannot be undone. It must neither fill a disk nor choose between replicas that differ.
+    /// Why this node cannot convert now. A conversion cannot be undone, so it must neither fill a disk nor choose
+    /// between replicas that differ.
     fn objection(&self) -> Option<String> {
         use ProblemKind::{ReplicasDiffer, SlowStatement, StateOnDisk};
         let problems = self.engine.machine.cluster().status().problems;
@@ -180,10 +193,10 @@ impl Conversion {
 
     /// Begins the conversion, and waits for its end.
     pub async fn finish(&self) -> Result<()> {
-        self.ask().await?;
+        self.ensure_started().await?;
         tokio::select! {
             biased;
-            () = self.engine.local.reaches(Stage::Pages) => Ok(()),
+            () = self.engine.local.reaches(EngineStage::Pages) => Ok(()),
             () = self.engine.machine.cluster().stopped() => Err(Error::Unavailable("the node has stopped".to_owned())),
         }
     }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::legacy::statements::WAL;
-use crate::machine::{Body, Note, Stage, Write};
+use crate::machine::{Body, EngineStage, Note, Write};
 use crate::readers::Source;
 use crate::sql::results::Limit;
 use crate::{Command, Database, Error, SqlError, Statement, Transaction};
@@ -57,7 +57,7 @@ async fn old_cluster() -> TestCluster<Database> {
     let fill = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?)
                 INSERT INTO t SELECT random(), randomblob(3000) FROM c";
     cluster[1].within(HANG).execute(fill, [ROWS]).await.unwrap();
-    assert_all_have(&cluster, Stage::Statements, ROWS).await;
+    assert_all_have(&cluster, EngineStage::Statements, ROWS).await;
     // On a slow machine, that write shows as a problem until the next look. No conversion begins beside a problem.
     let is_over = |status: &slimcluster::Status| status.problems.iter().all(|it| it.kind != ProblemKind::SlowStatement);
     for node in cluster.nodes() {
@@ -66,11 +66,11 @@ async fn old_cluster() -> TestCluster<Database> {
     cluster
 }
 
-async fn reach(db: &Database, stage: Stage) {
+async fn reach(db: &Database, stage: EngineStage) {
     timeout(HANG, db.engine.local.stage.subscribe().wait_for(|it| *it >= stage)).await.unwrap().unwrap();
 }
 
-async fn assert_all_have(cluster: &TestCluster<Database>, stage: Stage, rows: i64) {
+async fn assert_all_have(cluster: &TestCluster<Database>, stage: EngineStage, rows: i64) {
     for db in cluster.iter() {
         reach(db, stage).await;
         let facts = db.query_one("SELECT count(*), (SELECT * FROM pragma_integrity_check) FROM t", ()).await;
@@ -102,7 +102,7 @@ async fn writes_queries_streams_and_events_go_on_through_a_conversion() {
     cluster[0].submit(Add::Row).await.unwrap();
     is_done.store(true, SeqCst);
     let rows = ROWS + 1 + clients.join_all().await.iter().sum::<i64>();
-    assert_all_have(&cluster, Stage::Pages, rows).await;
+    assert_all_have(&cluster, EngineStage::Pages, rows).await;
     let mut last_index = 0;
     for expected in ROWS + 1..=rows {
         let Added(rowid, index) = *events.next().await.unwrap();
@@ -113,7 +113,7 @@ async fn writes_queries_streams_and_events_go_on_through_a_conversion() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversion_outlasts_crashes_and_a_wiped_disk() {
     let mut cluster = old_cluster().await;
-    cluster[0].conversion.ask().await.unwrap();
+    cluster[0].conversion.ensure_started().await.unwrap();
     for round in 0..3 {
         cluster[round].within(HANG).submit(Add::Row).await.unwrap();
         if round == 1 {
@@ -127,7 +127,7 @@ async fn a_conversion_outlasts_crashes_and_a_wiped_disk() {
         }
         cluster.ready().await.unwrap();
     }
-    assert_all_have(&cluster, Stage::Pages, ROWS + 3).await;
+    assert_all_have(&cluster, EngineStage::Pages, ROWS + 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +136,7 @@ async fn a_copy_that_lacks_a_write_is_refused() {
     let db = &cluster[0];
     let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
     let after = db.engine.read(HANG, |view| view.bookmark()).await.unwrap().index().0;
-    db.conversion.ask().await.unwrap();
+    db.conversion.ensure_started().await.unwrap();
     db.submit(Add::Row).await.unwrap();
     let (file, machine) = (db.engine.attached.open(), db.machine.clone());
     file.begin(Intent::Write, HANG, true).unwrap();
@@ -145,9 +145,9 @@ async fn a_copy_that_lacks_a_write_is_refused() {
         Ok(())
     });
     assert_eq!(refused, Err(PageError::Displaced));
-    assert_all_have(&cluster, Stage::Converting, ROWS + 1).await;
+    assert_all_have(&cluster, EngineStage::Converting, ROWS + 1).await;
     drop(turn);
-    assert_all_have(&cluster, Stage::Pages, ROWS + 1).await;
+    assert_all_have(&cluster, EngineStage::Pages, ROWS + 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,9 +161,9 @@ async fn a_database_converts_by_itself_after_a_day() {
         let is_new = |[_, seen]: [u64; 2]| seen + 3_600_000_000 >= db.machine.cluster().wall_time().0;
         eventually(HANG, "a new note", async || noted().is_some_and(is_new)).await;
     }
-    assert_all_have(&cluster, Stage::Statements, ROWS).await;
+    assert_all_have(&cluster, EngineStage::Statements, ROWS).await;
     cluster.advance(Duration::from_secs(25 * 3_600)).await.unwrap();
-    assert_all_have(&cluster, Stage::Pages, ROWS).await;
+    assert_all_have(&cluster, EngineStage::Pages, ROWS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,13 +190,13 @@ async fn assert_repaired_after(harm: impl FnOnce(&Path, Vec<u8>)) {
     cluster.restart(2).await.unwrap();
     db.submit(Add::Row).await.unwrap();
     db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
-    assert_all_have(&cluster, Stage::Converting, ROWS + 1).await;
+    assert_all_have(&cluster, EngineStage::Converting, ROWS + 1).await;
     cluster.crash(2).await.unwrap();
     harm(&main, earlier);
     cluster.restart(2).await.unwrap();
-    assert_all_have(&cluster, Stage::Converting, ROWS + 1).await;
+    assert_all_have(&cluster, EngineStage::Converting, ROWS + 1).await;
     drop(turn);
-    assert_all_have(&cluster, Stage::Pages, ROWS + 1).await;
+    assert_all_have(&cluster, EngineStage::Pages, ROWS + 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -218,7 +218,7 @@ async fn a_query_that_is_overtaken_by_the_conversion_sees_all_rows() {
     let cluster = old_cluster().await;
     let db = &cluster[0];
     let turn = db.cluster().lock(db.conversion.topic()).acquire().await.unwrap();
-    db.conversion.ask().await.unwrap();
+    db.conversion.ensure_started().await.unwrap();
     db.submit(Add::Row).await.unwrap();
     let gate = Arc::new(Barrier::new(4));
     let mut queries = JoinSet::new();
@@ -237,7 +237,7 @@ async fn a_query_that_is_overtaken_by_the_conversion_sees_all_rows() {
     }
     gate.wait();
     drop(turn);
-    assert_all_have(&cluster, Stage::Pages, ROWS + 1).await;
+    assert_all_have(&cluster, EngineStage::Pages, ROWS + 1).await;
     gate.wait();
     assert_eq!(queries.join_all().await, [ROWS + 1; 3]);
 }
@@ -249,7 +249,7 @@ async fn a_node_that_has_missed_the_conversion_calls_no_refused_write_applied() 
     let (db, behind) = (cluster[leader].within(HANG), (leader + 1) % 3);
     cluster.cut(behind).unwrap();
     db.machine.submit_within(HANG, Write::Convert).await.unwrap().unwrap();
-    reach(&db, Stage::Pages).await;
+    reach(&db, EngineStage::Pages).await;
     // The log moves on, so the node needs an image.
     for _ in 0..60 {
         db.execute("UPDATE t SET b = randomblob(900000) WHERE rowid = 1", ()).await.unwrap();
@@ -257,5 +257,5 @@ async fn a_node_that_has_missed_the_conversion_calls_no_refused_write_applied() 
     cluster.heal();
     let result = cluster[behind].within(HANG).submit(Add::Row).await;
     assert!(matches!(result, Ok(()) | Err(Error::Submit(SubmitError::Forgotten { .. }))), "{result:?}");
-    assert_all_have(&cluster, Stage::Pages, ROWS + i64::from(result.is_ok())).await;
+    assert_all_have(&cluster, EngineStage::Pages, ROWS + i64::from(result.is_ok())).await;
 }

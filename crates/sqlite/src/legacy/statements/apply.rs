@@ -1,4 +1,5 @@
-//! The effect of each kind of command.
+//! Applies one command of the log in the statement engine (release 0.1.2): statements, a typed command, a migration, or
+//! a step of an import. Every node runs this code, so it must be deterministic.
 
 use slimcluster::disk::{Digest, DiskError};
 use slimcluster::{ApplyContext, Index};
@@ -30,7 +31,7 @@ pub(super) fn command(
         Body::Statements(statements) => execute(&mut work, &statements),
         Body::Migrate { number, sql } => migrate(&mut work, number, &sql),
         Body::Typed { name, version, bytes } => {
-            let mut backend = AtEntry { work: &mut work, index: Index(cx.recovery_base() + cx.index().0) };
+            let mut backend = CommandBackend { work: &mut work, index: Index(cx.recovery_base() + cx.index().0) };
             let mut tx = Transaction::new(&mut backend, version, cx.wall_time());
             let handler = build.commands.get(name.as_str()).filter(|handler| version <= handler.version);
             let unknown = || format!("this build does not have version {version} of it");
@@ -52,12 +53,13 @@ pub(super) fn command(
     Ok(reply)
 }
 
-struct AtEntry<'a, 'b> {
+/// Runs the statements of a typed command. `index` is the result of `Transaction::index`.
+struct CommandBackend<'a, 'b> {
     work: &'a mut Execution<'b>,
     index: Index,
 }
 
-impl Backend for AtEntry<'_, '_> {
+impl Backend for CommandBackend<'_, '_> {
     fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
         self.work.execute(sql, params)
     }
@@ -80,7 +82,7 @@ fn execute(work: &mut Execution<'_>, statements: &[Statement]) -> Result<Done, S
 fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, SqlError> {
     let number = Value::Integer(number.cast_signed());
     let next = "SELECT number, hash FROM _slimcluster_migrations WHERE number >= ? ORDER BY number LIMIT 1";
-    match work.own(next, std::slice::from_ref(&number))?.optional::<(i64, String)>()? {
+    match work.internal(next, std::slice::from_ref(&number))?.optional::<(i64, String)>()? {
         Some((found, hash)) if Value::Integer(found) == number => check_migration(sql, &hash)?,
         Some((later, _)) => {
             return Err(SqlError::invalid(format!("migration {later} has run: give it a higher number")));
@@ -88,7 +90,7 @@ fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, Sql
         None => {
             work.script(sql)?;
             let hash = Value::Text(hash_of_migration(sql));
-            work.own("INSERT INTO _slimcluster_migrations VALUES (?, ?, CURRENT_TIMESTAMP)", &[number, hash])?;
+            work.internal("INSERT INTO _slimcluster_migrations VALUES (?, ?, CURRENT_TIMESTAMP)", &[number, hash])?;
         }
     }
     Ok(Done::Nothing)
@@ -98,17 +100,17 @@ fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, Sql
 fn begin_import(work: &mut Execution<'_>, is_unfinished: bool, index: u64) -> Result<Done, SqlError> {
     work.allow_import()?;
     let objects = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' AND type <> 'shadow' ORDER BY name";
-    let mut objects: Vec<(String, String)> = work.own(objects, &[])?.decode()?;
+    let mut objects: Vec<(String, String)> = work.internal(objects, &[])?.decode()?;
     objects.retain(|(name, _)| !name.starts_with(OWN_PREFIX) && !name.starts_with("sqlite_"));
     for (name, _) in objects.iter().filter(|(_, kind)| kind != "view" && !is_unfinished) {
-        if !work.own(&format!("SELECT 1 FROM {} LIMIT 1", quoted(name)), &[])?.rows.is_empty() {
+        if !work.internal(&format!("SELECT 1 FROM {} LIMIT 1", quoted(name)), &[])?.rows.is_empty() {
             return Err(SqlError::invalid(format!("the table {name:?} has rows: import into a database without any")));
         }
     }
     for (name, kind) in objects {
-        work.own(&format!("DROP {} {}", if kind == "view" { "VIEW" } else { "TABLE" }, quoted(&name)), &[])?;
+        work.internal(&format!("DROP {} {}", if kind == "view" { "VIEW" } else { "TABLE" }, quoted(&name)), &[])?;
     }
-    work.own("UPDATE _slimcluster_state SET import = ?", &[Value::Integer(index.cast_signed())])?;
+    work.internal("UPDATE _slimcluster_state SET import = ?", &[Value::Integer(index.cast_signed())])?;
     Ok(Done::ImportBegun(index))
 }
 
@@ -122,14 +124,14 @@ fn import_step(work: &mut Execution<'_>, step: ImportStep) -> Result<Done, SqlEr
             let marks = vec!["?"; columns.len()].join(", ");
             // An empty table may not exist: SQLite creates `sqlite_sequence` only when it needs it.
             if is_first && !rows.is_empty() {
-                work.own(&format!("DELETE FROM {table}"), &[])?;
+                work.internal(&format!("DELETE FROM {table}"), &[])?;
             }
             let insert = format!("INSERT INTO {table} ({names}) VALUES ({marks})");
-            rows.iter().try_for_each(|row| work.own(&insert, row).map(drop))?;
+            rows.iter().try_for_each(|row| work.internal(&insert, row).map(drop))?;
         }
         ImportStep::End => {
             work.check_keys()?;
-            work.own("UPDATE _slimcluster_state SET import = NULL", &[])?;
+            work.internal("UPDATE _slimcluster_state SET import = NULL", &[])?;
         }
     }
     Ok(Done::Nothing)

@@ -1,13 +1,14 @@
-//! Notes which rows a command changes, for the digest that the nodes compare.
+//! Hashes the rows that a command changes in the statement engine (release 0.1.2). The nodes compare this *digest* to
+//! detect replicas that have diverged.
 //!
-//! The digest has the rows themselves, and neither SQL nor replies. So two builds may word a command differently.
+//! The digest covers the rows themselves, and neither SQL nor replies. So two builds may word a command differently.
 
 use rusqlite::Connection;
 use rusqlite::hooks::Action;
 use slimcluster::disk::Digest;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::rules::OWN_MARK;
+use super::rules::INTERNAL_MARK;
 use crate::Value;
 use crate::sql::results::hash;
 use crate::sql::text::quoted;
@@ -46,7 +47,7 @@ impl Changes {
     pub(super) fn add_to(mut self, digest: &mut Digest, connection: &Connection) {
         let written = std::mem::take(&mut self.written);
         for rows in written.chunk_by(|one, other| one.0 == other.0) {
-            let sql = [OWN_MARK, "SELECT * FROM ", &quoted(&rows[0].0), " WHERE _rowid_ = ?"].concat();
+            let sql = [INTERNAL_MARK, "SELECT * FROM ", &quoted(&rows[0].0), " WHERE _rowid_ = ?"].concat();
             let Ok(mut query) = connection.prepare_cached(&sql) else { continue };
             for (_, rowid) in rows {
                 let contents = |row: &rusqlite::Row<'_>| {

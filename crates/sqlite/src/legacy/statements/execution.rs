@@ -1,15 +1,23 @@
-//! The statements of one command: their savepoint, their limits and their errors.
+//! Runs the statements of one command in the statement engine (release 0.1.2), within a savepoint and within
+//! deterministic limits.
 //!
-//! Each node must end an endless statement in the same way. Only the steps of the statement itself are the same on all
-//! nodes; those that SQLite runs for it depend on its caches. So the own steps decide, and the count of all steps only
-//! interrupts a statement a little later.
+//! Each node must end an endless statement with the same result, so the limit counts *steps* of SQLite's virtual
+//! machine, and not time. There are two counts:
+//!
+//! * The statement's *own steps* are the same on all nodes, but are known only after it has ended. They decide the
+//!   result.
+//! * The count of all steps includes SQLite's internal statements, and depends on its caches. It only interrupts the
+//!   statement, a little above the limit.
+//!
+//! If the interrupt comes before the own steps have reached the limit, the result is undecided. `batch.rs` then runs
+//! the command again with an extended budget.
 
 use rusqlite::config::DbConfig;
 use rusqlite::{ErrorCode, StatementStatus};
 use slimcluster::ApplyContext;
 use slimcluster::disk::{Digest, DiskError};
 
-use super::rules::{self, Author, OWN_MARK};
+use super::rules::{self, Author, INTERNAL_MARK};
 use super::vfs;
 use super::writer::Writer;
 use crate::sql::results::{self, Limit};
@@ -20,8 +28,8 @@ use crate::{Executed, Rows, SqlError, SqlErrorKind, Value};
 pub(super) const STEPS_MAX: u64 = 100_000_000;
 /// The steps of a migration. SQLite counts those of a statement in 32 bits.
 const STEPS_OF_A_MIGRATION_MAX: u64 = 4_000_000_000;
-/// A command whose steps are mostly those of full-text search may take this many times its limit.
-const PATIENCE: u64 = 16;
+/// The extended budget is this many times the limit. Full-text search runs mostly internal steps.
+const EXTENDED_BUDGET_FACTOR: u64 = 16;
 /// The growth of the file by one command. An endless insert must not fill the disks of all nodes.
 pub(super) const GROWTH_BYTES_MAX: u64 = 1 << 30;
 /// The rows of one statement within a command, and of all statements in a reply.
@@ -67,7 +75,7 @@ pub(crate) struct Execution<'a> {
     writer: &'a Writer,
     steps: u64,
     steps_max: u64,
-    is_patient: bool,
+    has_extended_budget: bool,
     reply_bytes: usize,
     /// All later statements fail, and the code of the command cannot hide it.
     broken: Option<Broken>,
@@ -79,14 +87,16 @@ impl<'a> Execution<'a> {
         writer: &'a Writer,
         cx: &ApplyContext,
         is_large: bool,
-        is_patient: bool,
+        has_extended_budget: bool,
     ) -> Result<Self, Broken> {
         writer.run("SAVEPOINT command").map_err(Broken::of)?;
         let steps_max = if is_large { STEPS_OF_A_MIGRATION_MAX } else { STEPS_MAX };
-        writer
-            .begin_command(cx.rng().next(), if is_patient { steps_max * PATIENCE } else { steps_max + steps_max / 20 });
+        writer.begin_command(
+            cx.rng().next(),
+            if has_extended_budget { steps_max * EXTENDED_BUDGET_FACTOR } else { steps_max + steps_max / 20 },
+        );
         let _time = vfs::CommandTime::set(cx.wall_time());
-        Ok(Execution { writer, steps: 0, steps_max, is_patient, reply_bytes: 0, broken: None, _time })
+        Ok(Execution { writer, steps: 0, steps_max, has_extended_budget, reply_bytes: 0, broken: None, _time })
     }
 
     /// The import that is not complete, if there is one.
@@ -101,8 +111,8 @@ impl<'a> Execution<'a> {
     }
 
     /// Runs one statement of this crate, which may do everything.
-    pub(super) fn own(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
-        Ok(self.cached(Author::Library, &format!("{OWN_MARK}{sql}"), params)?.returned)
+    pub(super) fn internal(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
+        Ok(self.cached(Author::Library, &format!("{INTERNAL_MARK}{sql}"), params)?.returned)
     }
 
     /// Counts a result that becomes a part of the reply.
@@ -120,11 +130,11 @@ impl<'a> Execution<'a> {
         let mut statements = versions::statements(&writer.connection, sql.trim_start_matches('\u{feff}'));
         for number in 1.. {
             let run = || match statements.next()? {
-                Ok(mut statement) => Some(counted(&mut statement, &[])),
+                Ok(mut statement) => Some(run_counting_steps(&mut statement, &[])),
                 Err(error) => Some((0, Err(error.into()))),
             };
             let Some((steps, result)) = writer.as_author(Author::Migration, run) else { break };
-            self.judge(steps, result).map_err(|error| error.within(format_args!("statement {number}")))?;
+            self.classify(steps, result).map_err(|error| error.within(format_args!("statement {number}")))?;
             if let Some(is_on) = writer.take_foreign_keys() {
                 self.configure(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on)?;
                 is_unchecked |= !is_on;
@@ -136,13 +146,14 @@ impl<'a> Execution<'a> {
     /// SQLite counts violations wrongly in a table that has some already. So no command may leave one behind.
     pub(super) fn check_keys(&mut self) -> Result<(), SqlError> {
         let check = r#"SELECT "table", parent FROM pragma_foreign_key_check ORDER BY 1, 2 LIMIT 1"#;
-        match self.own(check, &[])?.optional::<(String, String)>()? {
+        match self.internal(check, &[])?.optional::<(String, String)>()? {
             Some((table, parent)) => Err(violated(format!("a row of {table:?} has no parent in {parent:?}"))),
             None => Ok(()),
         }
     }
 
-    /// Rows come in any order, and also go into the tables of full-text search. The connection is renewed afterwards.
+    /// Turns off foreign keys and defensive mode, because imported rows come in any order, and also go into the shadow
+    /// tables of full-text search. The connection is replaced afterwards.
     pub(super) fn allow_import(&mut self) -> Result<(), SqlError> {
         self.configure(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
         self.configure(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)
@@ -150,7 +161,7 @@ impl<'a> Execution<'a> {
 
     fn configure(&mut self, setting: DbConfig, is_on: bool) -> Result<(), SqlError> {
         let result = self.writer.connection.set_db_config(setting, is_on);
-        self.judge(0, result.map(drop).map_err(Failure::Sqlite))
+        self.classify(0, result.map(drop).map_err(Failure::Sqlite))
     }
 
     fn cached(&mut self, author: Author, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
@@ -160,25 +171,25 @@ impl<'a> Execution<'a> {
         let writer = self.writer;
         let before = self.writer.count_changes();
         let (steps, result) = writer.as_author(author, || match versions::prepare_one(&writer.connection, sql) {
-            Ok(mut statement) => counted(&mut statement, params),
+            Ok(mut statement) => run_counting_steps(&mut statement, params),
             Err(failure) => (0, Err(failure)),
         });
-        let returned = self.judge(steps, result)?;
+        let returned = self.classify(steps, result)?;
         let changes = writer.end_statement(before, params);
         Ok(Executed { changes, last_insert_rowid: writer.connection.last_insert_rowid(), returned })
     }
 
     /// Decides what the result of a statement means, alike on all nodes.
-    fn judge<T>(&mut self, steps: u64, result: Result<T, Failure>) -> Result<T, SqlError> {
+    fn classify<T>(&mut self, steps: u64, result: Result<T, Failure>) -> Result<T, SqlError> {
         self.steps += steps;
         let refusal = self.writer.take_refusal();
         let code = result.as_ref().err().and_then(Failure::code);
         let is_interrupted = code == Some(ErrorCode::OperationInterrupted);
         let result = result.map_err(|failure| failure.into_fault(refusal));
-        let broken = match (result, Fault::of_files()) {
+        let broken = match (result, Fault::take_file_failure()) {
             (Err(Fault::Node(error)), _) | (_, Some(Fault::Node(error))) => Broken::Node(error),
             _ if self.writer.is_stopping() => Broken::Node(DiskError::Failed("the node is stopping".to_owned())),
-            _ if self.steps > self.steps_max || is_interrupted && self.is_patient => {
+            _ if self.steps > self.steps_max || is_interrupted && self.has_extended_budget => {
                 Broken::Reply(too_long(self.steps_max))
             }
             _ if is_interrupted => Broken::Undecided,
@@ -204,14 +215,14 @@ impl<'a> Execution<'a> {
         }
         // `CREATE TABLE .. AS` numbers the columns that have one name, and takes random numbers after the fourth.
         let numbered = r#"SELECT name FROM sqlite_schema WHERE type = 'table' AND sql GLOB '*:3",*:4"*' LIMIT 1"#;
-        if let Some(table) = self.own(numbered, &[])?.optional::<String>()? {
+        if let Some(table) = self.internal(numbered, &[])?.optional::<String>()? {
             let reason = format!("five columns of {table:?} have one name: rename them with AS");
             return Err(SqlError::new(SqlErrorKind::NotAllowed, reason));
         }
         // A new generated column gives old rows a value, and SQLite does not check its foreign key.
         let generated = r#"SELECT 1 FROM sqlite_schema s, pragma_foreign_key_list(s.name) k, pragma_table_xinfo(s.name) c
                            WHERE s.type = 'table' AND s.rootpage AND c.name = k."from" AND c.hidden LIMIT 1"#;
-        if self.own(generated, &[])?.rows.is_empty() { Ok(()) } else { self.check_keys() }
+        if self.internal(generated, &[])?.rows.is_empty() { Ok(()) } else { self.check_keys() }
     }
 
     /// Keeps the changes if the command has succeeded, and adds them to the digest.
@@ -244,7 +255,7 @@ fn violated(reason: String) -> SqlError {
 }
 
 /// Runs a statement. Returns its own steps, too.
-fn counted(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> (u64, Result<Rows, Failure>) {
+fn run_counting_steps(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> (u64, Result<Rows, Failure>) {
     statement.reset_status(StatementStatus::VmStep);
     let result = bind(statement, params).and_then(|()| results::collect(statement, Limit::Bytes(RESULT_BYTES_MAX)));
     (statement.get_status(StatementStatus::VmStep).cast_unsigned().into(), result)
@@ -254,7 +265,7 @@ fn counted(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> (u64, R
 fn bind(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> Result<(), Failure> {
     results::check_count(statement, params)?;
     for (place, param) in (1..).zip(params) {
-        let meant = results::meant_by(statement, place).and_then(|meant| params.get(meant.checked_sub(1)?));
+        let meant = results::dollar_number(statement, place).and_then(|meant| params.get(meant.checked_sub(1)?));
         versions::bind(statement, place, meant.unwrap_or(param))?;
     }
     Ok(())

@@ -1,4 +1,8 @@
-//! The two files of the database: checkpoints, syncs, the image for other nodes, and the search for damage.
+//! Manages the main file and the WAL of the statement engine (release 0.1.2): checkpoints, syncs, images and scrubbing.
+//!
+//! An *image* is the copy of the database for another node or a backup. It is simply the main file after a full
+//! checkpoint, and no further checkpoint runs while it is in use. *Scrubbing* reads the file in the background, to find
+//! damaged pages.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -34,11 +38,12 @@ const LOCK_PAGE_OFFSET: u64 = 1 << 30;
 pub(super) struct Files {
     main: Arc<MainFile>,
     pool: Pool,
-    image: Weak<Frozen>,
+    image: Weak<MainFileImage>,
     /// The pages in the WAL at the last checkpoint.
     checkpointed_at: u64,
-    /// The first and the last failure to make an image, since the last success.
-    hindered: Option<(Instant, Instant)>,
+    /// The times of the first and the last export that a query has blocked, since the last success.
+    export_blocked: Option<(Instant, Instant)>,
+    /// The offset up to which the current scrubbing pass has come.
     verified: u64,
     next_pass: Instant,
 }
@@ -48,8 +53,8 @@ struct MainFile {
     path: PathBuf,
 }
 
-/// The main file while no checkpoint changes it.
-struct Frozen {
+/// An image: the main file while no checkpoint changes it.
+struct MainFileImage {
     main: Arc<MainFile>,
     bytes: u64,
     has_ended: AtomicBool,
@@ -60,11 +65,14 @@ impl Files {
         let file = File::open(path).map_err(|error| disk_error(path, &error))?;
         let main = Arc::new(MainFile { file, path: path.to_owned() });
         let next_pass = Instant::now();
-        Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, hindered: None, verified: 0, next_pass })
+        Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, export_blocked: None, verified: 0, next_pass })
     }
 
-    /// SQLite ends a WAL at its first damaged frame. If a checkpoint had copied the later frames, the earlier ones
-    /// would hide only some of their pages. `shown` is the bookmark that SQLite reads.
+    /// Detects a WAL that was cut short by damage. `shown` is the bookmark (the last applied entry) that SQLite reads.
+    ///
+    /// SQLite ends a WAL at its first damaged frame. If a checkpoint has already copied later frames, the earlier ones
+    /// hide only some of their pages, and the database is a mix of two states. The main file then has a later bookmark
+    /// than `shown`.
     pub(super) fn check_wal(&self, shown: Bookmark) -> Result<(), DiskError> {
         // Page 2 has the one row with the bookmark, and a checkpoint writes it first.
         // In the header of that row, 60 stands for a blob of 24 bytes.
@@ -79,7 +87,7 @@ impl Files {
         Ok(())
     }
 
-    /// A checkpoint syncs the main file before SQLite reuses the WAL. So only the WAL and the names are left.
+    /// Syncs the WAL and the folder. A checkpoint syncs the main file itself, before SQLite reuses the WAL.
     pub(super) fn sync(&self) -> Result<(), DiskError> {
         let wal = self.main.path.with_file_name(WAL);
         sync(&wal)?;
@@ -119,17 +127,18 @@ impl Files {
         self.end_image();
         if !self.checkpoint(writer, "FULL")? {
             let now = Instant::now();
-            let since = self.hindered.filter(|(_, last)| now - *last < IMAGE_WITHIN).map_or(now, |(first, _)| first);
-            self.hindered = Some((since, now));
+            let since =
+                self.export_blocked.filter(|(_, last)| now - *last < IMAGE_WITHIN).map_or(now, |(first, _)| first);
+            self.export_blocked = Some((since, now));
             if now - since >= IMAGE_WITHIN {
                 self.pool.end_queries();
             }
             return Ok(None);
         }
         let bytes = writer.number("PRAGMA page_count")? * PAGE;
-        let image = Arc::new(Frozen { main: Arc::clone(&self.main), bytes, has_ended: AtomicBool::new(false) });
+        let image = Arc::new(MainFileImage { main: Arc::clone(&self.main), bytes, has_ended: AtomicBool::new(false) });
         self.image = Arc::downgrade(&image);
-        self.hindered = None;
+        self.export_blocked = None;
         Ok(Some(image))
     }
 
@@ -137,10 +146,12 @@ impl Files {
         self.image.strong_count() > 0
     }
 
-    /// Empties the WAL. Another program would delete it, because it does not know our checksums.
+    /// Empties the WAL. Another program would discard it, because it does not know our checksums.
     pub(super) fn close(&mut self, writer: &Writer) -> Result<(), DiskError> {
         self.end_image();
-        let held = || DiskError::Full("another program reads it".to_owned());
+        let held = || {
+            DiskError::Full("another program reads the database file, which prevents the last checkpoint".to_owned())
+        };
         self.checkpoint(writer, "TRUNCATE")?.then_some(()).ok_or_else(held)
     }
 
@@ -193,7 +204,7 @@ impl MainFile {
     }
 }
 
-impl Image for Frozen {
+impl Image for MainFileImage {
     fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -203,7 +214,9 @@ impl Image for Frozen {
         let pages = self.main.pages(offset - skipped, (skipped + buffer.len() as u64).next_multiple_of(PAGE));
         // This comes after the read, because a checkpoint may have begun meanwhile.
         if self.has_ended.load(Ordering::SeqCst) {
-            return Err(DiskError::Full("the image has ended, because too much has changed since".to_owned()));
+            return Err(DiskError::Full(
+                "the copy of the database was cancelled, because too much has changed since it began".to_owned(),
+            ));
         }
         buffer.copy_from_slice(&pages?[skipped as usize..][..buffer.len()]);
         Ok(())

@@ -1,4 +1,6 @@
-//! Replaces the functions of SQLite whose results would differ between nodes. The clock is in `vfs`.
+//! Makes SQL functions deterministic for the statement engine (release 0.1.2), which runs each write on every node.
+//! Functions that describe the node fail, and random numbers come from a seed in the log. The clock is replaced in
+//! `vfs.rs`.
 //!
 //! An authorizer is not enough, because it does not see the functions in the default of a column.
 
@@ -13,7 +15,7 @@ use super::writer::Shared;
 use crate::lock;
 
 /// The functions that tell about the node, with the numbers of their arguments.
-const OF_THE_NODE: [(&str, i32); 11] = [
+const NODE_SPECIFIC: [(&str, i32); 11] = [
     ("sqlite_version", 0),
     ("sqlite_source_id", 0),
     ("sqlite_compileoption_get", 1),
@@ -29,7 +31,7 @@ const OF_THE_NODE: [(&str, i32); 11] = [
 
 pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> rusqlite::Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
-    for (name, arguments) in OF_THE_NODE {
+    for (name, arguments) in NODE_SPECIFIC {
         let shared = Arc::clone(shared);
         connection.create_scalar_function(name, arguments, flags, move |_| -> rusqlite::Result<i64> {
             let reason = format!("{name}() may differ between nodes: call it in a query, and pass the result");

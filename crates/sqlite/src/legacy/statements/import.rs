@@ -1,4 +1,5 @@
-//! Reads an existing SQLite file, and sends its schema and its rows through the log.
+//! `Database::import` for the statement engine (release 0.1.2). It reads an existing SQLite file, and sends its schema
+//! and its rows through the log, as many small commands.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,16 +31,16 @@ impl Database {
         let unreadable = |reason: String| Error::File { path: path.clone(), reason };
         let file = path.clone();
         let reading = tokio::task::spawn_blocking(move || read(&file, &sender).map_err(|error| error.to_string()));
-        let patient = self.within(STEP_WITHIN);
+        let with_long_timeout = self.within(STEP_WITHIN);
         let mut begun_at = None;
         while let Some((step, done)) = parts.recv().await {
             let place = step.to_string();
             // The file is open and has a schema, so the database may be emptied now.
             let import = match begun_at {
                 Some(import) => import,
-                None => *begun_at.insert(patient.begin_import().await?),
+                None => *begun_at.insert(with_long_timeout.begin_import().await?),
             };
-            patient.write(Body::Import { import, step }).await.map_err(|error| match error {
+            with_long_timeout.write(Body::Import { import, step }).await.map_err(|error| match error {
                 Error::Sql(error) => error.within(place).into(),
                 error => error,
             })?;
@@ -51,7 +52,7 @@ impl Database {
     async fn begin_import(&self) -> Result<u64> {
         match self.write(Body::BeginImport).await? {
             Done::ImportBegun(import) => Ok(import),
-            _ => Err(SubmitError::Reply("it is of another kind".to_owned()).into()),
+            _ => Err(SubmitError::Reply("the reply does not match the kind of the write".to_owned()).into()),
         }
     }
 }
@@ -67,20 +68,20 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
                    LEFT JOIN pragma_table_list t ON s.type = 'table' AND t.schema = 'main' AND t.name = s.name
                    WHERE s.sql NOT NULL AND s.name NOT LIKE 'sqlite_stat%' ORDER BY s.name = 'sqlite_sequence', s.rowid";
     let object = |row: &rusqlite::Row<'_>| {
-        Ok(Object { name: row.get(0)?, kind: row.get(1)?, sql: row.get(2)?, has_rowid: !row.get::<_, bool>(3)? })
+        Ok(SchemaObject { name: row.get(0)?, kind: row.get(1)?, sql: row.get(2)?, has_rowid: !row.get::<_, bool>(3)? })
     };
-    let objects: Vec<Object> = file.prepare(objects)?.query_map([], object)?.collect::<Result<_, _>>()?;
+    let objects: Vec<SchemaObject> = file.prepare(objects)?.query_map([], object)?.collect::<Result<_, _>>()?;
     if objects.is_empty() {
         return Err("the file has no tables".into());
     }
     let with_rows = objects.iter().filter(|object| object.has_rows());
-    let count = |table: &Object| {
+    let count = |table: &SchemaObject| {
         file.query_row(&format!("SELECT count(*) FROM {}", quoted(&table.name)), [], |row| row.get::<_, i64>(0))
     };
     let total = with_rows.clone().map(count).sum::<Result<i64, _>>()?.unsigned_abs();
 
     // The first step empties the database, so a file that would be refused later is refused now.
-    objects.iter().try_for_each(Object::check_module)?;
+    objects.iter().try_for_each(SchemaObject::check_module)?;
     if let Some(table) = file.prepare("PRAGMA foreign_key_check")?.query_map([], |row| row.get::<_, String>(0))?.next()
     {
         return Err(format!("a row of {:?} violates a foreign key: correct the file", table?).into());
@@ -93,7 +94,7 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
         parts.blocking_send((step, Progress { done, total })).map_err(|_| Failure::from("the import has ended"))
     };
     let creations = |kinds: &'static [&str]| {
-        let created = objects.iter().filter(|object| kinds.contains(&object.kind.as_str()) && !object.exists());
+        let created = objects.iter().filter(|object| kinds.contains(&object.kind.as_str()) && !object.is_built_in());
         created.map(|object| ImportStep::Create { name: object.name.clone(), sql: object.sql.clone() })
     };
     creations(&["table", "virtual"]).try_for_each(&mut send)?;
@@ -102,16 +103,16 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
     send(ImportStep::End)
 }
 
-struct Object {
+struct SchemaObject {
     name: String,
     kind: String,
     sql: String,
     has_rowid: bool,
 }
 
-impl Object {
+impl SchemaObject {
     /// Whether SQLite or this crate creates the table.
-    fn exists(&self) -> bool {
+    fn is_built_in(&self) -> bool {
         self.name == "sqlite_sequence" || self.name.starts_with(OWN_PREFIX)
     }
 
@@ -125,7 +126,8 @@ impl Object {
             .map_or(Ok(()), |reason| Err(format!("table {:?}: {reason}", self.name).into()))
     }
 
-    /// A backup of this crate brings its migrations, but not its place in the log.
+    /// Whether the rows of this object are imported. A file from `Database::backup` brings its list of migrations, but
+    /// not its position in the log.
     fn has_rows(&self) -> bool {
         matches!(self.kind.as_str(), "table" | "shadow") && self.name != "_slimcluster_state"
     }

@@ -1,4 +1,5 @@
-//! The precautions for SQLite before 3.55.
+//! Workarounds for behaviour of SQLite before 3.55 that would make the nodes of the statement engine (release 0.1.2)
+//! diverge or halt.
 
 use rusqlite::functions::FunctionFlags;
 use rusqlite::limits::Limit;
@@ -6,8 +7,8 @@ use rusqlite::{Connection, Error, Result};
 
 use crate::sql::versions::Checked as _;
 
-/// The ways in which SQLite before 3.55 may carry state from one command to the next. The nodes cut their batches
-/// differently, so their results would differ.
+/// The ways in which state may leak from one command into the next on the same connection. The nodes cut the log into
+/// different batches, so their results would differ.
 #[derive(Default)]
 pub(super) struct Leaks {
     /// The count of violated deferred keys can become negative, and then hides a violation until the commit.

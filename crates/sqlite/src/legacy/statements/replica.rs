@@ -1,4 +1,6 @@
-//! The open database of this engine. `DiskStateMachine` has the promises of most methods.
+//! This node's open database in the statement engine (release 0.1.2): the writing connection together with its files.
+//!
+//! Most methods implement the method of `DiskStateMachine` with the same name, which documents their contract.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,13 +12,15 @@ use slimcluster::disk::{Batch, Bookmark, DiskError, Image};
 use super::files::Files;
 use super::writer::Writer;
 use super::{batch, vfs};
-use crate::machine::{Local, Machine};
+use crate::machine::{LocalState, Machine};
 use crate::readers::Pool;
 
-/// The connection closes first. Closing another descriptor of its file would release its locks.
+/// The order of the fields matters: the connection must close first. Closing another descriptor of its file would
+/// release its POSIX locks.
 pub(crate) struct Replica {
     writer: Writer,
     files: Files,
+    /// The position of the last applied log entry.
     pub bookmark: Bookmark,
 }
 
@@ -38,10 +42,11 @@ impl Replica {
         Ok(replica)
     }
 
-    pub fn apply(&mut self, local: &Local, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
+    pub fn apply(&mut self, local: &LocalState, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
         // This comes first, because nothing may fail after the commit.
         self.files.limit_wal(&self.writer)?;
         batch::apply(&mut self.writer, local, batch).inspect_err(|error| {
+            // After a fatal error the entry stays noted, so that the health problem can name it.
             if !matches!(error, DiskError::Failed(_)) {
                 local.legacy.set_running_entry(None);
             }

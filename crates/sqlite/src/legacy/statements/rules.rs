@@ -1,12 +1,14 @@
-//! Decides which SQL may run, and says why not.
+//! The SQLite authorizer of the statement engine (release 0.1.2). Every node runs each write, so it refuses SQL whose
+//! effect could differ between nodes, and SQL that changes this crate's own tables.
 
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperation};
 
 use crate::sql::text::{OTHER_FILES, OWN_PREFIX, TRANSACTIONS, begins_with, check_characters, first_word, is_any_of};
 use crate::{SqlError, SqlErrorKind};
 
-/// Statements of this crate begin with this. A statement from the cache is not checked again, so no user may send it.
-pub(super) const OWN_MARK: &str = "/*slimcluster*/";
+/// Internal statements begin with this comment, and users' statements must not. Otherwise a user could hit an internal
+/// statement in the cache, which the authorizer does not check again.
+pub(super) const INTERNAL_MARK: &str = "/*slimcluster*/";
 
 const PRAGMAS: &str = "PRAGMA is not allowed, because all nodes need the same settings; queries may use \
                        pragma_table_info(..) and its relatives";
@@ -28,6 +30,7 @@ pub(super) struct Rules {
     pub(super) is_in_statement: bool,
     /// The present or the last statement changes the schema or the statistics.
     pub(super) has_changed_schema: bool,
+    /// The connection must be replaced before the next command; see `Writer::is_stale`.
     pub(super) is_stale: bool,
     pub(super) refusal: Option<String>,
     /// A migration has set `PRAGMA foreign_keys`. SQLite itself ignores that within a transaction.
@@ -151,7 +154,7 @@ pub(super) fn check_text(sql: &str) -> Result<(), SqlError> {
         PRAGMAS
     } else if word.eq_ignore_ascii_case("vacuum") {
         "VACUUM is not allowed, because it may change rowids; later rows reuse the free pages"
-    } else if sql.trim_start().starts_with(OWN_MARK) {
+    } else if sql.trim_start().starts_with(INTERNAL_MARK) {
         "a statement must not begin with the comment of SlimCluster"
     } else {
         return check_characters(sql);

@@ -11,7 +11,7 @@ use slimcluster::WallTime;
 use slimcluster::contract::disk::Trial;
 
 use crate::build::{Build, Handler};
-use crate::machine::{Body, Done, Local, Machine, Write};
+use crate::machine::{Body, Done, LocalState, Machine, Write};
 use crate::sql::results;
 use crate::{Command, Executed, SqlError, Statement, Transaction, Value};
 
@@ -36,7 +36,7 @@ fn machine_of(build: Build) -> Machine {
     let commands = [(Careless::NAME, Handler::of::<Careless>())].into();
     let migrations = [1, 2, 3].map(|number| (number, String::new())).into();
     let pages = slimcluster_pages::Pages::new(Arc::new(NoHost), slimcluster_pages::WriterId(1), Default::default());
-    Machine::new(Arc::new(Local::new(Build { commands, migrations, ..build })), pages, Arc::default())
+    Machine::new(Arc::new(LocalState::new(Build { commands, migrations, ..build })), pages, Arc::default())
 }
 
 struct NoHost;
@@ -78,11 +78,11 @@ fn execute(trial: &mut Trial<Machine>, statement: &str) -> Result<Executed, SqlE
     }
 }
 
-fn query(local: &Local, sql: &str) -> Vec<Vec<Value>> {
+fn query(local: &LocalState, sql: &str) -> Vec<Vec<Value>> {
     try_query(local, sql).unwrap().rows
 }
 
-fn try_query(local: &Local, sql: &str) -> Result<crate::Rows, crate::sql::Fault> {
+fn try_query(local: &LocalState, sql: &str) -> Result<crate::Rows, crate::sql::Fault> {
     let (query, runtime) = (Statement::new(sql, ()).unwrap(), tokio::runtime::Builder::new_current_thread().build());
     runtime.unwrap().block_on(
         local
@@ -98,7 +98,7 @@ fn numbers(trial: &Trial<Machine>, sql: &str) -> Vec<i64> {
 }
 
 /// The schema, and the rows of all tables, also those of full-text search.
-fn dump(local: &Arc<Local>) -> Vec<Vec<Value>> {
+fn dump(local: &Arc<LocalState>) -> Vec<Vec<Value>> {
     let mut all = query(local, "SELECT type, name, sql, rootpage FROM sqlite_schema");
     for table in query(local, "SELECT name, wr FROM pragma_table_list WHERE type IN ('table', 'shadow') ORDER BY name")
     {

@@ -1,4 +1,4 @@
-//! A thin layer between SQLite and the operating system.
+//! The SQLite VFS (virtual file system) of the statement engine (release 0.1.2): a thin layer over SQLite's own.
 //!
 //! * Each page in the main file and in the WAL ends with a checksum. So no damaged byte reaches a query or a command.
 //!   SQLite sees zeros there, so its own checksums of the WAL stay right.
@@ -23,7 +23,7 @@ use slimcluster::WallTime;
 use slimcluster::disk::{DiskError, disk_error};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::sql::fault::{note, take_trouble};
+use crate::sql::fault::{note, take_file_error};
 
 pub(crate) const PAGE_BYTES: usize = 4_096;
 /// SQLite leaves this many bytes at the end of each page alone.
@@ -66,7 +66,7 @@ impl Drop for CommandTime {
 }
 
 /// The temporary files of this thread go beside this database.
-pub(super) fn work_on(database: &Path) {
+pub(super) fn set_database_path(database: &Path) {
     DATABASE.with_borrow_mut(|path| database.clone_into(path));
 }
 
@@ -84,14 +84,16 @@ fn temporary_path() -> [u8; PATH_BYTES] {
 
 pub(crate) fn begin_query() {
     SORTED_BYTES.set(0);
-    take_trouble();
+    take_file_error();
 }
 
-/// The offsets of the pages that have changed in the main file since the last call, if that asked to go on.
-pub(super) fn take_written(goes_on: bool) -> Option<BTreeSet<u64>> {
-    WRITTEN.replace(goes_on.then(BTreeSet::new))
+/// The offsets of the pages that have changed in the main file since the last call, if tracking was on.
+/// `keeps_tracking` turns it on or off from now on.
+pub(super) fn take_written(keeps_tracking: bool) -> Option<BTreeSet<u64>> {
+    WRITTEN.replace(keeps_tracking.then(BTreeSet::new))
 }
 
+/// The error message, if SQL has asked for the time zone since the last call.
 pub(super) fn take_refusal() -> Option<String> {
     let reason = "'localtime' and 'utc' depend on the time zone of each node: store UTC, and convert it in a query";
     HAS_ASKED_FOR_ZONE.take().then(|| reason.to_owned())

@@ -1,4 +1,5 @@
-//! The one connection that writes, and the state that it shares with SQLite's callbacks.
+//! The one writing connection of the statement engine (release 0.1.2), and the state that it shares with SQLite's
+//! callbacks: the authorizer, the update hook and the progress handler.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,9 +16,9 @@ use super::connection::{bookmark, connect};
 use super::execution::Broken;
 use super::functions;
 use super::leaks::{self, Leaks};
-use super::rules::{Author, OWN_MARK, Rules};
+use super::rules::{Author, INTERNAL_MARK, Rules};
 use super::vfs::{self, PAGE_BYTES};
-use crate::sql::fault::{node_error, take_trouble};
+use crate::sql::fault::{node_error, take_file_error};
 use crate::sql::ffi;
 use crate::sql::versions::Checked as _;
 use crate::{Value, lock};
@@ -25,7 +26,7 @@ use crate::{Value, lock};
 /// A checkpoint waits this long for queries. Commands wait meanwhile.
 const QUERIES_END_WITHIN: Duration = Duration::from_millis(50);
 /// SQLite asks after this many steps whether to go on.
-const STEPS_PER_LOOK: u16 = 1_000;
+const STEPS_PER_CHECK: u16 = 1_000;
 
 const SETTINGS: &str = "
     PRAGMA journal_mode = WAL;
@@ -52,9 +53,11 @@ pub(super) struct Writer {
     wal_pages: Arc<AtomicU64>,
 }
 
+/// The state that the callbacks use.
 #[derive(Default)]
 pub(super) struct Shared {
     pub(super) rules: Rules,
+    /// The state of the deterministic `random()`.
     pub(super) random: u64,
     /// The result of `changes()`.
     pub(super) last_changes: u64,
@@ -99,10 +102,10 @@ impl Writer {
         connection.update_hook(Some(on_row)).checked()?;
         let on_steps = move || {
             let mut shared = lock(&of_steps);
-            shared.steps_left = shared.steps_left.saturating_sub(STEPS_PER_LOOK.into());
+            shared.steps_left = shared.steps_left.saturating_sub(STEPS_PER_CHECK.into());
             shared.rules.is_in_statement && (shared.steps_left == 0 || shared.is_stopping.load(Ordering::Relaxed))
         };
-        connection.progress_handler(STEPS_PER_LOOK.into(), Some(on_steps)).checked()?;
+        connection.progress_handler(STEPS_PER_CHECK.into(), Some(on_steps)).checked()?;
         // This hook also switches the automatic checkpoints off.
         vfs::count_wal_pages(&connection, Arc::clone(&wal_pages))?;
         Ok(Writer {
@@ -133,7 +136,7 @@ impl Writer {
         lock(&self.shared).rules.is_stale = true;
     }
 
-    /// A statement, a command or a batch was rolled back.
+    /// Call this after a statement, a command or a batch was rolled back.
     pub(super) fn on_undone(&self) {
         if self.leaks.undone_settings {
             self.mark_stale();
@@ -160,7 +163,7 @@ impl Writer {
 /// The steps of a batch.
 impl Writer {
     pub(super) fn begin(&self, is_stopping: &Arc<AtomicBool>) -> Result<(), DiskError> {
-        vfs::work_on(&self.path);
+        vfs::set_database_path(&self.path);
         lock(&self.shared).is_stopping = Arc::clone(is_stopping);
         self.run("BEGIN IMMEDIATE").map_err(node_error)
     }
@@ -175,7 +178,8 @@ impl Writer {
     }
 
     pub(super) fn commit(&self, bookmark: Bookmark) -> Result<(), Broken> {
-        let store = self.connection.prepare_cached(&[OWN_MARK, "UPDATE _slimcluster_state SET bookmark = ?"].concat());
+        let store =
+            self.connection.prepare_cached(&[INTERNAL_MARK, "UPDATE _slimcluster_state SET bookmark = ?"].concat());
         store
             .and_then(|mut store| store.execute([bookmark.to_bytes()]))
             .and_then(|_| self.run("COMMIT"))
@@ -188,7 +192,7 @@ impl Writer {
         if !self.connection.is_autocommit() && self.run("ROLLBACK").is_err() {
             self.mark_stale();
         }
-        take_trouble();
+        take_file_error();
     }
 }
 
@@ -237,7 +241,7 @@ impl Writer {
     pub(super) fn add_changes_to(&self, digest: &mut Digest) -> Result<(), DiskError> {
         let changes = std::mem::take(&mut lock(&self.shared).changes);
         changes.add_to(digest, &self.connection);
-        take_trouble().map_or(Ok(()), Err)
+        take_file_error().map_or(Ok(()), Err)
     }
 
     pub(super) fn take_refusal(&self) -> Option<String> {
