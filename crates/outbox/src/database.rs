@@ -1,4 +1,5 @@
-//! The outbox in a [`Database`].
+//! The outbox for users of [`Database`]: the calls that add a job to a transaction, and the relay's access to the
+//! table.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -89,8 +90,9 @@ impl Sql for Database {
         Sql::wait_for(self, "SELECT ''".to_owned(), Vec::new())
     }
 
-    fn has_way_back(&self) -> Boxed<'_, bool> {
-        // Only a converted database has a file. After any other error, the receipts stay until the next batch.
+    fn allows_downgrade(&self) -> Boxed<'_, bool> {
+        // `file` fails for a database that still has the engine of release 0.1.2. Any other error only keeps the
+        // receipts until the next batch.
         Box::pin(async { self.file().await.is_err() })
     }
 }

@@ -1,4 +1,7 @@
-//! The outbox in a [`DatabaseFile`]. The relay has connections of its own, so it works beside every driver.
+//! The outbox for users of an SQLite driver (sqlx, diesel, rusqlite) on a [`DatabaseFile`]: the calls that add a job to
+//! a transaction, and the relay's access to the table.
+//!
+//! The relay has rusqlite connections of its own, so it works beside every driver.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -54,26 +57,29 @@ macro_rules! sqlx_push {
     }};
 }
 
+/// Runs the relay's SQL on a [`DatabaseFile`].
 pub(crate) struct Driver {
     name: String,
     commits: Commits,
-    latest: Arc<Lazy>,
-    local: Arc<Lazy>,
+    /// The connection for writes and linearizable reads.
+    linearizable: Arc<LazyConnection>,
+    /// The connection for local reads.
+    local: Arc<LazyConnection>,
 }
 
 /// A connection that opens at its first use, and again after an error.
-struct Lazy {
+struct LazyConnection {
     uri: String,
     connection: Mutex<Option<Connection>>,
 }
 
 impl Driver {
     pub fn new(db: &DatabaseFile) -> Self {
-        let lazy = |uri| Arc::new(Lazy { uri, connection: Mutex::new(None) });
+        let lazy = |uri| Arc::new(LazyConnection { uri, connection: Mutex::new(None) });
         Driver {
             name: db.name().to_owned(),
             commits: db.commits(),
-            latest: lazy(db.linearizable().uri()),
+            linearizable: lazy(db.linearizable().uri()),
             local: lazy(db.local().uri()),
         }
     }
@@ -99,19 +105,19 @@ impl Sql for Driver {
     }
 
     fn execute(&self, sql: &'static str, params: Vec<String>) -> Boxed<'_, Result<()>> {
-        Box::pin(async move { self.latest.run(sql.to_owned(), params).await.map(drop) })
+        Box::pin(async move { self.linearizable.run(sql.to_owned(), params).await.map(drop) })
     }
 
     fn catch_up(&self) -> Boxed<'_, Result<()>> {
         self.execute("SELECT name FROM sqlite_schema LIMIT 1", Vec::new())
     }
 
-    fn has_way_back(&self) -> Boxed<'_, bool> {
+    fn allows_downgrade(&self) -> Boxed<'_, bool> {
         Box::pin(async { false })
     }
 }
 
-impl Lazy {
+impl LazyConnection {
     async fn run(self: &Arc<Self>, sql: String, params: Vec<String>) -> Result<Vec<String>> {
         let lazy = Arc::clone(self);
         let explained = |error| Failure::take_from_thread().map_or_else(|| io::Error::other(error), io::Error::other);

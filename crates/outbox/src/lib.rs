@@ -16,7 +16,8 @@
 //! # }
 //! ```
 //!
-//! The transaction adds a row to the table `slimcluster_outbox`. A relay on the leader moves that row to its queue.
+//! This is the transactional outbox pattern. The transaction adds a row to the table `slimcluster_outbox`, and a
+//! *relay*, which is a task on the leader, moves that row to its queue.
 //!
 //! Where to read on:
 //! * [`Outbox`]: starts the relay.

@@ -1,4 +1,5 @@
-//! The handle of the outbox of one database.
+//! [`Outbox`], the public handle. It creates the outbox table of one database, and starts the *relay*: the leader task
+//! that moves the table's rows to their job queues.
 
 use std::fmt;
 use std::sync::Arc;

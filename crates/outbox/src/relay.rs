@@ -1,10 +1,14 @@
-//! Moves rows to their queues, in three steps. A crash may come after each one.
+//! The relay: the leader task that moves each row of the outbox table to its job queue, exactly once.
 //!
-//! 1. Push the job. The queue stores a receipt with it, which never expires, and drops each repetition.
+//! The table and the queues cannot change in one transaction. So the relay delivers at least once, and the queue
+//! deduplicates. There are three steps, and a crash may come after each one:
+//!
+//! 1. Push the job. The queue stores a *receipt* with it, the row's random token. A receipt never expires, and makes
+//!    the queue drop each repeated push.
 //! 2. Delete the row.
-//! 3. Let the queue forget the receipts that have no row.
+//! 3. Let the queue forget the receipts whose rows are gone.
 //!
-//! The hold fences the pushes. So an earlier relay cannot repeat one after step 3.
+//! The task's hold fences the pushes. So the relay of a former leader cannot repeat a push after step 3.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +31,7 @@ struct Relay {
     queues: Queues,
     hold: Hold,
     blocked: BTreeMap<String, Blocked>,
-    figures: Arc<Figures>,
+    stats: Arc<RelayStats>,
     problem: Option<ShownProblem>,
 }
 
@@ -38,7 +42,7 @@ struct Blocked {
 }
 
 #[derive(Default)]
-struct Figures {
+struct RelayStats {
     waiting: AtomicU64,
     oldest_seconds: AtomicU64,
     blocked_queues: AtomicU64,
@@ -48,16 +52,16 @@ struct Figures {
 /// Runs until the hold is lost.
 pub(crate) async fn run(table: Table, queues: Queues, hold: Hold) -> Result<(), BoxError> {
     let name = table.0.name().to_owned();
-    let figures = Arc::<Figures>::default();
-    let shown = Arc::clone(&figures);
-    let _shown = queues.cluster().show_table(Figures::table(), move || vec![(name.clone(), shown.row())]);
-    let relay = Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), figures, problem: None };
+    let stats = Arc::<RelayStats>::default();
+    let shown = Arc::clone(&stats);
+    let _shown = queues.cluster().show_table(RelayStats::table(), move || vec![(name.clone(), shown.row())]);
+    let relay = Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), stats, problem: None };
     let _ = hold.run(relay.run()).await;
     Ok(())
 }
 
 impl Relay {
-    /// A leader task that returns its errors would pause for up to a minute.
+    /// Retries after errors itself, because a leader task that returns an error would pause for up to a minute.
     async fn run(mut self) {
         let mut last_reason = None;
         loop {
@@ -74,14 +78,14 @@ impl Relay {
         }
     }
 
-    /// Gives each queue one turn, or waits until one has work.
+    /// Moves one batch for each queue that has rows, or waits until one has.
     async fn round(&mut self) -> slimcluster::Result<()> {
         self.table.create().await?;
         let mut waiting = self.table.waiting().await?;
         self.blocked.retain(|queue, _| waiting.iter().any(|rows| rows.queue == *queue));
-        self.figures.waiting.store(waiting.iter().map(|rows| rows.rows).fold(0, u64::saturating_add), Relaxed);
-        self.figures.oldest_seconds.store(waiting.iter().map(|rows| rows.oldest_seconds).max().unwrap_or(0), Relaxed);
-        self.figures.blocked_queues.store(self.blocked.len() as u64, Relaxed);
+        self.stats.waiting.store(waiting.iter().map(|rows| rows.rows).fold(0, u64::saturating_add), Relaxed);
+        self.stats.oldest_seconds.store(waiting.iter().map(|rows| rows.oldest_seconds).max().unwrap_or(0), Relaxed);
+        self.stats.blocked_queues.store(self.blocked.len() as u64, Relaxed);
         self.report(self.blocked.first_key_value().map(|(queue, blocked)| format!("{queue:?}: {}", blocked.reason)));
 
         waiting.retain(|rows| self.blocked.get(&rows.queue).is_none_or(|blocked| blocked.retry_at <= Instant::now()));
@@ -90,6 +94,7 @@ impl Relay {
         }
         for queue in waiting.into_iter().map(|rows| rows.queue) {
             let last_reason = self.blocked.remove(&queue).map(|blocked| blocked.reason);
+            // Retry a blocked queue with one row only, because its push will probably fail again.
             if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { WINDOW }).await {
                 let reason = error.to_string();
                 self.note_failure(Some(&queue), &reason, last_reason.as_ref());
@@ -114,8 +119,9 @@ impl Relay {
         if queued > 0 {
             self.table.delete(queue, &rows[..queued]).await?;
         }
-        // Release 0.1.2 cannot read the command that forgets receipts.
-        if !self.table.0.has_way_back().await || intake.is_crowded(&rows).await? {
+        // Release 0.1.2 cannot read the command that forgets receipts. While a downgrade is possible, send it only if
+        // the receipts become too many.
+        if !self.table.0.allows_downgrade().await || intake.is_crowded(&rows).await? {
             intake.forget_except(self.table.window(queue).await?).await?;
         }
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
@@ -128,7 +134,7 @@ impl Relay {
     }
 
     fn note_failure(&self, queue: Option<&str>, reason: &String, last_reason: Option<&String>) {
-        self.figures.failures.fetch_add(1, Relaxed);
+        self.stats.failures.fetch_add(1, Relaxed);
         if last_reason != Some(reason) {
             let node = self.queues.cluster().node_name();
             let database = self.table.0.name();
@@ -143,7 +149,7 @@ impl Relay {
     }
 }
 
-impl Figures {
+impl RelayStats {
     fn table() -> metrics::Table {
         metrics::Table::new("outbox", "Outboxes")
             .gauge("waiting", "The committed jobs that are still in the outbox.")

@@ -1,7 +1,9 @@
-//! The table `slimcluster_outbox`. Its columns are a stored format.
+//! The table `slimcluster_outbox`, in which committed jobs wait for the relay, and all SQL on it. Its columns are a
+//! stored format.
 //!
 //! The rows of a queue have rising positions, in the order of their commits. Positions repeat after the queue had no
-//! row, and after an import. So only the random `token` identifies a row.
+//! row, and after an import. So only the random `token` identifies a row. A queue keeps the token of each pushed row as
+//! a *receipt*, to drop a repeated push; see `relay.rs`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,21 +37,23 @@ const SCHEMA: [&str; 2] = [
     END; END",
 ];
 
-/// Jumps from queue to queue, so that the rows of a full queue cost nothing. A cluster has at most 1,024 queues.
+/// Lists the queues that have rows. It is a skip scan over the primary key, so its cost does not grow with their rows.
+/// A cluster has at most 1,024 queues.
 const QUEUES: &str = "
     WITH RECURSIVE queues(name) AS (
         SELECT min(queue) FROM slimcluster_outbox UNION ALL
         SELECT (SELECT min(queue) FROM slimcluster_outbox WHERE queue > name) FROM queues WHERE name NOT NULL
         LIMIT 65536)";
 
-/// The relay pushes only the first rows of a queue, so only they can have receipts. A later build must not lower this.
+/// The relay pushes only this many first rows of a queue, so only they can have receipts. A later build must not lower
+/// this: it would forget receipts whose rows still exist, and push those jobs twice.
 pub(crate) const WINDOW: usize = 256;
 /// One batch has no further row after this many bytes of payloads.
 const BATCH_BYTES: usize = 2 << 20;
 
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A way to run SQL. All parameters are texts.
+/// Runs the relay's SQL, through a `Database` or a driver. All parameters are texts.
 pub(crate) trait Sql: Send + Sync {
     /// The name of the database.
     fn name(&self) -> &str;
@@ -61,7 +65,7 @@ pub(crate) trait Sql: Send + Sync {
     /// Waits until this node has all commits.
     fn catch_up(&self) -> Boxed<'_, Result<()>>;
     /// Whether release 0.1.2 can still open the database.
-    fn has_way_back(&self) -> Boxed<'_, bool>;
+    fn allows_downgrade(&self) -> Boxed<'_, bool>;
 }
 
 #[derive(Clone)]
@@ -75,7 +79,7 @@ pub(crate) struct Waiting {
     pub oldest_seconds: u64,
 }
 
-/// The payload has a line of its own, because escaping could double its size.
+/// The parameter of [`INSERT`]. The payload has a line of its own, because JSON escaping could double its size.
 pub(crate) fn param_of(job: &JobText) -> String {
     format!("{}\n{}", json!([job.queue, job.options]), job.payload)
 }
@@ -86,9 +90,12 @@ impl Table {
         format!("slimcluster/outbox/{}", self.0.name())
     }
 
-    /// An import in parts creates triggers last, and refuses writes. So this fails until it has stored all rows.
+    /// Catches up, and creates the table unless its trigger exists.
+    ///
+    /// An import into a database of release 0.1.2 takes many commits, creates triggers last, and refuses other writes.
+    /// So this fails until all rows are imported, and the relay never sees only some of them.
     pub async fn create(&self) -> Result<()> {
-        // A stale copy could show a row whose receipt is forgotten.
+        // A stale copy could show a deleted row whose receipt is already forgotten. Its job would be pushed twice.
         self.0.catch_up().await?;
         let trigger = "SELECT name FROM sqlite_schema WHERE name = 'slimcluster_outbox_checks'";
         if self.0.query(trigger.to_owned(), Vec::new()).await?.is_empty() {
