@@ -20,8 +20,9 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// The layers, from the top: `server` and `import`, `tls`, `service`, `watch`, `store`, `proto`. This is a separate
-// crate so that no other library compiles gRPC.
+// The layers, from the top: `server` (the port) and `import` (the client that copies from another etcd), `tls`,
+// `service` (the calls), `watch` (the logic of watches), `store` (the state machine), `proto` (the messages). This is a
+// separate crate so that no other library compiles gRPC.
 mod boxed;
 mod import;
 mod proto;

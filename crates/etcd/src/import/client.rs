@@ -1,4 +1,6 @@
-//! A small client of etcd.
+//! A minimal gRPC client for the etcd protocol. The import uses it for both the source etcd and the target cluster.
+//!
+//! [`Endpoint`] has the URL and the credentials. Its `connect` sets up TLS, logs in, and returns a [`Client`].
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -63,20 +65,28 @@ impl Endpoint {
         let scheme = if self.ca.is_some() { "https://" } else { "http://" };
         let authority = self.url.strip_prefix(scheme).unwrap_or(&self.url);
         if authority.contains(',') {
-            return Err("give the URL of only one server".into());
+            return Err("the URL is a list: give the URL of only one server".into());
         }
-        if authority.contains("://") || self.identity.is_some() && self.ca.is_none() {
-            return Err("give https:// with the file of a CA, or http:// without certificates".into());
+        let has_other_scheme = authority.contains("://");
+        let has_certificate_without_ca = self.identity.is_some() && self.ca.is_none();
+        if has_other_scheme || has_certificate_without_ca {
+            return Err(
+                "the URL does not match the TLS settings: use https:// with a CA file, or http:// without any \
+                certificate file"
+                    .into(),
+            );
         }
         let url: Uri = format!("{scheme}{authority}").parse()?;
-        // For `https`, tonic would add its own TLS.
+        // The channel gets an `http` URL even with TLS. For `https`, tonic would add its own TLS on top of ours.
         let endpoint = Channel::from_shared(format!("http://{authority}"))?.origin(url.clone());
-        let endpoint = endpoint.connect_timeout(CONNECTING_MAX);
+        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
         let grpc = Grpc::new(match &self.ca {
             Some(ca) => {
                 let identity = self.identity.as_ref().map(|(certificate, key)| (&**certificate, &**key));
                 let tls = TlsConnector::from(Arc::new(tls::client_config(ca, identity)?));
-                endpoint.connect_with_connector(tower::service_fn(move |_| secure(tls.clone(), url.clone()))).await?
+                endpoint
+                    .connect_with_connector(tower::service_fn(move |_| connect_tls(tls.clone(), url.clone())))
+                    .await?
             }
             None => endpoint.connect().await?,
         });
@@ -84,7 +94,7 @@ impl Endpoint {
         if let Some(user) = self.user.clone() {
             match client.call("/etcdserverpb.Auth/Authenticate", user).await {
                 Ok(AuthenticateResponse { token, .. }) => client.token = Some(token.parse()?),
-                // The server needs no password.
+                // The server has authentication disabled, so calls need no token.
                 Err(status) if status.code() == Code::FailedPrecondition => {}
                 Err(status) => return Err(status.into()),
             }
@@ -93,7 +103,8 @@ impl Endpoint {
     }
 }
 
-async fn secure(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
+/// Opens a TLS connection. An error names the cause of a failed handshake.
+async fn connect_tls(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned())?;
     let connect = || async {
@@ -102,10 +113,11 @@ async fn secure(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStre
         tls.connect(name.clone(), stream).await
     };
     let cause = |error: io::Error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it));
-    // In TLS 1.3, a server refuses our certificate after the handshake, and tonic would report only a broken pipe.
-    let mut trial = connect().await.map_err(cause)?;
-    let _ = trial.write_all(HTTP2_GREETING).await;
-    trial.read_u8().await.map_err(cause)?;
+    // In TLS 1.3, a server refuses our certificate only after the handshake, and tonic would report just a broken pipe.
+    // So a throwaway connection first reads one byte, which reveals the server's TLS alert.
+    let mut probe = connect().await.map_err(cause)?;
+    let _ = probe.write_all(HTTP2_GREETING).await;
+    probe.read_u8().await.map_err(cause)?;
     Ok(TokioIo::new(connect().await.map_err(cause)?))
 }
 
@@ -116,13 +128,16 @@ impl fmt::Debug for Endpoint {
     }
 }
 
+/// A connection to one server.
 #[derive(Clone)]
 pub struct Client {
     pub grpc: Grpc<Channel>,
+    /// The auth token from the login. Each call sends it.
     token: Option<AsciiMetadataValue>,
 }
 
 impl Client {
+    /// Makes one unary call. `path` is the gRPC method, such as `/etcdserverpb.KV/Range`.
     pub async fn call<R: Message + Default + 'static>(
         &self,
         path: &'static str,
@@ -137,11 +152,13 @@ impl Client {
             grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
             Ok(grpc.unary(request, PathAndQuery::from_static(path), ProstCodec::new()).await?.into_inner())
         };
-        tokio::time::timeout(CALL_MAX, call).await.unwrap_or_else(|_| Err(Status::unavailable("it does not answer")))
+        tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(|_| {
+            Err(Status::unavailable("the server has not answered in time: check that it runs and has a leader"))
+        })
     }
 }
 
-/// tonic names the reason only in the sources of its errors.
+/// Joins the texts of an error and all its sources, because tonic names the real cause only in the sources.
 pub fn explain(error: &(dyn Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |&error| error.source());
     let text =
@@ -151,7 +168,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> String {
     reasons.join(": ")
 }
 
-/// The preface, and empty settings.
+/// The first bytes of an HTTP/2 client: the connection preface, and an empty SETTINGS frame.
 pub const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-const CONNECTING_MAX: Duration = Duration::from_secs(10);
-const CALL_MAX: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,9 @@
-//! Reads one revision of the source in pages, and sends it to the cluster in steps.
+//! The client side of an import: copies the keys and leases of a running etcd (the *source*) into a cluster (the
+//! *target*).
+//!
+//! All keys are read at one revision, page by page, so the copy is consistent. They go to the target in *steps*:
+//! `Import` calls of about 256 KiB. The target stages the steps (`store/import.rs`), and shows the keys only after the
+//! last one.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -39,7 +44,7 @@ pub enum ImportError {
     #[error("nothing was imported: {0}")]
     NotImported(String),
     /// The last step has no answer. The cluster has all keys or none.
-    #[error("the import may be complete, so look whether the cluster has keys: {0}")]
+    #[error("the outcome of the import is unknown; check the cluster, which has all keys or none: {0}")]
     Unknown(String),
 }
 
@@ -57,14 +62,16 @@ pub async fn import(
 ) -> Result<Imported, ImportError> {
     let mut copy = Copying::begin(from, to).await?;
     let (source_revision, total) = copy.size_of_source().await?;
-    let mut range = RangeRequest { revision: source_revision, limit: PAGE_MIN, ..all_keys() };
+    let mut range = RangeRequest { revision: source_revision, limit: PAGE_KEYS_MIN, ..all_keys() };
     let mut read = 0;
     loop {
         let page = copy.read_page(range.clone()).await?;
         let Some(last) = page.kvs.last() else { break };
+        // The next page begins at the smallest key after the last one of this page.
         range.key = [&last.key[..], b"\0"].concat().into();
-        // etcd counts all remaining keys for each page, so small keys need long pages.
-        range.limit = (range.limit * PAGE_BYTES / page.encoded_len() as i64).clamp(PAGE_MIN, PAGE_MAX);
+        // Scale the limit so that a page has about `PAGE_BYTES`. etcd counts all remaining keys for each page, so many
+        // small pages would be slow.
+        range.limit = (range.limit * PAGE_BYTES / page.encoded_len() as i64).clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
         read += page.kvs.len() as u64;
         for kv in page.kvs {
             copy.add_key(kv).await?;
@@ -74,19 +81,24 @@ pub async fn import(
     copy.finish(source_revision).await
 }
 
+/// The state of a running import.
 struct Copying<'a> {
     from: &'a Endpoint,
     to: &'a Endpoint,
     source: Client,
     target: Client,
+    /// The next step, while it is being filled.
     step: ImportRequest,
     step_bytes: usize,
-    /// Whether each lease still existed when it was asked for.
+    /// The leases that were looked up in the source so far, and whether each one still existed.
     leases: BTreeMap<i64, bool>,
+    /// The number of keys that were added to a step.
     keys: u64,
 }
 
 impl<'a> Copying<'a> {
+    /// Connects to both sides. The first step is empty: it gets the id of the import, and fails early if the target has
+    /// keys.
     fn begin(from: &'a Endpoint, to: &'a Endpoint) -> BoxFuture<'a, Result<Self, ImportError>> {
         Box::pin(async move {
             let source = from.connect().await.map_err(|error| failure(from, &*error))?;
@@ -109,7 +121,7 @@ impl<'a> Copying<'a> {
     /// Adds the leases without keys, and sends the last step.
     fn finish(&mut self, source_revision: i64) -> BoxFuture<'_, Result<Imported, ImportError>> {
         Box::pin(async move {
-            for lease in self.ask::<LeasesResponse>("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?.leases {
+            for lease in self.call_source::<LeasesResponse>("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?.leases {
                 self.add_lease(lease.id).await?;
             }
 
@@ -128,10 +140,10 @@ impl<'a> Copying<'a> {
     }
 
     fn read_page(&self, range: RangeRequest) -> BoxFuture<'_, Result<RangeResponse, ImportError>> {
-        Box::pin(self.ask(RANGE, range))
+        Box::pin(self.call_source(RANGE, range))
     }
 
-    /// The revision, and the number of keys.
+    /// Returns the current revision of the source, and its number of keys.
     async fn size_of_source(&self) -> Result<(i64, u64), ImportError> {
         let all = self.read_page(RangeRequest { count_only: true, ..all_keys() }).await?;
         Ok((all.header.unwrap_or_default().revision, all.count.unsigned_abs()))
@@ -145,7 +157,7 @@ impl<'a> Copying<'a> {
                 return Err(ImportError::NotImported(format!("the key {key:?} exceeds 1.5 MiB: shorten or delete it")));
             }
             if kv.lease == 0 || self.add_lease(kv.lease).await? {
-                self.make_room(kv.encoded_len()).await?;
+                self.flush_if_full(kv.encoded_len()).await?;
                 self.step.kvs.push(kv);
                 self.keys += 1;
             }
@@ -153,21 +165,23 @@ impl<'a> Copying<'a> {
         })
     }
 
+    /// Adds a lease to the step, unless it was added before. Returns false if it has expired or was revoked.
     async fn add_lease(&mut self, id: i64) -> Result<bool, ImportError> {
         if let Some(exists) = self.leases.get(&id) {
             return Ok(*exists);
         }
         let request = TimeToLiveRequest { id, keys: false };
-        let ttl = self.ask::<LeaseResponse>("/etcdserverpb.Lease/LeaseTimeToLive", request).await?.granted_ttl;
+        let ttl = self.call_source::<LeaseResponse>("/etcdserverpb.Lease/LeaseTimeToLive", request).await?.granted_ttl;
         if ttl > 0 {
             let lease = LeaseGrantRequest { id, ttl };
-            self.make_room(lease.encoded_len()).await?;
+            self.flush_if_full(lease.encoded_len()).await?;
             self.step.leases.push(lease);
         }
         Ok(*self.leases.entry(id).or_insert(ttl > 0))
     }
 
-    async fn make_room(&mut self, bytes: usize) -> Result<(), ImportError> {
+    /// Counts `bytes` towards the step. Sends the step first if they do not fit.
+    async fn flush_if_full(&mut self, bytes: usize) -> Result<(), ImportError> {
         if self.step_bytes + bytes > STEP_BYTES {
             self.send().await?;
         }
@@ -175,13 +189,16 @@ impl<'a> Copying<'a> {
         Ok(())
     }
 
-    /// Returns the revision of the cluster.
+    /// Sends the step to the target, and returns the target's revision.
     async fn send(&mut self) -> Result<i64, ImportError> {
+        // Only the last step has a revision. It makes the keys visible, so only its outcome can be unknown.
         let is_last = self.step.revision != 0;
         let sent = self.target.call("/slimcluster.Etcd/Import", std::mem::take(&mut self.step)).await;
         let ImportResponse { header, id } = sent.map_err(|status| match status.code() {
-            Code::Unimplemented => advice(self.to, &status, "give the --etcd address of an agent as the target"),
-            Code::ResourceExhausted => advice(self.to, &status, "check --etcd-bytes-max and the disks"),
+            Code::Unimplemented => {
+                failure_with_remedy(self.to, &status, "give the --etcd address of an agent as the target")
+            }
+            Code::ResourceExhausted => failure_with_remedy(self.to, &status, "check --etcd-bytes-max and the disks"),
             Code::FailedPrecondition | Code::Aborted | Code::InvalidArgument => failure(self.to, &status),
             _ if is_last => ImportError::Unknown(explain(&status)),
             _ => failure(self.to, &status),
@@ -191,13 +208,14 @@ impl<'a> Copying<'a> {
         Ok(header.unwrap_or_default().revision)
     }
 
-    async fn ask<R: prost::Message + Default + 'static>(
+    async fn call_source<R: prost::Message + Default + 'static>(
         &self,
         path: &'static str,
         request: impl prost::Message + 'static,
     ) -> Result<R, ImportError> {
         self.source.call(path, request).await.map_err(|status| match status.code() {
-            Code::OutOfRange => advice(self.from, &status, "stop its writers, and try again"),
+            // The source has compacted the revision that is being copied.
+            Code::OutOfRange => failure_with_remedy(self.from, &status, "stop its writers, and try again"),
             _ => failure(self.from, &status),
         })
     }
@@ -211,14 +229,14 @@ fn failure(endpoint: &Endpoint, error: &(dyn Error + 'static)) -> ImportError {
     ImportError::NotImported(format!("{}: {}", endpoint.url, explain(error)))
 }
 
-fn advice(endpoint: &Endpoint, status: &Status, remedy: &str) -> ImportError {
+fn failure_with_remedy(endpoint: &Endpoint, status: &Status, remedy: &str) -> ImportError {
     ImportError::NotImported(format!("{}: {}; {remedy}", endpoint.url, explain(status)))
 }
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
-// A page aims at this size, with these numbers of keys.
+// The intended size of a page, and the bounds for its number of keys.
 const PAGE_BYTES: i64 = 8 << 20;
-const PAGE_MIN: i64 = 16;
-const PAGE_MAX: i64 = 10_000;
-/// Other commands wait while a step is applied.
+const PAGE_KEYS_MIN: i64 = 16;
+const PAGE_KEYS_MAX: i64 = 10_000;
+/// Steps are small, because all other commands wait while one is applied.
 const STEP_BYTES: usize = 256 << 10;

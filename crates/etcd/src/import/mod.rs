@@ -1,4 +1,6 @@
-//! Copies the keys of a running etcd. `client` speaks gRPC with both sides, and `copy` moves the pages.
+//! Imports the keys and leases of a running etcd into a cluster.
+//!
+//! `client` is the gRPC client for both sides. `copy` reads the source page by page, and sends the keys to the cluster.
 
 pub(crate) mod client;
 mod copy;

@@ -1,6 +1,11 @@
-//! One declaration gives a message both of its encodings.
+//! The macros that declare etcd's messages and enums, instead of `.proto` files and generated code.
+//!
+//! One declaration gives a message both of its encodings: protobuf through `prost`, and JSON through `json.rs`.
 
-/// A field is `tag name: Type [attributes of prost]`. Then may follow `as "its name in JSON"`, and `of ItsEnum`.
+/// Declares structs. A field is `tag name: Type [attributes of prost]`, where `tag` is the protobuf field number. Two
+/// optional parts may follow: `as "its name in JSON"`, and `of ItsEnum` for an `i32` that holds an enum.
+///
+/// An example is `1 kind: i32 [int32] as "type" of EventKind`.
 macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident {
         $($tag:tt $field:ident: $type:ty [$($kind:tt)*] $(as $json:literal)? $(of $enum:ident)?),* $(,)?
@@ -16,6 +21,7 @@ macro_rules! messages {
             fn write(&self, _: &[&str], out: &mut String) {
                 out.push('{');
                 $(
+                    // `[optional, default][0]` selects the optional part of the declaration if it is given.
                     let name = [$($json,)? stringify!($field)][0];
                     let names = [$($enum::NAMES,)? &[][..]][0];
                     super::json::write_field(name, &self.$field, names, out);
@@ -37,7 +43,8 @@ macro_rules! messages {
     )*};
 }
 
-/// The variants count from 0. Each has its name in JSON.
+/// Declares protobuf enums. The variants count from 0, and each is followed by its name in JSON. The method `of`
+/// converts a number from a message, and returns `None` for an unknown one.
 macro_rules! enums {
     ($($name:ident { $($variant:ident $json:literal),* })*) => {$(
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,13 @@
-//! The errors of etcd. Clients recognise them by their exact text.
+//! The errors that calls return, each with its gRPC status code and its text.
+//!
+//! Do not reword the texts that come from etcd: its client libraries recognise an error by its exact text.
 
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
 macro_rules! refusals {
     ($($name:ident $code:ident $text:literal)*) => {
-        /// Replies in snapshots hold the names of these variants.
+        /// Why a call has failed. Do not rename a variant: snapshots store replies, with these names.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Refusal {
             $($name,)*
@@ -50,7 +52,7 @@ refusals! {
     NobodyElected     Unknown            "election: no leader"
     NoLeaderKey       Unknown            "\"leader\" field must be provided"
 
-    // The remaining errors are our own.
+    // etcd does not have the remaining errors.
     AnswerTooLarge    ResourceExhausted  "the answer would exceed 2 GiB: read the keys in pages, with a limit"
     Malformed         InvalidArgument    "the request is malformed: use a client of the same release as the nodes"
     NotEmpty          FailedPrecondition "the cluster has keys already: import into a new one, or delete all keys"

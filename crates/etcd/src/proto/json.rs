@@ -1,17 +1,21 @@
-//! The JSON of the gateway: 64-bit numbers are strings, bytes are base64, and default values are left out.
+//! The JSON encoding of messages for the gateway, which is etcd's HTTP API for clients without gRPC.
+//!
+//! It follows protobuf's JSON mapping: 64-bit numbers are strings, bytes are base64, and default values are left out.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use serde_json::Value;
 
-/// `names` are the variants if the value is an enum.
+/// A message or field that has a JSON encoding. `names` has the names of the variants if the value is an enum, and is
+/// empty otherwise.
 pub trait Json: Default + PartialEq {
     fn write(&self, names: &[&str], out: &mut String);
 
     fn read(value: &Value, names: &[&str]) -> Result<Self, String>;
 }
 
+/// Appends `"name":value` to the object that is open in `out`, unless the value is the default.
 pub(super) fn write_field<T: Json>(name: &str, value: &T, names: &[&str], out: &mut String) {
     if *value != T::default() {
         out.extend([if out.ends_with('{') { "\"" } else { ",\"" }, name, "\":"]);
@@ -19,21 +23,24 @@ pub(super) fn write_field<T: Json>(name: &str, value: &T, names: &[&str], out: &
     }
 }
 
+/// The fields of a JSON object. A field that is `null` counts as missing.
 pub(super) fn fields(value: &Value) -> Result<impl Iterator<Item = (&String, &Value)>, String> {
     Ok(expect(value.as_object(), "an object", value)?.iter().filter(|(_, value)| !value.is_null()))
 }
 
-/// Clients write `range_end` or `rangeEnd`.
+/// Compares field names without case and underscores, because clients write `range_end` or `rangeEnd`.
 pub(super) fn is_same_name(given: &str, name: &str) -> bool {
     let letters = |text| str::bytes(text).filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase());
     letters(given).eq(letters(name))
 }
 
+/// Turns a failed conversion of `value` into an error that says which type was `wanted`.
 fn expect<T>(read: Option<T>, wanted: &str, value: &Value) -> Result<T, String> {
     read.ok_or_else(|| format!("give {wanted}, not {:.60}", value.to_string()))
 }
 
-macro_rules! wide_number {
+/// A 64-bit integer is written as a string, and read from a string or a number.
+macro_rules! json_for_64_bit_integer {
     ($type:ty, $as_number:ident) => {
         impl Json for $type {
             fn write(&self, _: &[&str], out: &mut String) {
@@ -47,10 +54,10 @@ macro_rules! wide_number {
     };
 }
 
-wide_number!(i64, as_i64);
-wide_number!(u64, as_u64);
+json_for_64_bit_integer!(i64, as_i64);
+json_for_64_bit_integer!(u64, as_u64);
 
-/// Only enums have this type.
+/// Only enum fields have this type. They are written by name, and read by name or by number.
 impl Json for i32 {
     fn write(&self, names: &[&str], out: &mut String) {
         match names.get(*self as usize) {
@@ -93,7 +100,8 @@ impl Json for Bytes {
     }
 
     fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
-        // The program `base64` breaks long lines. Padding is required, so that most plain words are refused.
+        // Line breaks are removed, because the program `base64` wraps long lines. Padding is required, so that most
+        // plain words, which a user forgot to encode, are refused.
         let text = value.as_str().map(|text| text.replace(['\r', '\n'], "")).filter(|text| text.len() % 4 == 0);
         let decode =
             |text: String| STANDARD.decode(&text).or_else(|_| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')));

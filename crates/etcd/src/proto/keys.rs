@@ -1,4 +1,6 @@
-//! The messages about keys and their changes.
+//! The messages of etcd's KV and Watch services: ranges (reads), puts, deletes, transactions, compactions and watches.
+//!
+//! The field numbers and the meanings are those of etcd v3. `declare.rs` explains the notation.
 
 use bytes::Bytes;
 
@@ -76,6 +78,7 @@ messages! {
         2 succeeded: bool [bool],
         3 responses: Vec<ResponseOp> [message, repeated],
     }
+    /// A condition of a transaction. `target` selects which one of the fields 4 to 8 is compared.
     Compare {
         1 result: i32 [int32] of Relation,
         2 target: i32 [int32] of CompareTarget,
@@ -134,7 +137,7 @@ messages! {
 }
 
 impl Header {
-    /// A header that does not name the node, as within a transaction.
+    /// A header with only the revision. The node adds its ids and its term to the outermost header of a response.
     pub fn at(revision: i64) -> Option<Header> {
         Some(Header { revision, ..Header::default() })
     }
@@ -150,6 +153,7 @@ pub enum Operation<'a> {
 }
 
 impl RequestOp {
+    /// The operation in this `oneof`. Returns `None` if no field is set.
     pub fn operation(&self) -> Option<Operation<'_>> {
         (self.request_txn.as_deref().map(Operation::Txn))
             .or(self.request_delete_range.as_deref().map(Operation::Delete))
@@ -171,10 +175,12 @@ impl RequestOp {
 }
 
 impl TxnRequest {
+    /// A transaction without compares that runs one operation.
     pub fn of(operation: RequestOp) -> Self {
         TxnRequest { success: vec![operation], ..TxnRequest::default() }
     }
 
+    /// The operations that run if the compares have `succeeded`, or if they have not.
     pub fn branch(&self, succeeded: bool) -> impl DoubleEndedIterator<Item = Operation<'_>> {
         (if succeeded { &self.success } else { &self.failure }).iter().filter_map(RequestOp::operation)
     }

@@ -1,4 +1,7 @@
-//! The messages about leases, locks, elections and the cluster.
+//! The messages of etcd's services other than KV and Watch: leases, locks, elections, members, maintenance and
+//! authentication. Those of the gRPC health check and of our import are here, too.
+//!
+//! `declare.rs` explains the notation.
 
 use bytes::Bytes;
 
@@ -13,10 +16,10 @@ enums! {
 
 messages! {
     LeaseGrantRequest { 1 ttl: i64 [int64] as "TTL", 2 id: i64 [int64] as "ID" }
-    /// The request of a revoke or a keep-alive, and an item of the list.
+    /// The request of a revoke or a keep-alive, and an item of `LeasesResponse`.
     LeaseId { 1 id: i64 [int64] as "ID" }
     TimeToLiveRequest { 1 id: i64 [int64] as "ID", 2 keys: bool [bool] }
-    /// A grant and a keep-alive have only the first three fields.
+    /// The response to a time-to-live call. The responses to a grant and a keep-alive use only the first three fields.
     LeaseResponse {
         1 header: Option<Header> [message],
         2 id: i64 [int64] as "ID",
@@ -78,8 +81,8 @@ messages! {
     HealthRequest { 1 service: String [string] }
     HealthResponse { 1 status: i32 [int32] of Serving }
 
-    /// One step of an import, which etcd does not have. The first step has the id 0. The last one has the revision that
-    /// the source has reached.
+    /// One batch (*step*) of an import. etcd does not have this call. The first step has the id 0, and the later ones
+    /// repeat the id from its response. Only the last step has a `revision`: the one that the source has reached.
     ImportRequest {
         1 id: u64 [uint64],
         2 leases: Vec<LeaseGrantRequest> [message, repeated],

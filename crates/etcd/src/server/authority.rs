@@ -1,11 +1,15 @@
-//! Replaces the `:authority` of each request before h2 reads it.
+//! Rewrites the HTTP/2 pseudo-header `:authority` (the host name) of each request, before the crate h2 parses it.
 //!
-//! Clients of Go send a whole URL or `#initially=[...]` there (etcd-io/etcd#13192), and h2 resets such a call. The
-//! server never reads the field, so each literal value becomes one letter.
+//! etcd's Go clients send a whole URL or `#initially=[...]` there (etcd-io/etcd#13192), and h2 resets a call with such
+//! an invalid value. Our server never reads the field, so each literal value is replaced by `x`.
 //!
-//! This needs no state of HPACK (RFC 7541). Its table counts from the newest entry, and no entry grows. So the table of
-//! h2 has all entries of the client's table at the same positions. Headers do not count for flow control. All input
-//! that this file does not understand stays as it is, and h2 judges it.
+//! The rewrite keeps no state of HPACK, the header compression of HTTP/2 (RFC 7541). That is safe for two reasons:
+//!
+//! * HPACK's table of earlier headers is indexed from the newest entry, and the rewrite makes no entry larger. So h2's
+//!   table has all entries of the client's table, at the same indexes.
+//! * Headers do not count for flow control, so a shorter frame does not confuse the client.
+//!
+//! All input that this file does not understand passes unchanged, and h2 accepts or refuses it.
 
 use std::io;
 use std::ops::Range;
@@ -15,12 +19,14 @@ use std::task::{Context, Poll, ready};
 use bytes::Buf as _;
 use tokio::io::{AsyncRead, ReadBuf};
 
+/// A reader that makes h2 accept any `:authority`. HTTP/1.1 passes through unchanged.
 pub struct AnyAuthority<R> {
     reader: R,
     protocol: Protocol,
-    /// Input that hyper has not got yet: at most one frame of headers and one read.
-    held: Vec<u8>,
-    /// The number of next bytes that need no further look. They may reach beyond `held`.
+    /// Input that was read but not yet passed on to hyper: at most one HEADERS frame and one read.
+    buffered: Vec<u8>,
+    /// The number of next bytes that can be passed on without inspection. It exceeds the length of `buffered` while the
+    /// rest of a frame is still to be read.
     checked: usize,
 }
 
@@ -33,36 +39,38 @@ enum Protocol {
 
 impl<R> AnyAuthority<R> {
     pub fn new(reader: R) -> Self {
-        AnyAuthority { reader, protocol: Protocol::Unknown, held: Vec::new(), checked: 0 }
+        AnyAuthority { reader, protocol: Protocol::Unknown, buffered: Vec::new(), checked: 0 }
     }
 
+    /// Detects the protocol from the first bytes, and then inspects as many frames as have arrived.
     fn check(&mut self) {
         if self.protocol == Protocol::Unknown {
-            if self.held.starts_with(PREFACE) {
+            if self.buffered.starts_with(PREFACE) {
                 self.protocol = Protocol::Http2;
                 self.checked = PREFACE.len();
-            } else if !PREFACE.starts_with(&self.held) {
+            } else if !PREFACE.starts_with(&self.buffered) {
                 self.protocol = Protocol::Http1;
-                self.checked = self.held.len();
+                self.checked = self.buffered.len();
             }
         }
         while self.protocol == Protocol::Http2 && self.check_frame().is_some() {}
     }
 
-    /// Returns `None` if it needs more input.
+    /// Inspects the frame at `checked`, and rewrites it if it has an authority. Returns `None` if it needs more input.
     fn check_frame(&mut self) -> Option<()> {
-        let begin = self.checked + HEAD_BYTES;
-        let mut head = self.held.get(self.checked..begin)?;
+        let begin = self.checked + FRAME_HEADER_BYTES;
+        let mut head = self.buffered.get(self.checked..begin)?;
         let mut length = head.get_uint(3) as usize;
         let kind = head.get_u8();
         let flags = head.get_u8();
         if kind == HEADERS
             && length <= FRAME_BYTES_MAX
-            && let Some(value) = find_authority(flags, self.held.get(begin..begin + length)?)
+            && let Some(value) = find_authority(flags, self.buffered.get(begin..begin + length)?)
         {
             length -= value.len() - REPLACEMENT.len();
-            self.held.splice(begin + value.start..begin + value.end, REPLACEMENT);
-            self.held[self.checked..][..3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
+            self.buffered.splice(begin + value.start..begin + value.end, REPLACEMENT);
+            // The first three bytes of the frame header are the length, which has changed.
+            self.buffered[self.checked..][..3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
         }
         self.checked = begin + length;
         Some(())
@@ -73,7 +81,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buffer.filled().len();
-        while this.checked == 0 || this.held.is_empty() {
+        while this.checked == 0 || this.buffered.is_empty() {
             ready!(Pin::new(&mut this.reader).poll_read(cx, buffer))?;
             let new = &buffer.filled()[before..];
             // The end of the input, the middle of a frame and HTTP/1.1 need no copy.
@@ -81,20 +89,21 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
                 this.checked = this.checked.saturating_sub(new.len());
                 return Poll::Ready(Ok(()));
             }
-            this.held.extend_from_slice(new);
+            this.buffered.extend_from_slice(new);
             buffer.set_filled(before);
             this.check();
         }
-        let count = this.checked.min(this.held.len()).min(buffer.remaining());
-        buffer.put_slice(&this.held[..count]);
-        // An idle connection keeps no buffer.
-        this.held = this.held.split_off(count);
+        let count = this.checked.min(this.buffered.len()).min(buffer.remaining());
+        buffer.put_slice(&this.buffered[..count]);
+        // `split_off` frees the old allocation, so an idle connection keeps no buffer.
+        this.buffered = this.buffered.split_off(count);
         this.checked -= count;
         Poll::Ready(Ok(()))
     }
 }
 
-/// The place of the value with its length, unless it is empty. Pseudo-headers come first, so later frames have none.
+/// Finds a non-empty literal `:authority` in the payload of a HEADERS frame. The range includes the value's length
+/// prefix. Pseudo-headers come first, so CONTINUATION frames need no search.
 fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
     let mut end = rest.len();
     if flags & PADDED != 0 {
@@ -105,18 +114,20 @@ fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
         rest = rest.get(5..)?;
     }
     loop {
-        // The four forms of section 6: an entry, a literal for the table, a new size of the table, any other literal.
+        // The four forms of RFC 7541, section 6: an indexed field, a literal that is added to the table, a new table
+        // size, and any other literal. `mask` selects the bits that begin the form's integer.
         let (mask, is_literal) = match rest.first()? {
             0x80.. => (0x7f, false),
             0x40.. => (0x3f, true),
             0x20.. => (0x1f, false),
             _ => (0x0f, true),
         };
-        let index = integer(&mut rest, mask)?;
+        let index = read_integer(&mut rest, mask)?;
         if is_literal {
-            let is_authority = if index == 0 { NAMES.contains(&string(&mut rest)?) } else { index == 1 };
+            // Index 0 means that the name follows as a string. Index 1 is `:authority` in the static table.
+            let is_authority = if index == 0 { AUTHORITY_NAMES.contains(&read_string(&mut rest)?) } else { index == 1 };
             let begin = end - rest.len();
-            let (_, value) = string(&mut rest)?;
+            let (_, value) = read_string(&mut rest)?;
             if is_authority && !value.is_empty() {
                 return Some(begin..end - rest.len());
             }
@@ -124,8 +135,8 @@ fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
     }
 }
 
-/// Section 5.1. Four further bytes are enough for any length within a frame.
-fn integer(rest: &mut &[u8], mask: u8) -> Option<usize> {
+/// Reads an HPACK integer (section 5.1). Four continuation bytes are enough for any length within a frame.
+fn read_integer(rest: &mut &[u8], mask: u8) -> Option<usize> {
     let mut number = usize::from(rest.split_off_first()? & mask);
     if number < usize::from(mask) {
         return Some(number);
@@ -140,21 +151,24 @@ fn integer(rest: &mut &[u8], mask: u8) -> Option<usize> {
     None
 }
 
-/// Section 5.2. Returns whether the bytes are in Huffman code, and the bytes.
-fn string<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
+/// Reads an HPACK string (section 5.2). Returns whether it is Huffman-coded, and its raw bytes.
+fn read_string<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
     let is_coded = *rest.first()? >= 0x80;
-    let length = integer(rest, 0x7f)?;
+    let length = read_integer(rest, 0x7f)?;
     Some((is_coded, rest.split_off(..length)?))
 }
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 /// h2 refuses larger frames.
 const FRAME_BYTES_MAX: usize = 16 << 10;
+/// The frame type. `PADDED` and `PRIORITY` are flags of such a frame.
 const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
-const NAMES: [(bool, &[u8]); 2] = [(false, b":authority"), (true, b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f")];
+/// The name `:authority`, plain and Huffman-coded.
+const AUTHORITY_NAMES: [(bool, &[u8]); 2] = [(false, b":authority"), (true, b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f")];
+/// The HPACK string `x`, with its length.
 const REPLACEMENT: [u8; 2] = [1, b'x'];
 
 #[cfg(test)]
@@ -173,7 +187,7 @@ mod tests {
         let (mut reader, mut part, mut all) = (AnyAuthority::new(input), vec![0; step], Vec::new());
         while let count @ 1.. = reader.read(&mut part).now_or_never().unwrap().unwrap() {
             all.extend(&part[..count]);
-            assert!(reader.held.len() <= HEAD_BYTES + FRAME_BYTES_MAX + step);
+            assert!(reader.buffered.len() <= FRAME_HEADER_BYTES + FRAME_BYTES_MAX + step);
         }
         all
     }
@@ -205,7 +219,7 @@ mod tests {
             let payload: Vec<u8> = (0..rng.below(24)).map(|_| bytes[rng.below(10) as usize]).collect();
             let output = read(&[PREFACE, &frame(HEADERS, rng.below(256) as u8, &payload), &next].concat(), 64);
             let frames = &output[PREFACE.len()..];
-            assert_eq!(frames[HEAD_BYTES + usize::from(frames[2])..], next);
+            assert_eq!(frames[FRAME_HEADER_BYTES + usize::from(frames[2])..], next);
         }
     }
 }

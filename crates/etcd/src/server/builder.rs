@@ -1,4 +1,4 @@
-//! The settings of a server, and their checks.
+//! The settings of the etcd server. [`ServerBuilder::bind`] validates them, and opens the port.
 
 use std::fmt::{self, Display};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -65,13 +65,14 @@ impl ServerBuilder {
     /// Checks the settings and binds the address. You can call it before the node starts.
     ///
     /// # Errors
-    /// A setting or a file is wrong, the address is not free, or strangers could use it. Nothing is bound.
+    /// A setting or a file is wrong, or the address is in use. An address beyond loopback is also refused without TLS
+    /// and client authentication. Nothing is bound.
     pub fn bind(self) -> Result<Server, StartError> {
         let unusable = |problem| StartError::Address { address: self.address.clone(), problem };
         let address = self.resolve().map_err(unusable)?;
-        let is_guarded = self.identity.is_some() && (self.client_ca.is_some() || self.user.is_some());
-        if !is_guarded && !address.ip().to_canonical().is_loopback() {
-            return Err(unusable(UNGUARDED.to_owned()));
+        let is_protected = self.identity.is_some() && (self.client_ca.is_some() || self.user.is_some());
+        if !is_protected && !address.ip().to_canonical().is_loopback() {
+            return Err(unusable(UNPROTECTED.to_owned()));
         }
         if !(1 << 20..=8 << 30).contains(&self.bytes_max) {
             return Err(refused("the size of etcd's store", self.bytes_max, "give 1 MiB to 8 GiB"));
@@ -83,7 +84,11 @@ impl ServerBuilder {
         let tls = match (self.identity, self.client_ca) {
             (Some((certificate, key)), client_ca) => Some(Tls::new(TlsFiles { certificate, key, client_ca })?),
             (None, Some(file)) => {
-                return Err(refused("the client CA", file.display(), "give a certificate and a key, too"));
+                return Err(refused(
+                    "the client CA",
+                    file.display(),
+                    "it requires TLS, so give a certificate and a key for the server, too",
+                ));
             }
             (None, None) => None,
         };
@@ -96,12 +101,15 @@ impl ServerBuilder {
         if self.identity.is_some() { "https://" } else { "http://" }
     }
 
-    /// People also write a URL, as for etcd's `--listen-client-urls`.
+    /// Resolves the address, and prefers IPv4. It also accepts a URL, as etcd's `--listen-client-urls` does.
     fn resolve(&self) -> Result<SocketAddr, String> {
         let text = settings::clean(&self.address);
         let text = text.strip_prefix(self.scheme()).unwrap_or(text).trim_end_matches('/');
         if text.contains("://") && !text.contains(',') {
-            return Err("give https:// with a certificate, and http:// without one".to_owned());
+            return Err(
+                "the URL does not match the TLS settings; use https:// with a certificate, and http:// without one"
+                    .to_owned(),
+            );
         }
         let found = text.to_socket_addrs().into_iter().flatten().min_by_key(SocketAddr::is_ipv6);
         found.ok_or_else(|| "give one IP address and a port, such as 127.0.0.1:2379".to_owned())
@@ -115,6 +123,7 @@ impl fmt::Debug for ServerBuilder {
     }
 }
 
+/// Validates the URL to advertise. `scheme` is added if it has none.
 fn checked_url(given: &str, scheme: &str) -> Result<String, StartError> {
     let text = settings::clean(given).trim_end_matches('/');
     let url = if text.contains("://") { text.to_owned() } else { format!("{scheme}{text}") };
@@ -146,7 +155,7 @@ fn refused(option: &'static str, value: impl Display, problem: impl Display) -> 
     StartError::Option { option, value: value.to_string(), problem: problem.to_string() }
 }
 
-/// All clients of a failed node connect at the same time.
+/// The listen backlog is large, because all clients of a failed node reconnect at the same time.
 const BACKLOG: i32 = 4_096;
-const UNGUARDED: &str = "other hosts could read and change the keys of etcd; give --etcd-cert and --etcd-key, and \
+const UNPROTECTED: &str = "other hosts could read and change the keys of etcd; give --etcd-cert and --etcd-key, and \
     --etcd-client-ca or --etcd-user (in Rust: tls, and client_ca or user), or use 127.0.0.1";

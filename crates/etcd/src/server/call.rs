@@ -1,4 +1,15 @@
-//! One call, in either encoding: it admits the client, decodes the requests and encodes the responses.
+//! The steps that all calls share, in gRPC and in JSON: check access, decode the requests, run the handler, and encode
+//! the responses.
+//!
+//! `routes.rs` chooses one method of [`Call`] for each path:
+//!
+//! | Method | Responses | Needs the password and an open store | Ends when the node stops |
+//! |---|---|---|---|
+//! | `unary` | one | yes | only through its handler |
+//! | `long` | one | yes | at once |
+//! | `public` | one | no | only through its handler |
+//! | `stream` | many | yes | at once |
+//! | `public_stream` | many | no | at once |
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,12 +31,14 @@ use crate::service::{Node, Requests, Responses, Result};
 
 pub type Response = http::Response<UnsyncBoxBody<Bytes, Infallible>>;
 
+/// A message that has both encodings.
 pub trait Message: prost::Message + Json + 'static {}
 
 impl<T: prost::Message + Json + 'static> Message for T {}
 
 #[derive(Clone, Copy)]
 pub enum Encoding {
+    /// With the compression of the requests.
     Grpc(Option<CompressionEncoding>),
     Json,
 }
@@ -36,11 +49,14 @@ pub enum Answer {
     Many(BoxStream<'static, Result<Bytes>>),
 }
 
+/// A request whose headers have arrived, and whose body is not read yet.
 pub struct Call<'a> {
     node: &'a Arc<Node>,
     encoding: Encoding,
     body: Incoming,
+    /// The result of the authentication.
     access: Result<()>,
+    /// The client has set etcd's header `hasleader`: the call must fail, not wait, while this node has no leader.
     needs_leader: bool,
 }
 
@@ -57,11 +73,11 @@ impl<'a> Call<'a> {
     ) -> BoxFuture<'a, Result<Answer>> {
         Box::pin(async move {
             self.admit().await?;
-            self.exchange(MESSAGE_BYTES_MAX, handle).await
+            self.run_unary(MESSAGE_BYTES_MAX, handle).await
         })
     }
 
-    /// A unary call that may wait without a limit.
+    /// A unary call that may wait without a limit, such as for a lock. `Node::interruption` ends it early.
     pub fn long<Q: Message, R: Message, F: Future<Output = Result<R>> + Send>(
         self,
         handle: impl FnOnce(Q) -> F + Send + 'a,
@@ -82,7 +98,7 @@ impl<'a> Call<'a> {
         self,
         handle: impl FnOnce(Q) -> F + Send + 'a,
     ) -> BoxFuture<'a, Result<Answer>> {
-        self.exchange(PUBLIC_BYTES_MAX, handle).boxed()
+        self.run_unary(PUBLIC_BYTES_MAX, handle).boxed()
     }
 
     pub fn stream<Q: Message, R: Message>(
@@ -91,7 +107,7 @@ impl<'a> Call<'a> {
     ) -> BoxFuture<'a, Result<Answer>> {
         Box::pin(async move {
             self.admit().await?;
-            Ok(self.open(MESSAGE_BYTES_MAX, handle))
+            Ok(self.open_stream(MESSAGE_BYTES_MAX, handle))
         })
     }
 
@@ -100,10 +116,11 @@ impl<'a> Call<'a> {
         self,
         handle: fn(Arc<Node>, Requests<Q>) -> Responses<R>,
     ) -> BoxFuture<'a, Result<Answer>> {
-        Box::pin(async move { Ok(self.open(PUBLIC_BYTES_MAX, handle)) })
+        Box::pin(async move { Ok(self.open_stream(PUBLIC_BYTES_MAX, handle)) })
     }
 
-    fn open<Q: Message, R: Message>(
+    /// Connects a streaming handler to the request body and the encoder.
+    fn open_stream<Q: Message, R: Message>(
         self,
         bytes_max: usize,
         handle: fn(Arc<Node>, Requests<Q>) -> Responses<R>,
@@ -120,6 +137,7 @@ impl<'a> Call<'a> {
         Answer::Many(until_error(chunks, interruption))
     }
 
+    /// Refuses an unauthenticated client. Then waits, for a limited time, until this node has opened the store.
     async fn admit(&self) -> Result<()> {
         self.access.clone()?;
         if self.needs_leader && !self.node.has_leader() {
@@ -128,7 +146,8 @@ impl<'a> Call<'a> {
         self.node.wait_until_open().await
     }
 
-    async fn exchange<Q: Message, R: Message, F: Future<Output = Result<R>>>(
+    /// Reads exactly one request, passes it to `handle`, and encodes the response.
+    async fn run_unary<Q: Message, R: Message, F: Future<Output = Result<R>>>(
         self,
         bytes_max: usize,
         handle: impl FnOnce(Q) -> F,
@@ -138,11 +157,12 @@ impl<'a> Call<'a> {
         let receive = async move {
             match (requests.try_next().await?, encoding) {
                 (Some(request), _) if requests.try_next().await?.is_none() => Ok(request),
+                // In the gateway, an empty body means a request with default values.
                 (None, Encoding::Json) => Ok(Q::default()),
-                _ => Err(Status::invalid_argument("this call takes exactly one message")),
+                _ => Err(Status::invalid_argument("this call is not a stream: send exactly one request message")),
             }
         };
-        let request = tokio::time::timeout(RECEIVING_MAX, receive).await.or(Err(Refusal::TimedOut))??;
+        let request = tokio::time::timeout(RECEIVE_TIMEOUT, receive).await.or(Err(Refusal::TimedOut))??;
         let write = match encoding {
             Encoding::Grpc(_) => grpc::encode,
             Encoding::Json => gateway::encode,
@@ -160,7 +180,8 @@ impl Encoding {
     }
 }
 
-/// Encodes a large answer on another thread. `write` also gets the size of the messages as protobuf.
+/// Encodes responses with `write`, which also gets their size as protobuf. Large ones are encoded on a blocking thread,
+/// so that they do not stall other tasks.
 async fn encode<R: Message>(messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -> Result<Bytes> {
     match messages.iter().map(R::encoded_len).sum() {
         bytes @ ..MESSAGE_BYTES_MAX => Ok(write(&messages, bytes)),
@@ -169,6 +190,7 @@ async fn encode<R: Message>(messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -
     }
 }
 
+/// Passes on `chunks` up to the first error. If `interruption` completes first, its status is that error.
 fn until_error(
     chunks: BoxStream<'static, Result<Bytes>>,
     mut interruption: BoxFuture<'static, Status>,
@@ -180,14 +202,17 @@ fn until_error(
             Poll::Ready(status) => Some(Err(status)),
             Poll::Pending => std::task::ready!(chunks.poll_next_unpin(cx)),
         };
-        open.take_if(|_| !matches!(next, Some(Ok(_))));
+        let has_ended = !matches!(next, Some(Ok(_)));
+        if has_ended {
+            open = None;
+        }
         Poll::Ready(next)
     }))
 }
 
-/// etcd reads 512 KiB more than a write may have.
+/// The largest request that is read. As in etcd, it is 512 KiB more than the limit for a write.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// This is enough for a name and a password.
+/// The largest request of an unauthenticated client. It is enough for a name and a password.
 const PUBLIC_BYTES_MAX: usize = 4 << 10;
-/// A request that never ends must not keep its place among the calls.
-const RECEIVING_MAX: Duration = Duration::from_secs(60);
+/// Without this timeout, a request body that never ends would count towards `CALLS_MAX` forever.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,6 @@
-//! The header `grpc-timeout`. A proxy may keep a call open after its client has given up, so the server ends it, too.
+//! Enforces the deadline that a client sends in the header `grpc-timeout`.
+//!
+//! A proxy may keep a call open after its client has given up, so the server must end the call itself.
 
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use tonic::Status;
 
 use crate::service::Result;
 
+/// The time at which a call fails with `DEADLINE_EXCEEDED`, if it has one.
 #[derive(Clone, Copy)]
 pub struct Deadline(Option<Instant>);
 
@@ -21,17 +24,19 @@ impl Deadline {
         Ok(Deadline(Instant::now().checked_add(time)))
     }
 
-    /// The work does not begin after the deadline, so a stream that is always ready ends, too.
+    /// Runs `work` until the deadline.
     pub async fn limit<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let exceeded = || Err(Status::deadline_exceeded("context deadline exceeded"));
         match self.0 {
             None => work.await,
+            // `timeout_at` polls the work first, so a stream that always has data ready would never time out.
             Some(end) if end <= Instant::now() => exceeded(),
             Some(end) => timeout_at(end, work).await.unwrap_or_else(|_| exceeded()),
         }
     }
 }
 
+/// Parses a number and a unit, such as `500m` for 500 ms.
 fn parse(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
@@ -43,6 +48,6 @@ fn parse(text: &str) -> Option<Duration> {
         "n" => Duration::from_nanos(1),
         _ => return None,
     };
-    // The gateway of etcd also takes more digits, and a time in the past.
+    // Like etcd's JSON gateway, accept more than 8 digits, and negative numbers, which count as 0.
     unit.checked_mul(number.parse::<i64>().ok()?.max(0).try_into().ok()?)
 }

@@ -1,4 +1,7 @@
-//! A call as JSON over HTTP. A stream is a series of values, and each of its responses is one line.
+//! The JSON gateway: etcd's calls as HTTP POST requests with JSON bodies, for clients without gRPC.
+//!
+//! A streaming call reads a series of JSON values from the body, and writes each response as one line. The functions
+//! for plain HTTP responses also serve the health and metrics pages.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -14,22 +17,25 @@ use super::grpc::too_large;
 use crate::proto::Refusal;
 use crate::service::{Requests, Result};
 
+/// The requests in a body. `bytes_max` is the limit for one request as protobuf.
 pub fn decode<Q: Message>(body: Incoming, bytes_max: usize) -> Requests<Q> {
-    // The text is longer than the message, mostly by base64.
-    let values = Values { body, text: BytesMut::new(), bytes_max: bytes_max / 2 * 3 };
-    let values = stream::try_unfold(values, Values::next);
+    // JSON is longer than protobuf, mostly because of base64, so its limit is 1.5 times as high.
+    let values = JsonValueReader { body, text: BytesMut::new(), bytes_max: bytes_max / 2 * 3 };
+    let values = stream::try_unfold(values, JsonValueReader::next);
     values.map(|value| Q::read(&value?, &[]).map_err(Status::invalid_argument)).boxed()
 }
 
+/// Encodes the response of a unary call. `bytes` is its size as protobuf, for the allocation.
 pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {
-    enclosed("", messages, "", bytes)
+    encode_between("", messages, "", bytes)
 }
 
+/// Encodes responses of a stream, each as a line `{"result":...}`.
 pub fn encode_items<R: Message>(messages: &[R], bytes: usize) -> Bytes {
-    enclosed("{\"result\":", messages, "}\n", bytes)
+    encode_between("{\"result\":", messages, "}\n", bytes)
 }
 
-fn enclosed<R: Message>(before: &str, messages: &[R], after: &str, bytes: usize) -> Bytes {
+fn encode_between<R: Message>(before: &str, messages: &[R], after: &str, bytes: usize) -> Bytes {
     let mut out = String::with_capacity(bytes * 2);
     for message in messages {
         out.push_str(before);
@@ -39,18 +45,18 @@ fn enclosed<R: Message>(before: &str, messages: &[R], after: &str, bytes: usize)
     out.into()
 }
 
-/// The first response of a stream decides the HTTP status.
+/// Builds the HTTP response. For a stream, it waits for the first item, which decides the HTTP status.
 pub async fn respond(answer: Result<Answer>) -> Response {
     let body = match answer {
         Ok(Answer::One(bytes)) => Ok(Full::new(bytes).boxed_unsync()),
         Ok(Answer::Many(mut lines)) => lines.try_next().await.map(|first| {
-            let lines = stream::iter(first).chain(lines.map(|line| line.unwrap_or_else(|status| last_line(&status))));
+            let lines = stream::iter(first).chain(lines.map(|line| line.unwrap_or_else(|status| error_line(&status))));
             StreamBody::new(lines.map(|line| Ok(Frame::data(line)))).boxed_unsync()
         }),
         Err(status) => Err(status),
     };
     match body {
-        Ok(body) => labelled(Response::new(body), StatusCode::OK, JSON),
+        Ok(body) => with_status_and_type(Response::new(body), StatusCode::OK, JSON),
         Err(status) => {
             let code = status.code();
             let text = status.message();
@@ -60,24 +66,27 @@ pub async fn respond(answer: Result<Answer>) -> Response {
 }
 
 pub fn json(status: StatusCode, value: &Value) -> Response {
-    labelled(Response::new(Full::from(value.to_string()).boxed_unsync()), status, JSON)
+    with_status_and_type(Response::new(Full::from(value.to_string()).boxed_unsync()), status, JSON)
 }
 
+/// A response whose body is only the name of the status, such as `Not Found`.
 pub fn plain(status: StatusCode) -> Response {
     text(status, format!("{}\n", status.canonical_reason().unwrap_or_default()))
 }
 
 pub fn text(status: StatusCode, text: String) -> Response {
-    labelled(Response::new(Full::from(text).boxed_unsync()), status, "text/plain; charset=utf-8")
+    with_status_and_type(Response::new(Full::from(text).boxed_unsync()), status, "text/plain; charset=utf-8")
 }
 
-pub fn labelled(mut response: Response, status: StatusCode, content_type: &'static str) -> Response {
+/// Sets the status and the content type.
+pub fn with_status_and_type(mut response: Response, status: StatusCode, content_type: &'static str) -> Response {
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
-fn last_line(status: &Status) -> Bytes {
+/// The line that ends a stream with an error, after the HTTP status was sent.
+fn error_line(status: &Status) -> Bytes {
     let code = status.code() as i32;
     let http = http_status(status.code());
     let error = json!({
@@ -105,14 +114,15 @@ fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// The values in a body, each as soon as it has arrived.
-struct Values {
+/// Splits a body into JSON values, and returns each as soon as it has arrived.
+struct JsonValueReader {
     body: Incoming,
+    /// The bytes that were received but not parsed yet.
     text: BytesMut,
     bytes_max: usize,
 }
 
-impl Values {
+impl JsonValueReader {
     async fn next(mut self) -> Result<Option<(Value, Self)>> {
         let mut has_ended = false;
         loop {
@@ -125,6 +135,7 @@ impl Values {
                 None if has_ended => return Ok(None),
                 Some(Err(error)) if has_ended || !error.is_eof() => {
                     return Err(match error.to_string() {
+                        // The JSON is nested too deeply, which only nested transactions can cause in a valid request.
                         text if text.contains("recursion limit") => Refusal::TooManyOperations.into(),
                         text => Status::invalid_argument(format!("give JSON as the body: {text}")),
                     });
@@ -150,7 +161,8 @@ impl Values {
         Ok(false)
     }
 
-    /// Many clients read the answer only after they have sent the whole body. They would see only a broken pipe.
+    /// Reads the rest of a body that is too large. Many clients read the response only after they have sent the whole
+    /// body, and would otherwise see a broken pipe instead of the error.
     async fn discard_rest(&mut self) {
         if self.body.size_hint().exact().is_some_and(|rest| rest <= DISCARDED_BYTES_MAX) {
             while let Some(Ok(_)) = self.body.frame().await {}

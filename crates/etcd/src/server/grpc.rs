@@ -1,4 +1,6 @@
-//! A call as gRPC. tonic reads the requests. The responses are framed here, so that a large one is not copied again.
+//! The gRPC encoding of a call: length-prefixed protobuf messages in the body, and the status in the trailers.
+//!
+//! tonic splits and decompresses the requests. The responses are framed here, so that a large one is not copied again.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::{StreamExt as _, stream};
@@ -33,17 +35,21 @@ pub fn compression(headers: &HeaderMap) -> Result<Option<CompressionEncoding>> {
     }
 }
 
-/// The limit also holds for a message after its decompression.
+/// The requests in a body. `bytes_max` limits each one, also after its decompression.
 pub fn decode<Q: Message>(body: Incoming, compression: Option<CompressionEncoding>, bytes_max: usize) -> Requests<Q> {
     let decode = move |bytes: Result<Bytes>| {
-        Q::decode(bytes.map_err(|status| reworded(status, bytes_max))?).map_err(|error| match error.to_string() {
-            text if text.contains("recursion limit") => Refusal::TooManyOperations.into(),
-            text => Status::internal(format!("grpc: error unmarshalling request: {text:.200}")),
+        Q::decode(bytes.map_err(|status| translate_size_error(status, bytes_max))?).map_err(|error| {
+            match error.to_string() {
+                // The message is nested too deeply, which only nested transactions can cause.
+                text if text.contains("recursion limit") => Refusal::TooManyOperations.into(),
+                text => Status::internal(format!("grpc: error unmarshalling request: {text:.200}")),
+            }
         })
     };
-    Streaming::new_request(Undecoded, body, compression, Some(bytes_max)).map(decode).boxed()
+    Streaming::new_request(RawDecoder, body, compression, Some(bytes_max)).map(decode).boxed()
 }
 
+/// Frames the messages. `bytes` is their total size as protobuf.
 pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {
     let mut out = Vec::with_capacity(bytes + messages.len() * PREFIX_BYTES);
     for message in messages {
@@ -77,15 +83,19 @@ pub fn respond(answer: Result<Answer>) -> Response {
     response
 }
 
-/// The error of Go's gRPC, which clients such as Kubernetes recognise.
+/// The error for an oversized request. It has the text of Go's gRPC, which clients such as Kubernetes recognise.
 pub fn too_large(bytes: usize, bytes_max: usize) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {bytes_max})"))
 }
 
-/// tonic names the size of a message that is too large only in its text.
-fn reworded(status: Status, bytes_max: usize) -> Status {
+/// Replaces tonic's error for an oversized request by [`too_large`]. tonic names the size only in its text, so the
+/// first number of that text is used. Other errors stay.
+fn translate_size_error(status: Status, bytes_max: usize) -> Status {
     let bytes = status.message().split(' ').find_map(|word| word.parse().ok());
-    bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, |bytes| too_large(bytes, bytes_max))
+    match bytes {
+        Some(bytes) if status.code() == Code::OutOfRange => too_large(bytes, bytes_max),
+        _ => status,
+    }
 }
 
 fn trailers(error: Option<Status>) -> Frame<Bytes> {
@@ -95,9 +105,10 @@ fn trailers(error: Option<Status>) -> Frame<Bytes> {
     Frame::trailers(trailers)
 }
 
-struct Undecoded;
+/// Makes tonic return each message as raw bytes, so that `decode` chooses the errors for malformed ones.
+struct RawDecoder;
 
-impl Decoder for Undecoded {
+impl Decoder for RawDecoder {
     type Item = Bytes;
     type Error = Status;
 
@@ -106,12 +117,12 @@ impl Decoder for Undecoded {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(USUAL_BYTES, USUAL_BYTES)
+        BufferSettings::new(INITIAL_BUFFER_BYTES, INITIAL_BUFFER_BYTES)
     }
 }
 
 const GRPC: &str = "application/grpc";
-/// A flag for compression, and the length.
+/// The prefix of each message: one byte that flags compression, and four for the length.
 const PREFIX_BYTES: usize = 5;
-/// tonic would take 8 KiB for each call.
-const USUAL_BYTES: usize = 512;
+/// The initial buffer of a call. tonic's default would allocate 8 KiB for each one.
+const INITIAL_BUFFER_BYTES: usize = 512;

@@ -13,28 +13,35 @@ use super::gateway;
 use crate::proto::{HealthRequest, HealthResponse, Serving};
 use crate::service::{Node, Requests, Responses, Result};
 
+/// One check of a health page. [`Check::name`] gives the name that etcd has for it.
 #[derive(Clone, Copy)]
 enum Check {
+    /// The node passes its own liveness probe.
     Alive,
-    Intact,
+    /// The data is not corrupt. This always passes.
+    NoCorruption,
+    /// The store is open, and this node can read it without a majority.
     LocalRead,
-    LatestRead,
+    /// The node is ready, and a linearizable read succeeds.
+    LinearizableRead,
+    /// The node is not a learner.
     Voter,
+    /// The alarm `NOSPACE` is not raised.
     Space,
 }
 
-/// Returns `None` for an unknown path.
+/// Runs the checks of a health page, except those named by `?exclude=`. Returns `None` for an unknown path.
 pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
     let query = uri.query().unwrap_or_default().split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
     let has = |parameter| query.clone().any(|it| it == parameter);
     let checks: &[Check] = match uri.path() {
         "/health" if has(("serializable", "true")) => &[Check::Space],
-        "/health" => &[Check::LatestRead, Check::Space],
+        "/health" => &[Check::LinearizableRead, Check::Space],
         "/livez" | "/livez/serializable_read" => &[Check::Alive],
         // Unlike in etcd, a learner answers every call, so it is ready.
-        "/readyz" => &[Check::Intact, Check::LatestRead, Check::LocalRead],
-        "/readyz/data_corruption" => &[Check::Intact],
-        "/readyz/linearizable_read" => &[Check::LatestRead],
+        "/readyz" => &[Check::NoCorruption, Check::LinearizableRead, Check::LocalRead],
+        "/readyz/data_corruption" => &[Check::NoCorruption],
+        "/readyz/linearizable_read" => &[Check::LinearizableRead],
         "/readyz/serializable_read" => &[Check::LocalRead],
         "/readyz/non_learner" => &[Check::Voter],
         _ => return None,
@@ -52,7 +59,8 @@ pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
     let status = if failure.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     let is_verbose = query.clone().any(|(name, _)| name == "verbose");
     Some(match (uri.path(), is_verbose) {
-        // etcd answers the last two with text, but release 0.1.2 has promised these fields.
+        // etcd answers `/livez` and `/readyz` with text. Release 0.1.2 answered with this JSON, and users may rely on
+        // it.
         ("/health", _) | ("/livez" | "/readyz", false) => {
             let reason = failure.as_ref().map_or("", Status::message);
             gateway::json(status, &json!({"health": failure.is_none().to_string(), "reason": reason}))
@@ -63,11 +71,13 @@ pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
     })
 }
 
-/// Like etcd, a node also serves without a majority. A probe must not restart it for that.
+/// The gRPC health check. Like etcd, a node reports `SERVING` even without a majority, because a restart by a liveness
+/// probe would not help. The empty service name means the whole server.
 pub async fn check(request: HealthRequest) -> Result<HealthResponse> {
     if request.service.is_empty() { Ok(state_of(&request)) } else { Err(Status::not_found("unknown service")) }
 }
 
+/// The streaming gRPC health check. It sends the status once and stays open, because the status never changes.
 pub fn watch(_: Arc<Node>, requests: Requests<HealthRequest>) -> Responses<HealthResponse> {
     requests.take(1).map_ok(|request| vec![state_of(&request)]).chain(stream::pending()).boxed()
 }
@@ -80,8 +90,8 @@ impl Check {
     fn name(self) -> &'static str {
         match self {
             Check::Alive | Check::LocalRead => "serializable_read",
-            Check::Intact => "data_corruption",
-            Check::LatestRead => "linearizable_read",
+            Check::NoCorruption => "data_corruption",
+            Check::LinearizableRead => "linearizable_read",
             Check::Voter => "non_learner",
             Check::Space => "NOSPACE",
         }
@@ -92,9 +102,9 @@ impl Check {
         let problem = match self {
             Check::Alive => node.cluster().why_not_alive(),
             // etcd reports its alarm CORRUPT here, which the store does not have.
-            Check::Intact => None,
+            Check::NoCorruption => None,
             Check::LocalRead => return node.check_local_read(),
-            Check::LatestRead => return node.check_latest_read().await,
+            Check::LinearizableRead => return node.check_linearizable_read().await,
             Check::Voter => (status.role == Role::Learner).then(|| "this node is a learner".to_owned()),
             Check::Space => node.has_alarm().then(|| "ALARM NOSPACE".to_owned()),
         };

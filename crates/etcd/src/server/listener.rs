@@ -1,4 +1,5 @@
-//! Accepts connections, speaks HTTP/1.1 or HTTP/2 on them, and ends them when the node stops.
+//! The accept loop of the etcd port. It serves HTTP/1.1 or HTTP/2 on each connection, with TLS if that is configured,
+//! and shuts the connections down gracefully when the node stops.
 
 use std::convert::Infallible;
 use std::fmt::{self, Display};
@@ -78,10 +79,10 @@ impl Server {
             let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
             log!(INFO, node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
 
-            let mut upkeep = JoinSet::new();
+            let mut background = JoinSet::new();
             let mut connections = JoinSet::new();
             let mut is_full = false;
-            upkeep.spawn(node.keep_up(self.bytes_max));
+            background.spawn(node.run_background_work(self.bytes_max));
             let mut stopping = pin!(cluster.stopping());
             loop {
                 let accepted = tokio::select! {
@@ -92,26 +93,34 @@ impl Server {
                 match accepted {
                     Ok((stream, client)) if has_room(&stream, connections.len()) => {
                         is_full = false;
-                        connections.spawn(connect(
+                        connections.spawn(handle_connection(
                             Arc::clone(&routes),
                             self.tls.as_mut().map(Tls::acceptor),
                             stream,
                             client,
                         ));
                     }
+                    // Without room, dropping the stream closes the connection. Only the first refusal in a row is
+                    // logged.
                     Ok(_) if std::mem::replace(&mut is_full, true) => {}
                     Ok(_) => {
-                        log!(WARN, "the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
+                        log!(
+                            WARN,
+                            "the port for etcd is full at {} clients, and refuses new connections: raise `ulimit -n`, \
+                             or spread the clients over more nodes",
+                            connections.len()
+                        )
                     }
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 }
             }
             drop(listener);
-            let _ = timeout(GOODBYE_MAX, async { while connections.join_next().await.is_some() {} }).await;
+            let _ = timeout(SHUTDOWN_GRACE, async { while connections.join_next().await.is_some() {} }).await;
             Ok(())
         })
     }
 
+    /// The URL to advertise if none is set: the bound address, with the node's own IP address instead of `0.0.0.0`.
     fn default_url(&self, cluster: &Cluster) -> String {
         let mut address = self.address;
         if address.ip().is_unspecified() {
@@ -127,43 +136,46 @@ impl fmt::Debug for Server {
     }
 }
 
-/// The system assigns the lowest free descriptor. The highest ones stay free for the log, for other nodes and for HTTP.
+/// Whether a new connection may stay. Some file descriptors are reserved for the log, for other nodes and for HTTP. The
+/// system assigns the lowest free descriptor, so the number of this one shows how many are in use.
 fn has_room(stream: &TcpStream, connections: usize) -> bool {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     connections < CONNECTIONS_MAX && (stream.as_raw_fd() as u64) < limit - (limit / 3).min(DESCRIPTORS_RESERVED)
 }
 
-async fn connect(
+/// Sets the socket options, completes the TLS handshake if there is one, and serves the connection.
+async fn handle_connection(
     routes: Arc<Routes>,
     tls: Option<TlsAcceptor>,
     stream: TcpStream,
     client: SocketAddr,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // The watches of a host that has disappeared must end.
+    // TCP keepalive detects a host that has disappeared. Its watches would otherwise stay open forever.
     SockRef::from(&stream)
-        .set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(HANDSHAKE_MAX))?;
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(IDLE_TIMEOUT).with_interval(HANDSHAKE_TIMEOUT))?;
     match tls {
-        None => converse(routes, Socket::new(stream), client).await,
-        Some(tls) => match timeout(HANDSHAKE_MAX, tls.accept(stream)).await? {
-            Ok(stream) => converse(routes, Socket::new(stream), client).await,
+        None => serve_http(routes, Socket::new(stream), client).await,
+        Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await? {
+            Ok(stream) => serve_http(routes, Socket::new(stream), client).await,
             Err(error) => routes.warn_of_handshake(client, &error),
         },
     }
     Ok(())
 }
 
-async fn converse(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr) {
+/// Serves requests until the connection ends, the node stops, or the client fails to authenticate in time.
+async fn serve_http(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     // A client may put all its watches on one connection, and cancel them together.
     (builder.http2().max_concurrent_streams(CALLS_MAX as u32).max_pending_accept_reset_streams(CALLS_MAX))
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    let is_known = AtomicBool::new(false);
+    let was_authorized = AtomicBool::new(false);
     let service = service_fn(|request: http::Request<_>| {
         let access = routes.check_access(request.headers());
-        is_known.fetch_or(access.is_ok(), Ordering::Relaxed);
+        was_authorized.fetch_or(access.is_ok(), Ordering::Relaxed);
         Arc::clone(&routes).answer(request, client.ip().to_canonical(), access).map(Ok::<_, Infallible>)
     });
     let stream = tokio::io::join(AnyAuthority::new(socket.clone()), socket.clone());
@@ -171,23 +183,26 @@ async fn converse(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr) {
     tokio::select! {
         () = socket.drive(connection.as_mut()) => return,
         () = routes.node.cluster().stopping() => {}
-        false = sleep(SILENCE_MAX).map(|()| is_known.load(Ordering::Relaxed)) => {}
+        // Close a connection that has sent no authorized request in time, so that it cannot occupy the port.
+        false = sleep(IDLE_TIMEOUT).map(|()| was_authorized.load(Ordering::Relaxed)) => {}
     }
     connection.as_mut().graceful_shutdown();
-    let _ = timeout(GOODBYE_MAX, socket.drive(connection)).await;
+    let _ = timeout(SHUTDOWN_GRACE, socket.drive(connection)).await;
 }
 
 const CONNECTIONS_MAX: usize = 16_384;
 const DESCRIPTORS_RESERVED: u64 = 384;
-/// The process has probably used up its descriptors if `accept` fails.
+/// The pause after a failed `accept`. The process has probably used up its file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// This is the time for the first admitted request, and between requests of HTTP/1.1. Load balancers allow 60 s.
-const SILENCE_MAX: Duration = Duration::from_secs(75);
-/// The node waits 3 s for its servers.
-const GOODBYE_MAX: Duration = Duration::from_millis(2_500);
-// The unread requests of a stalled watch must leave room for the other calls of its connection.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for the first authorized request, between HTTP/1.1 requests, and before the first keepalive probe. It is
+/// longer than the 60 s for which load balancers keep an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// The time for open calls at a shutdown. It is below the 3 s that a stopping node waits for its servers.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(2_500);
+/// The HTTP/2 flow-control window of one call. It is much smaller than that of the connection, so that the unread
+/// requests of a stalled watch leave room for the other calls.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// h2 counts each unread small frame with up to 256 bytes, and ends the connection at half of this window. A stream
-/// window full of the smallest renewals counts as 9 MiB.
+/// The flow-control window of a connection. h2 counts each unread small frame as up to 256 bytes, and closes the
+/// connection when they reach half of this window. A stream window full of the smallest lease renewals counts as 9 MiB.
 const CONNECTION_WINDOW: u32 = 32 << 20;

@@ -1,4 +1,5 @@
-//! The page `/metrics`, with the names that the usual alert rules and dashboards of etcd read.
+//! The page `/metrics` in the Prometheus format. It uses etcd's metric names, so that the usual alert rules and
+//! dashboards for etcd keep working.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -11,58 +12,59 @@ use tonic::Code;
 
 use crate::service::Node;
 
-/// The counts for each path of gRPC. Only known paths count, so the map is bounded.
+/// The statistics of each gRPC method, by its path. Only known paths are counted, so the map is bounded.
 #[derive(Clone, Default)]
-pub struct Calls(Arc<Mutex<BTreeMap<&'static str, Counts>>>);
+pub struct CallMetrics(Arc<Mutex<BTreeMap<&'static str, MethodStats>>>);
 
 #[derive(Clone, Default)]
-struct Counts {
+struct MethodStats {
     started: u64,
-    /// The index is the code of gRPC.
+    /// The finished calls, indexed by their gRPC status code.
     ended: [u64; 17],
-    /// The calls that took at most each of the `BOUNDS`.
-    within: [u64; BOUNDS.len()],
+    /// The cumulative histogram buckets: the calls that took at most each of the `BUCKET_BOUNDS`.
+    within: [u64; BUCKET_BOUNDS.len()],
+    /// The total duration of the finished calls.
     seconds: f64,
 }
 
-/// One running call. It is counted when it is dropped.
-pub struct Tally {
-    calls: Calls,
+/// Measures one running call, and records its status code and duration when it is dropped.
+pub struct CallTimer {
+    calls: CallMetrics,
     path: &'static str,
     began: Instant,
     code: Code,
 }
 
-impl Calls {
-    pub fn begin(&self, path: &'static str) -> Tally {
+impl CallMetrics {
+    pub fn begin(&self, path: &'static str) -> CallTimer {
         self.lock().entry(path).or_default().started += 1;
-        Tally { calls: self.clone(), path, began: Instant::now(), code: Code::Cancelled }
+        CallTimer { calls: self.clone(), path, began: Instant::now(), code: Code::Cancelled }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Counts>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, MethodStats>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Tally {
-    /// Without this, the call counts as cancelled by its client.
+impl CallTimer {
+    /// Records the call with this status. A timer that is just dropped records the call as cancelled by its client.
     pub fn end(mut self, code: Code) {
         self.code = code;
     }
 }
 
-impl Drop for Tally {
+impl Drop for CallTimer {
     fn drop(&mut self) {
         let seconds = self.began.elapsed().as_secs_f64();
         let mut calls = self.calls.lock();
         let counts = calls.entry(self.path).or_default();
         counts.ended[self.code as usize] += 1;
         counts.seconds += seconds;
-        counts.within.iter_mut().zip(BOUNDS).for_each(|(count, bound)| *count += u64::from(seconds <= bound));
+        counts.within.iter_mut().zip(BUCKET_BOUNDS).for_each(|(count, bound)| *count += u64::from(seconds <= bound));
     }
 }
 
-pub fn text(node: &Node, calls: &Calls) -> String {
+pub fn text(node: &Node, calls: &CallMetrics) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
     let _ = write_node(&mut out, node).and_then(|()| write_calls(&mut out, calls));
@@ -94,7 +96,7 @@ fn write_node(out: &mut String, node: &Node) -> fmt::Result {
     Ok(())
 }
 
-fn write_calls(out: &mut String, calls: &Calls) -> fmt::Result {
+fn write_calls(out: &mut String, calls: &CallMetrics) -> fmt::Result {
     let calls: Vec<_> = calls.lock().iter().map(|(path, counts)| (*path, counts.clone())).collect();
     writeln!(out, "# TYPE grpc_server_started_total counter")?;
     for (path, counts) in &calls {
@@ -115,7 +117,7 @@ fn write_calls(out: &mut String, calls: &Calls) -> fmt::Result {
     // These calls wait on purpose, and would raise the alert about slow requests.
     let waits = |path: &str| ["/Lock", "/Campaign", "/Compact"].iter().any(|method| path.ends_with(method));
     for (path, counts) in calls.iter().filter(|(path, _)| !waits(path)) {
-        let buckets: Vec<_> = BOUNDS.into_iter().zip(counts.within).collect();
+        let buckets: Vec<_> = BUCKET_BOUNDS.into_iter().zip(counts.within).collect();
         write_histogram(out, DURATIONS, &labels(path), &buckets, counts.seconds)?;
     }
     Ok(())
@@ -130,6 +132,7 @@ fn write_histogram(out: &mut String, name: &str, labels: &str, buckets: &[(f64, 
     writeln!(out, "{name}_sum{braced} {sum}\n{name}_count{braced} {}", buckets.last().map_or(0, |(_, count)| *count))
 }
 
+/// The Prometheus labels for a gRPC path such as `/etcdserverpb.KV/Range`.
 fn labels(path: &str) -> String {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
     let kind = match (service, method) {
@@ -143,4 +146,4 @@ fn labels(path: &str) -> String {
 const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 const DURATIONS: &str = "grpc_server_handling_seconds";
 /// The default buckets of Prometheus, in seconds.
-const BOUNDS: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, f64::INFINITY];
+const BUCKET_BOUNDS: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, f64::INFINITY];

@@ -1,8 +1,13 @@
-//! One port for gRPC, the JSON gateway, health checks and metrics.
+//! The etcd port of a node. It serves gRPC, the JSON gateway (the same calls over plain HTTP), health checks and
+//! metrics.
 //!
-//! Reading order: `builder` (the settings), `listener` (connections), `socket`, `authority`, `tls`, `password`,
-//! `routes` (the list of all calls), `call` (one of them), `deadline`, `grpc` and `gateway` (its two encodings),
-//! `health`, `metrics`.
+//! Reading order:
+//!
+//! * `builder` has the settings, and `listener` accepts connections.
+//! * `tls` reloads certificates, `socket` batches writes, and `authority` repairs a header that Go clients send.
+//! * `routes` lists all calls, `password` authenticates them, and `deadline` enforces their timeouts.
+//! * `call` runs one call, in the encoding of `grpc` or `gateway`.
+//! * `health` and `metrics` are the pages for monitoring.
 
 mod authority;
 mod builder;

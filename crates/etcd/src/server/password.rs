@@ -1,4 +1,8 @@
-//! The one user. Its token follows from the password, so it is valid on every node and after every restart.
+//! Password authentication for the single user that the server can have.
+//!
+//! As in etcd, a client logs in with a name and a password, gets an auth token, and sends it with each call. Our token
+//! is derived from the password and the cluster id with PBKDF2. So it is valid on every node and after every restart,
+//! and nothing has to be stored.
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -17,9 +21,11 @@ use crate::proto::{AuthenticateRequest, Refusal};
 
 pub struct User {
     name: String,
+    /// A hash, so that the comparison takes the same time for passwords of any length.
     password: Digest,
     token: String,
-    /// A wrong password delays the next login in its queue, so that parallel guesses are no faster.
+    /// Throttles password guessing. Client addresses are hashed into queues, and each queue has the earliest time of
+    /// its next login. The lock serializes the logins of a queue, so that parallel guesses are no faster.
     next_logins: [Mutex<Instant>; QUEUES],
 }
 
@@ -33,6 +39,7 @@ impl User {
         User { name, password, token, next_logins: std::array::from_fn(|_| Mutex::new(Instant::now())) }
     }
 
+    /// Returns the auth token if the name and the password are right.
     pub async fn log_in(&self, request: &AuthenticateRequest, client: IpAddr) -> Result<String, Refusal> {
         let mut next_login = self.next_logins[queue_of(client)].lock().await;
         sleep_until(*next_login).await;
@@ -44,6 +51,7 @@ impl User {
         Err(Refusal::WrongPassword)
     }
 
+    /// Checks the auth token of a call. gRPC clients send it as `token`, and gateway clients as `authorization`.
     pub fn check(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         let given = headers.get("token").or(headers.get("authorization")).ok_or(Refusal::NoUser)?.as_bytes();
         let given = given.strip_prefix(b"Bearer ").unwrap_or(given);
@@ -59,10 +67,12 @@ fn queue_of(client: IpAddr) -> usize {
     }
 }
 
-/// A host with an old password delays only the hosts of its queue. The number of queues bounds parallel guesses.
+/// A host that keeps sending a wrong password delays only the hosts of its queue. More queues would allow more parallel
+/// guesses.
 const QUEUES: usize = 64;
-/// The rounds make it expensive to guess the password through tokens.
+/// The PBKDF2 iterations. They make it expensive to guess the password by trying tokens, which is not throttled.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
+/// The delay of the next login after a wrong password.
 const PENALTY: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

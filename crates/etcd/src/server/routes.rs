@@ -1,4 +1,7 @@
-//! All calls, with their paths in gRPC and in the gateway.
+//! The router of the etcd port: it maps each gRPC path and each path of the JSON gateway to its handler.
+//!
+//! It also applies the limit on open calls, the deadline and the metrics. Other requests get the pages `/version`,
+//! `/metrics` and the health checks.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +20,7 @@ use tonic::{Code, Status};
 
 use super::call::{Answer, Call, Encoding, Response};
 use super::deadline::Deadline;
-use super::metrics::{self, Calls};
+use super::metrics::{self, CallMetrics};
 use super::password::User;
 use super::{gateway, grpc, health};
 use crate::proto::{AuthStatusResponse, AuthenticateResponse, Empty, Refusal};
@@ -28,17 +31,20 @@ pub const CALLS_MAX: usize = 65_536;
 
 pub struct Routes {
     pub node: Arc<Node>,
+    /// The URL that this node advertises to clients.
     url: String,
     user: Option<User>,
+    /// One permit for each open call.
     calls: Arc<Semaphore>,
-    counts: Calls,
+    counts: CallMetrics,
+    /// The time of the last warning about a failed TLS handshake.
     warned_at: Mutex<Option<Instant>>,
 }
 
 /// A call that has not begun yet.
 type PendingCall<'a> = BoxFuture<'a, Result<Answer>>;
 
-/// A `match` that also returns the path in gRPC, under which both encodings count.
+/// A `match` on the gRPC path or the gateway path. It also returns the gRPC path, under which the metrics count both.
 macro_rules! routes {
     ($path:expr; $($grpc:literal $(| $json:literal)? => $work:expr,)*) => {
         match $path {
@@ -55,15 +61,17 @@ impl Routes {
             url,
             user,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
-            counts: Calls::default(),
+            counts: CallMetrics::default(),
             warned_at: Mutex::default(),
         }
     }
 
+    /// Checks the auth token if the server has a user.
     pub fn check_access(&self, headers: &HeaderMap) -> Result<()> {
         match &self.user {
             Some(user) => Ok(user.check(headers)?),
-            // Any web page can make a browser post to 127.0.0.1.
+            // Prevents cross-site request forgery: any web page can make a browser post to 127.0.0.1, and browsers mark
+            // such requests with `Origin`.
             None if headers.contains_key(http::header::ORIGIN) => {
                 Err(Status::permission_denied("a request with the header Origin needs a password: set --etcd-user"))
             }
@@ -71,7 +79,8 @@ impl Routes {
         }
     }
 
-    /// Clients of gRPC report a wrong certificate only as a timeout, so the log must tell the reason.
+    /// Logs why a TLS handshake has failed, at most once in `WARN_EVERY`. gRPC clients report a wrong certificate only
+    /// as a timeout, so this log line is the operator's only hint.
     pub fn warn_of_handshake(&self, client: SocketAddr, error: &io::Error) {
         let Some(error) = error.get_ref().and_then(|error| error.downcast_ref()) else { return };
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -81,6 +90,7 @@ impl Routes {
         }
     }
 
+    /// Handles one HTTP request. `access` is the result of [`Routes::check_access`].
     pub async fn answer(self: Arc<Self>, request: Request<Incoming>, client: IpAddr, access: Result<()>) -> Response {
         let uri = request.uri().clone();
         let (encoding, path) = match ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|it| uri.path().strip_prefix(it))
@@ -97,7 +107,7 @@ impl Routes {
         let answer = match (self.dispatch(path, client, Call::new(&self.node, encoding, request, access)), deadline) {
             (Some((name, work)), Ok(deadline)) => self.run(name, work, deadline).await,
             (Some(_), Err(status)) => Err(status),
-            (None, _) => Err(refusal(path)),
+            (None, _) => Err(unsupported_call(path)),
         };
         match encoding {
             Encoding::Grpc(_) => grpc::respond(answer),
@@ -105,20 +115,21 @@ impl Routes {
         }
     }
 
-    /// A stream keeps its place among the calls, its deadline and its tally until it ends.
+    /// Runs a call within the limit on open calls and within its deadline. A stream keeps its permit, its deadline and
+    /// its timer until it ends.
     async fn run(&self, name: &'static str, work: PendingCall<'_>, deadline: Deadline) -> Result<Answer> {
-        let tally = self.counts.begin(name);
+        let timer = self.counts.begin(name);
         let permit = Arc::clone(&self.calls).try_acquire_owned();
         let answer = if permit.is_ok() { deadline.limit(work).await } else { Err(Refusal::TooManyRequests.into()) };
         let Ok(Answer::Many(chunks)) = answer else {
-            tally.end(code_of(&answer));
+            timer.end(code_of(&answer));
             return answer;
         };
-        let chunks = stream::try_unfold((chunks, tally, permit), move |(mut chunks, tally, permit)| async move {
+        let chunks = stream::try_unfold((chunks, timer, permit), move |(mut chunks, timer, permit)| async move {
             match deadline.limit(chunks.try_next()).await {
-                Ok(Some(chunk)) => Ok(Some((chunk, (chunks, tally, permit)))),
+                Ok(Some(chunk)) => Ok(Some((chunk, (chunks, timer, permit)))),
                 end => {
-                    tally.end(code_of(&end));
+                    timer.end(code_of(&end));
                     end.map(|_| None)
                 }
             }
@@ -129,6 +140,7 @@ impl Routes {
     #[rustfmt::skip]
     fn dispatch<'a>(&'a self, path: &str, client: IpAddr, call: Call<'a>) -> Option<(&'static str, PendingCall<'a>)> {
         let node = &self.node;
+        // etcd's gateway also serves lease calls under `kv/lease/`.
         routes! { path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path);
             "/etcdserverpb.KV/Range"               | "kv/range"               => call.unary(|it| node.range(it)),
             "/etcdserverpb.KV/Put"                 | "kv/put"                 => call.unary(|it| node.put(it)),
@@ -177,7 +189,7 @@ impl Routes {
             "/version" => gateway::json(StatusCode::OK, &json!({"etcdserver": VERSION, "etcdcluster": VERSION})),
             "/metrics" => {
                 let page = gateway::text(StatusCode::OK, metrics::text(&self.node, &self.counts));
-                gateway::labelled(page, StatusCode::OK, Metrics::CONTENT_TYPE)
+                gateway::with_status_and_type(page, StatusCode::OK, Metrics::CONTENT_TYPE)
             }
             _ => health::page(&self.node, uri).await.unwrap_or_else(|| gateway::plain(StatusCode::NOT_FOUND)),
         }
@@ -188,13 +200,14 @@ fn code_of<T>(result: &Result<T>) -> Code {
     result.as_ref().map_or_else(Status::code, |_| Code::Ok)
 }
 
-fn refusal(path: &str) -> Status {
+/// The error for a call that SlimCluster does not implement, with our alternative if there is one.
+fn unsupported_call(path: &str) -> Status {
     let remedies = [
         ("auth", "there are no roles, and --etcd-user sets the only user"),
         ("member", "start a node to add it, and use `slimcluster remove` or `slimcluster voters`"),
         ("snapshot", "use `slimcluster backup`"),
         ("hash", "use `slimcluster log verify`"),
-        ("downgrade", "replace one node at a time"),
+        ("downgrade", "to go back to an older release, restart one node at a time with it"),
     ];
     let unknown = format!("SlimCluster does not offer {path:.100}");
     match remedies.iter().find(|(word, _)| path.to_ascii_lowercase().contains(word)) {

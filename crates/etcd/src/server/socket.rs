@@ -1,4 +1,7 @@
-//! A socket on which the responses of many calls share one write. hyper would make a system call for nearly each one.
+//! A socket that coalesces writes, so that the responses of many calls share one system call.
+//!
+//! hyper flushes after nearly every response. This socket ignores those flushes, and [`Socket::drive`] flushes once
+//! after each poll of the connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,7 +10,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// hyper owns two clones, and [`Socket::drive`] flushes through another. All belong to one task.
+/// A shared handle to a buffered stream. hyper reads and writes through two clones, and [`Socket::drive`] flushes
+/// through a third. All belong to one task, so the mutex is never contended.
 #[derive(Clone)]
 pub struct Socket {
     stream: Arc<Mutex<Buffered>>,
@@ -34,7 +38,8 @@ impl Socket {
     pub async fn drive(&mut self, mut connection: Pin<&mut impl Future>) {
         let mut has_yielded = true;
         std::future::poll_fn(|cx| {
-            // tokio would run the connection right after each task that wakes it. The other ready tasks go first.
+            // Yield once before each poll. tokio would run the connection right after each task that wakes it, and so
+            // flush each response alone. This way, the other ready tasks add their responses first.
             if !std::mem::take(&mut has_yielded) {
                 has_yielded = true;
                 cx.waker().wake_by_ref();
@@ -77,6 +82,7 @@ impl AsyncWrite for Socket {
         true
     }
 
+    /// Does nothing on purpose: only `drive` flushes.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -87,7 +93,7 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// One record of TLS. A full frame of HTTP/2 is larger, and is written without a copy.
+/// The size of one TLS record. A full HTTP/2 frame is larger, so it bypasses the buffer and is not copied.
 const BUFFER_BYTES: usize = 16 << 10;
 
 #[cfg(test)]

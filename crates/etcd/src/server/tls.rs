@@ -1,4 +1,6 @@
-//! TLS from files that may be replaced while the server runs.
+//! Reloads the server's TLS files when they change, so that a renewed certificate needs no restart.
+//!
+//! Each new connection compares the metadata of the files with that of the last successful load.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -12,7 +14,7 @@ use crate::tls::server_config;
 
 pub struct Tls {
     files: TlsFiles,
-    stamps: Stamps,
+    versions: FileVersions,
     acceptor: TlsAcceptor,
     /// The last attempt to read the files has failed, and the log says so.
     has_warned: bool,
@@ -24,23 +26,28 @@ pub struct TlsFiles {
     pub client_ca: Option<PathBuf>,
 }
 
-/// The inode and the date of each file. Some tools give all files the same date.
-type Stamps = [Option<(u64, SystemTime)>; 3];
+/// The inode and the modification time of each file. The inode detects a replaced file even if a tool gives all files
+/// the same time.
+type FileVersions = [Option<(u64, SystemTime)>; 3];
 
 impl Tls {
     pub fn new(files: TlsFiles) -> Result<Self, StartError> {
-        Ok(Tls { stamps: files.stamps(), acceptor: files.load()?, files, has_warned: false })
+        Ok(Tls { versions: files.versions(), acceptor: files.load()?, files, has_warned: false })
     }
 
-    /// Keeps the old files in use while the new ones do not fit, as between the writes of certificate and key.
+    /// Returns the acceptor for a new connection, after a reload if the files have changed. The old acceptor stays in
+    /// use while the new files are invalid, for example when the certificate is written but its key is not yet.
     pub fn acceptor(&mut self) -> TlsAcceptor {
-        let stamps = self.files.stamps();
-        if stamps != self.stamps {
+        let versions = self.files.versions();
+        if versions != self.versions {
             match self.files.load() {
-                Ok(acceptor) => (self.stamps, self.acceptor, self.has_warned) = (stamps, acceptor, false),
+                Ok(acceptor) => (self.versions, self.acceptor, self.has_warned) = (versions, acceptor, false),
                 Err(_) if self.has_warned => {}
                 Err(error) => {
-                    log!(WARN, "the port for etcd keeps its old certificates: {error}");
+                    log!(
+                        WARN,
+                        "the port for etcd keeps its old certificates, because the changed files are unusable: {error}"
+                    );
                     self.has_warned = true;
                 }
             }
@@ -50,7 +57,7 @@ impl Tls {
 }
 
 impl TlsFiles {
-    fn stamps(&self) -> Stamps {
+    fn versions(&self) -> FileVersions {
         [Some(&self.certificate), Some(&self.key), self.client_ca.as_ref()]
             .map(|file| file?.metadata().and_then(|found| Ok((found.ino(), found.modified()?))).ok())
     }

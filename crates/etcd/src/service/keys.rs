@@ -1,4 +1,8 @@
-//! The calls about keys. A range, a put and a delete are each a transaction with one operation.
+//! The handlers of etcd's KV service, and of the import.
+//!
+//! A range, a put and a delete each run as a transaction with one operation. A read-only transaction runs on a clone of
+//! the store. Any other becomes a command, whose reply is only a [`Trace`] of the branches that ran. This node then
+//! builds the response from the trace and the history.
 
 use std::sync::Arc;
 
@@ -15,14 +19,15 @@ use crate::store::{Budget, Command, REQUEST_BYTES_MAX, Reply, Store, Trace, chec
 impl Node {
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let request = RangeRequest { revision: request.revision.max(0), ..request };
-        let (header, response) = self.single(request, RequestOp::range).await?;
+        let (header, response) = self.run_single(request, RequestOp::range).await?;
         Ok(RangeResponse { header, ..response.response_range.unwrap_or_default() })
     }
 
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse> {
         let lease = request.lease;
-        let (header, response) = self.single(request, RequestOp::put).await.map_err(|status| {
-            // If both are missing, etcd names the lease for a put, and the key within a transaction.
+        let (header, response) = self.run_single(request, RequestOp::put).await.map_err(|status| {
+            // If both the key and the lease are missing, the store reports the key, as etcd does within a transaction.
+            // For a single put, etcd reports the lease.
             let lacks_key = status.message() == Status::from(Refusal::KeyNotFound).message();
             let lacks_lease = lease != 0 && self.local().is_ok_and(|store| store.leases.get(lease).is_none());
             if lacks_key && lacks_lease { Refusal::LeaseNotFound.into() } else { status }
@@ -31,7 +36,7 @@ impl Node {
     }
 
     pub async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
-        let (header, response) = self.single(request, RequestOp::delete).await?;
+        let (header, response) = self.run_single(request, RequestOp::delete).await?;
         Ok(DeleteRangeResponse { header, ..response.response_delete_range.unwrap_or_default() })
     }
 
@@ -40,7 +45,8 @@ impl Node {
     }
 
     pub async fn compact(&self, request: CompactionRequest) -> Result<Done> {
-        let done = self.carry_out(Command::Compact(request.revision)).await?;
+        let done = self.submit_for_header(Command::Compact(request.revision)).await?;
+        // `physical` asks to wait until the old versions are really freed.
         if request.physical {
             self.wait_until_freed(request.revision).await?;
         }
@@ -55,16 +61,22 @@ impl Node {
         }
     }
 
+    /// Waits until the compaction at `revision` has freed the older versions on this node.
     pub(super) async fn wait_until_freed(&self, revision: i64) -> Result<()> {
         self.store.wait_for(|store| store.space.has_freed(revision)).await.map_err(read_error)
     }
 
-    async fn single<R: Message>(&self, request: R, wrap: fn(R) -> RequestOp) -> Result<(Option<Header>, ResponseOp)> {
+    /// Runs one request as a transaction. `wrap` turns it into an operation.
+    async fn run_single<R: Message>(
+        &self,
+        request: R,
+        wrap: fn(R) -> RequestOp,
+    ) -> Result<(Option<Header>, ResponseOp)> {
         let mut response = self.run(request.encoded_len(), TxnRequest::of(wrap(request))).await?;
         Ok((response.header, response.responses.pop().unwrap_or_default()))
     }
 
-    /// `bytes` is the size of the request as the client has sent it.
+    /// Validates and runs a transaction. `bytes` is the size of the request as the client has sent it.
     async fn run(&self, bytes: usize, txn: TxnRequest) -> Result<TxnResponse> {
         check(&txn)?;
         let mut response = if txn.has(|operation| !matches!(operation, Operation::Range(_))) {
@@ -73,7 +85,7 @@ impl Node {
             let store = if may_be_stale(&txn) { self.local()? } else { self.latest().await? };
             self.answer(store, txn, None).await?
         };
-        self.sign(&mut response.header);
+        self.complete_header(&mut response.header);
         Ok(response)
     }
 
@@ -84,40 +96,47 @@ impl Node {
         if txn.has(|operation| matches!(operation, Operation::Put(_))) {
             self.check_memory()?;
         }
-        // The box keeps the futures of reads small.
+        // Without the box, the large future of a write would also enlarge the future of every read.
         match Box::pin(self.submit_payload(Command::Txn, txn.encode_to_vec())).await? {
             (_, Reply::Txn(trace)) if txn.has(returns_keys) => self.answer(self.local()?, txn, Some(trace)).await,
-            // A clone of the store would wait for `apply`, and make the next write copy parts of the trees.
-            (_, Reply::Txn(trace)) => Ok(trace.answer(&txn, None, &mut Budget::of_a_task())?),
+            // This response needs no keys, so skip the clone of the store. It would wait for `apply`, and make the next
+            // write copy parts of the trees.
+            (_, Reply::Txn(trace)) => Ok(trace.answer(&txn, None, &mut Budget::for_async_task())?),
             (_, other) => Err(unexpected(&other)),
         }
     }
 
-    /// Reads a small answer at once, and a large one on another thread. Only a write has a trace already.
+    /// Builds the response of a transaction. `trace` is the reply of a write, and `None` for a read.
+    ///
+    /// The first try runs on this task, with a small budget. If that runs out, the work is repeated on a blocking
+    /// thread, so that a large range does not stall other tasks.
     async fn answer(&self, store: Store, txn: TxnRequest, trace: Option<Trace>) -> Result<TxnResponse> {
         let answer = move |budget: &mut Budget| match &trace {
             Some(trace) => trace.answer(&txn, Some(&store), budget),
             None => store.plan(&txn, budget)?.0.answer(&txn, Some(&store), budget),
         };
-        let mut budget = Budget::of_a_task();
+        let mut budget = Budget::for_async_task();
         let small = answer(&mut budget);
         if !budget.is_spent() {
             return Ok(small?);
         }
-        let turn = Arc::clone(&self.large_reads).acquire_owned().await;
+        let permit = Arc::clone(&self.large_reads).acquire_owned().await;
         let large = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            answer(&mut Budget::of_a_thread())
+            let _permit = permit;
+            answer(&mut Budget::for_blocking_thread())
         });
         Ok(large.await.map_err(|error| Status::internal(error.to_string()))??)
     }
 }
 
-/// A transaction that has only compares needs the latest state.
+/// Whether a read-only transaction may use the local state: it has at least one range, and all its ranges are
+/// `serializable`, which is etcd's word for a local read. A transaction with only compares needs the latest state.
 fn may_be_stale(txn: &TxnRequest) -> bool {
-    txn.has(|_| true) && !txn.has(|operation| matches!(operation, Operation::Range(range) if !range.serializable))
+    let has_operation = txn.has(|_| true);
+    has_operation && !txn.has(|operation| matches!(operation, Operation::Range(range) if !range.serializable))
 }
 
+/// Whether the response of an operation may contain stored keys and values.
 fn returns_keys(operation: Operation<'_>) -> bool {
     match operation {
         Operation::Put(put) => put.prev_kv,

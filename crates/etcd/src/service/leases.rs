@@ -1,4 +1,6 @@
-//! The calls about leases.
+//! The handlers of etcd's Lease service. A lease has a time to live (TTL), and its keys are deleted when it expires.
+//!
+//! All calls except the list of leases are commands, because only `apply` knows the log time in which leases expire.
 
 use std::sync::Arc;
 
@@ -11,15 +13,15 @@ use crate::store::{Command, Reply};
 impl Node {
     pub async fn grant(&self, LeaseGrantRequest { ttl, id }: LeaseGrantRequest) -> Result<LeaseResponse> {
         self.check_memory()?;
-        self.lease_after(Command::Grant { id, ttl }).await
+        self.submit_for_lease(Command::Grant { id, ttl }).await
     }
 
     pub async fn revoke(&self, lease: LeaseId) -> Result<Done> {
-        self.carry_out(Command::Revoke(lease.id)).await
+        self.submit_for_header(Command::Revoke(lease.id)).await
     }
 
     pub async fn time_to_live(&self, request: TimeToLiveRequest) -> Result<LeaseResponse> {
-        let mut response = self.lease_after(Command::TimeToLive(request.id)).await?;
+        let mut response = self.submit_for_lease(Command::TimeToLive(request.id)).await?;
         if request.keys {
             response.keys = self.local()?.keys.of_lease(request.id).map(|record| record.to_message().key).collect();
         }
@@ -32,7 +34,7 @@ impl Node {
         Ok(LeasesResponse { header: self.header(store.revision), leases })
     }
 
-    /// The renewals that arrive during one command make up the next one.
+    /// Renews leases in batches: the renewals that arrive while one command runs make up the next command.
     pub fn keep_alive(self: Arc<Self>, requests: Requests<LeaseId>) -> Responses<LeaseResponse> {
         let batches = requests.map_ok(|lease| lease.id).try_ready_chunks(RENEWALS_MAX).map_err(|error| error.1);
         batches.and_then(move |ids| Arc::clone(&self).renew(ids)).boxed()
@@ -45,12 +47,13 @@ impl Node {
         Ok(ids.into_iter().zip(ttls).map(response).collect())
     }
 
-    async fn lease_after(&self, command: Command) -> Result<LeaseResponse> {
+    /// Submits a command whose reply describes one lease.
+    async fn submit_for_lease(&self, command: Command) -> Result<LeaseResponse> {
         let (revision, reply) = self.submit(command).await?;
         let Reply::Lease { id, ttl, granted_ttl } = reply else { return Err(unexpected(&reply)) };
         Ok(LeaseResponse { header: self.header(revision), id, ttl, granted_ttl, keys: Vec::new() })
     }
 }
 
-/// So many renewals take about a millisecond in `apply`.
+/// The largest batch. It takes about a millisecond in `apply`.
 const RENEWALS_MAX: usize = 256;

@@ -1,6 +1,10 @@
-//! Locks and elections. Each caller has the key `NAME/LEASE`, and the oldest key wins.
+//! The handlers of etcd's Lock and Election services. A lock is an election without a value.
 //!
-//! The client libraries of etcd use the same keys, so their locks and these exclude each other.
+//! Each caller puts the key `NAME/LEASE`, attached to its lease. These keys form a wait queue in the order of their
+//! create revisions, and the oldest key holds the lock. Deleting the key, or the expiry of its lease, passes the lock
+//! on.
+//!
+//! The client libraries of etcd implement locks with the same keys, so their locks and these exclude each other.
 
 use std::sync::Arc;
 
@@ -9,8 +13,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::oneshot;
 use tonic::Code;
 
+use super::background::RETRY_PAUSE;
 use super::node::{Node, Requests, Responses, Result};
-use super::upkeep::PAUSE;
 use crate::proto::{
     CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, Done, Header, KeyValue, LeaderKey,
     LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, PutRequest,
@@ -29,13 +33,15 @@ impl Node {
         Ok(Done { header: self.txn(TxnRequest::of(delete(request.key))).await?.header })
     }
 
+    /// Waits until the caller is the leader of the election.
     pub async fn campaign(self: &Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse> {
-        // The task outlives a client that gives up, and takes its key out of the queue.
+        // This future is dropped if the client gives up. A separate task survives that, and removes the client's key.
         let (answer, answered) = oneshot::channel();
-        tokio::spawn(Arc::clone(self).stand_in_queue(request, answer));
+        tokio::spawn(Arc::clone(self).run_campaign(request, answer));
         answered.await.or(Err(Refusal::Stopped))?
     }
 
+    /// Changes the leader's value, if the caller is still the leader.
     pub async fn proclaim(&self, ProclaimRequest { leader, value }: ProclaimRequest) -> Result<Done> {
         let leader = leader.ok_or(Refusal::NoLeaderKey)?;
         let put = PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..PutRequest::default() };
@@ -50,23 +56,25 @@ impl Node {
 
     pub async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse> {
         let store = self.latest().await?;
-        let first = Queue::of(&request.name).first(&store, store.revision).ok_or(Refusal::NobodyElected)?;
+        let first = WaitQueue::of(&request.name).first(&store, store.revision).ok_or(Refusal::NobodyElected)?;
         Ok(LeaderResponse { header: self.header(store.revision), kv: Some(first) })
     }
 
-    /// Reports the present leader, and then each new leader and each proclamation.
+    /// Streams the current leader, and then each new leader and each new value.
     pub fn observe(self: Arc<Self>, requests: Requests<LeaderRequest>) -> Responses<LeaderResponse> {
         requests.take(1).and_then(move |request| Arc::clone(&self).leaders(request.name)).try_flatten().boxed()
     }
 
     async fn leaders(self: Arc<Self>, name: Bytes) -> Result<Responses<LeaderResponse>> {
-        let queue = Queue::of(&name);
+        let queue = WaitQueue::of(&name);
         let now = self.latest().await?.revision;
+        // The mod revision of the key that was reported last.
         let mut reported = 0;
         let changes = self.changes_after(now, vec![(queue.key.clone(), queue.end.clone())]);
         let leaders = stream::iter([Ok(vec![now])]).chain(changes).map(move |revisions| {
             let store = self.local()?;
             let report = |revision: i64| {
+                // Revisions below the floor are freed, and cannot be read any more.
                 let revision = revision.max(store.space.floor);
                 let first = queue.first(&store, revision).filter(|first| first.mod_revision != reported)?;
                 reported = first.mod_revision;
@@ -74,17 +82,19 @@ impl Node {
             };
             Ok(revisions?.into_iter().filter_map(report).collect())
         });
-        // An error makes the client observe anew after a compaction.
+        // `changes` ends only if a compaction overtakes it. The error then makes the client call again.
         Ok(leaders.chain(stream::iter([Err(Refusal::TimedOut.into())])).boxed())
     }
 
-    async fn stand_in_queue(
+    /// Adds the caller's key, waits until it is the oldest one, and answers. Removes the key if the wait fails or the
+    /// client has gone.
+    async fn run_campaign(
         self: Arc<Self>,
         request: CampaignRequest,
         mut answer: oneshot::Sender<Result<CampaignResponse>>,
     ) {
-        let queue = Queue::of(&request.name);
-        let own = match self.enter(&queue, request.lease, request.value).await {
+        let queue = WaitQueue::of(&request.name);
+        let own = match self.enqueue(&queue, request.lease, request.value).await {
             Ok(own) => own,
             Err(status) => return drop(answer.send(Err(status))),
         };
@@ -95,20 +105,25 @@ impl Node {
         };
         let has_won = turn.is_ok();
         let leader = LeaderKey { name: request.name, key: own.key.clone(), rev: own.create_revision, lease: own.lease };
-        let is_heard = answer.send(turn.map(|header| CampaignResponse { header, leader: Some(leader) })).is_ok();
-        // An earlier call with the same lease may have told the client that it holds the lock.
-        if !has_won || !is_heard && own.version == 1 {
-            // The key would get the lock for a client that has left, so the delete must outlast a lost majority.
+        let is_delivered = answer.send(turn.map(|header| CampaignResponse { header, leader: Some(leader) })).is_ok();
+        // A version above 1 means that an earlier call with the same lease has written the key. That call may have
+        // told the client that it holds the lock, so the key must stay.
+        let has_won_unnoticed = !is_delivered && own.version == 1;
+        if !has_won || has_won_unnoticed {
+            // A key that stayed would get the lock for a client that has left. So retry the delete, even through a lost
+            // majority. The compare protects a key that a later call has written again.
             let leave = || self.only_if(own.key.clone(), CompareTarget::Mod, own.mod_revision, delete(own.key.clone()));
             while leave().await.is_err_and(|it| it.code() != Code::InvalidArgument) && !self.cluster().is_stopped() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
 
-    /// A repeated call keeps its place, but writes the key again. So the late clean-up of the earlier call, perhaps on
-    /// another node, cannot delete a lock that the client holds.
-    async fn enter(&self, queue: &Queue, mut lease: i64, value: Bytes) -> Result<KeyValue> {
+    /// Puts the caller's key, and returns it as stored.
+    ///
+    /// A repeated call keeps its place in the queue, but raises the key's mod revision. So the late clean-up of the
+    /// earlier call, perhaps on another node, cannot delete a lock that the client holds.
+    async fn enqueue(&self, queue: &WaitQueue, mut lease: i64, value: Bytes) -> Result<KeyValue> {
         if lease == 0 {
             lease = self.grant(LeaseGrantRequest { ttl: TTL_DEFAULT, id: 0 }).await?.id;
         }
@@ -120,8 +135,9 @@ impl Node {
         Ok(response.responses.pop().and_then(|get| get.response_range?.kvs.pop()).ok_or(Refusal::SessionExpired)?)
     }
 
-    /// Watches only its own key and the one before it, so that a release wakes one caller.
-    async fn wait_for_turn(self: &Arc<Self>, queue: &Queue, own: &KeyValue) -> Result<Option<Header>> {
+    /// Waits until `own` is the oldest key, and fails if it is deleted. It watches only `own` and its predecessor, so
+    /// that a release wakes one waiter instead of all.
+    async fn wait_for_turn(self: &Arc<Self>, queue: &WaitQueue, own: &KeyValue) -> Result<Option<Header>> {
         loop {
             let mut changes = {
                 let store = self.local()?;
@@ -140,7 +156,8 @@ impl Node {
         }
     }
 
-    /// The revisions that change a key in these spans. The stream ends if a compaction overtakes it.
+    /// Streams the revisions after `revision` that change a key in these ranges, each a key and a range end. The stream
+    /// ends if a compaction overtakes it.
     fn changes_after(self: &Arc<Self>, revision: i64, spans: Vec<(Bytes, Bytes)>) -> Responses<i64> {
         let create = move |(key, range_end)| {
             let create = WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };
@@ -150,6 +167,7 @@ impl Node {
         let responses =
             responses.try_take_while(|all| std::future::ready(Ok(all.iter().all(|it| it.compact_revision == 0))));
         let revisions = responses.try_filter_map(|all| async move {
+            // The node has refused the watcher, because it has too many.
             if all.iter().any(|response| response.canceled) {
                 return Err(Refusal::TooManyRequests.into());
             }
@@ -159,6 +177,7 @@ impl Node {
         revisions.boxed()
     }
 
+    /// Runs `then` if the create or mod revision of `key`, as `target` selects, equals `revision`.
     async fn only_if(&self, key: Bytes, target: CompareTarget, revision: i64, then: RequestOp) -> Result<TxnResponse> {
         let target = target as i32;
         let create_revision = revision;
@@ -168,22 +187,24 @@ impl Node {
     }
 }
 
-/// The keys of one lock or election.
-struct Queue {
+/// The key range of one lock or election: all keys with the prefix `NAME/`.
+struct WaitQueue {
     key: Bytes,
     end: Bytes,
 }
 
-impl Queue {
+impl WaitQueue {
     fn of(name: &[u8]) -> Self {
-        // In ASCII, 0 follows the slash.
-        Queue { key: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() }
+        // In ASCII, `0` follows `/`, so `NAME0` is the first key after the prefix.
+        WaitQueue { key: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() }
     }
 
+    /// The keys in the queue at `revision`, in key order.
     fn at<'a>(&'a self, store: &'a Store, revision: i64) -> impl Iterator<Item = &'a Record> {
         store.keys.range(Span::new(&self.key, &self.end), store.keys.moment_of(revision))
     }
 
+    /// The oldest key at `revision`, which is the holder or leader.
     fn first(&self, store: &Store, revision: i64) -> Option<KeyValue> {
         self.at(store, revision).min_by_key(|record| record.create_revision()).map(Record::to_message)
     }

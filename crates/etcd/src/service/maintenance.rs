@@ -1,18 +1,23 @@
-//! The calls about the cluster: status, health and alarms.
+//! The handlers of etcd's Maintenance service (status, leadership transfer, defragmentation, alarms), and the checks
+//! behind the health pages.
+//!
+//! The only alarm is `NOSPACE`, which makes the store refuse puts and lease grants. Each alarm names a member. The
+//! member 0 stands for an alarm that no client has raised: the store is full, or a node is near its memory limit.
 
 use std::collections::BTreeSet;
 
 use slimcluster::{Role, TransferError};
 use tonic::Status;
 
+use super::background::short_id;
 use super::node::{Node, Result};
-use super::upkeep::short_id;
 use crate::proto::{
     Alarm, AlarmAction, AlarmKind, AlarmRequest, AlarmResponse, Done, Empty, MoveLeaderRequest, Refusal, StatusResponse,
 };
 use crate::store::{Command, Store};
 
-/// Clients choose their features by this version. Kubernetes asks for progress only from 3.5.13 on.
+/// The etcd version that we report. Clients choose their features by it: for example, Kubernetes requests watch
+/// progress only from 3.5.13 on.
 pub const VERSION: &str = "3.6.0";
 
 impl Node {
@@ -25,7 +30,7 @@ impl Node {
             0 => "alarm:NOSPACE ".to_owned(),
             _ => format!("memberID:{member} alarm:NOSPACE "),
         });
-        // Clients divide by the size.
+        // The size is never 0, because clients divide by it.
         let bytes = store.bytes().max(1) as i64;
         StatusResponse {
             header: self.local_header(),
@@ -52,12 +57,14 @@ impl Node {
         }
     }
 
-    /// The store has no file to shrink. But scripts expect free space after this call.
+    /// The store has no file to shrink. Scripts expect free space after this call, so it waits until the last
+    /// compaction has freed its versions.
     pub async fn defragment(&self, _: Empty) -> Result<Done> {
         let compacted = self.latest().await?.space.compacted;
         self.wait_until_freed(compacted).await.map(|()| Done { header: self.local_header() })
     }
 
+    /// Lists, raises or clears alarms. The response has the alarms that were listed, raised or cleared.
     pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse> {
         let mut members = self.alarms(&self.latest().await?);
         let member = request.member_id;
@@ -72,7 +79,9 @@ impl Node {
                 members.retain(|other| *other == member);
             }
             (Some(AlarmAction::Activate), _) => {
-                return Err(Status::unimplemented("NOSPACE is the only alarm: `slimcluster status` reports damage"));
+                return Err(Status::unimplemented(
+                    "NOSPACE is the only alarm that can be raised: to check for corrupt data, use `slimcluster status`",
+                ));
             }
             _ => members.clear(),
         }
@@ -80,12 +89,14 @@ impl Node {
         Ok(AlarmResponse { header: self.local_header(), alarms: alarms.collect() })
     }
 
-    pub async fn check_latest_read(&self) -> Result<()> {
+    /// Fails unless this node is ready and completes a linearizable read.
+    pub async fn check_linearizable_read(&self) -> Result<()> {
         self.cluster().why_not_ready().map_or(Ok(()), |reason| Err(Status::unavailable(reason)))?;
         self.wait_until_open().await?;
         self.latest().await.map(drop)
     }
 
+    /// Fails unless the store is open and can be read locally.
     pub fn check_local_read(&self) -> Result<()> {
         self.opened.borrow().clone()?;
         self.local().map(drop)
@@ -95,8 +106,12 @@ impl Node {
         !self.alarms(&self.local().unwrap_or_default()).is_empty()
     }
 
-    /// A lack of memory looks like a full store.
+    /// The members with the alarm `NOSPACE`. To clients, a node near its memory limit looks like a full store.
     fn alarms(&self, store: &Store) -> BTreeSet<u64> {
-        store.space.alarms().into_iter().chain(self.check_memory().is_err().then_some(0)).collect()
+        let mut members = store.space.alarms();
+        if self.check_memory().is_err() {
+            members.insert(0);
+        }
+        members
     }
 }

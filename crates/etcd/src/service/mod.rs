@@ -1,6 +1,6 @@
-//! The calls of etcd on one node, as methods from message to message. They know neither gRPC nor HTTP.
+//! The handlers of etcd's calls: methods of `Node` from request to response. They know neither gRPC nor HTTP.
 //!
-//! Reading order: `node` (reads and commands), `upkeep` (its background work), `keys`, `leases`, `watches`, `locks`
+//! Reading order: `node` (reads and commands), `background` (its tasks), `keys`, `leases`, `watches`, `locks`
 //! (also elections), `members`, `maintenance`.
 //!
 //! # The path of a call
@@ -16,16 +16,16 @@
 //!    reply is enough.
 //! 5. `service/watches.rs` passes the change to `watch/notifier.rs`, and `watch/stream.rs` sends the events.
 
+mod background;
 mod keys;
 mod leases;
 mod locks;
 mod maintenance;
 mod members;
 mod node;
-mod upkeep;
 mod watches;
 
+pub use background::attach_when_used;
 pub use maintenance::VERSION;
 pub use members::URL_TAG;
 pub use node::{Node, Requests, Responses, Result};
-pub use upkeep::attach_when_used;

@@ -1,4 +1,5 @@
-//! The store on one node: its reads and commands, with the errors of etcd.
+//! [`Node`], the state that all calls on one node share. It reads the replicated store, submits commands to it, and
+//! translates SlimCluster's errors into those of etcd.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,28 +12,31 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::upkeep::header_of;
+use super::background::header_of;
 use crate::proto::{Done, Header, Refusal};
 use crate::store::{Command, PART_BYTES_MAX, Payload, Reply, Store};
 use crate::watch::Notifier;
 
 pub type Result<T> = std::result::Result<T, Status>;
 pub type Requests<T> = BoxStream<'static, Result<T>>;
-/// Responses that are ready together travel together.
+/// A stream of batches. The responses that are ready at the same time are written together.
 pub type Responses<T> = BoxStream<'static, Result<Vec<T>>>;
 
 pub struct Node {
     pub(super) store: Replicated<Store>,
     pub(super) notifier: Notifier,
-    /// The number of streams in the notifier.
+    /// The number of open watch streams.
     pub(super) streams: watch::Sender<usize>,
-    /// The ids and the term of each response.
+    /// The cluster id, member id and term for the header of each response.
     pub(super) header: watch::Sender<Header>,
-    /// This stays true during a usual election.
+    /// Whether this node has a leader. It turns false only after `ELECTION_MAX` without one, so that a usual election
+    /// does not end the calls that require a leader.
     pub(super) has_leader: watch::Sender<bool>,
-    /// The reason why the store takes no calls yet.
+    /// `Ok` once `background.rs` has opened the store for clients. Until then, it is the error that calls get.
     pub(super) opened: watch::Sender<Result<()>>,
+    /// Limits the large responses that are built on blocking threads.
     pub(super) large_reads: Arc<Semaphore>,
+    /// Lets this node submit only one two-part command at a time, which bounds the first parts in the store.
     large_write: Semaphore,
     /// The number of terms in which this node has seen a leader.
     pub leader_changes: AtomicU64,
@@ -65,10 +69,11 @@ impl Node {
     }
 
     /// Adds the ids and the term to a header of the store.
-    pub(super) fn sign(&self, header: &mut Option<Header>) {
+    pub(super) fn complete_header(&self, header: &mut Option<Header>) {
         *header = self.header(header.as_ref().map_or(0, |header| header.revision));
     }
 
+    /// A header with the revision that this node has applied.
     pub fn local_header(&self) -> Option<Header> {
         self.header(self.store.read_local(|store| store.revision).unwrap_or(0))
     }
@@ -79,12 +84,13 @@ impl Node {
 
     pub async fn wait_until_open(&self) -> Result<()> {
         if self.opened.borrow().is_err() {
-            let _ = timeout(self.wait_of_at_least(OPENING_MAX), self.opened.subscribe().wait_for(Result::is_ok)).await;
+            let _ = timeout(self.extended_timeout(OPEN_TIMEOUT), self.opened.subscribe().wait_for(Result::is_ok)).await;
         }
         self.opened.borrow().clone()
     }
 
-    /// Waits until a long call must end, so that its client turns to another node.
+    /// Completes when this node stops or, with `needs_leader`, loses its leader. Streams and waiting calls then end
+    /// with the returned error, so that their clients turn to another node.
     pub async fn interruption(self: Arc<Self>, needs_leader: bool) -> Status {
         let mut has_leader = self.has_leader.subscribe();
         tokio::select! {
@@ -93,46 +99,49 @@ impl Node {
         }
     }
 
-    /// A node with a longer `request_timeout` gives its other waits that time, too.
-    fn wait_of_at_least(&self, time: Duration) -> Duration {
+    /// Extends a timeout to the node's `request_timeout`, if the user has set a longer one.
+    fn extended_timeout(&self, time: Duration) -> Duration {
         time.max(self.cluster().request_timeout())
     }
 
-    /// The store with every write that any node has acknowledged.
+    /// A linearizable read: a clone of the store with every write that any node has acknowledged.
     pub(super) async fn latest(&self) -> Result<Store> {
         self.store.read(Store::clone).await.map_err(read_error)
     }
 
-    /// The store with every write that this node has acknowledged.
+    /// A local read: a clone of the store with every write that this node has acknowledged.
     pub(super) fn local(&self) -> Result<Store> {
         self.store.read_local(Store::clone).map_err(read_error)
     }
 
-    /// Each call that may grow the store asks this first. `apply` cannot, because all nodes must decide alike.
+    /// Fails while a node is near its memory limit. Each call that may grow the store checks this before it submits.
+    /// `apply` cannot check it, because it must give the same result on all nodes.
     pub(super) fn check_memory(&self) -> Result<()> {
         self.cluster().check_memory().map_err(|_| Refusal::NoSpace.into())
     }
 
     /// Returns the revision after the command, and its reply.
     pub(super) async fn submit(&self, command: Command) -> Result<(i64, Reply)> {
-        let mut failure = Failure(Some(&self.failed_commands));
-        let reply = self.store.submit_within(PATIENCE, command).await.map_err(submit_error)?;
+        let mut failure = FailureGuard(Some(&self.failed_commands));
+        let reply = self.store.submit_within(SUBMIT_TIMEOUT, command).await.map_err(submit_error)?;
+        // The command has a reply, so it does not count as failed.
         failure.0.take();
         Ok(reply?)
     }
 
-    pub(super) async fn carry_out(&self, command: Command) -> Result<Done> {
+    /// Submits a command whose response has only a header.
+    pub(super) async fn submit_for_header(&self, command: Command) -> Result<Done> {
         self.submit(command).await.map(|(revision, _)| Done { header: self.header(revision) })
     }
 
-    /// Submits an encoded message, in two parts if it is large.
+    /// Submits an encoded message. If it is too large for one command, its first part goes ahead as `Command::Head`.
     pub(super) async fn submit_payload(&self, command: fn(Payload) -> Command, bytes: Vec<u8>) -> Result<(i64, Reply)> {
         let mut bytes = Bytes::from(bytes);
         let mut head = None;
-        let mut _turn = None;
+        let mut _permit = None;
         if bytes.len() > PART_BYTES_MAX {
-            _turn = Some(
-                timeout(self.wait_of_at_least(PATIENCE), self.large_write.acquire())
+            _permit = Some(
+                timeout(self.extended_timeout(SUBMIT_TIMEOUT), self.large_write.acquire())
                     .await
                     .or(Err(Refusal::TooManyRequests))?,
             );
@@ -145,10 +154,11 @@ impl Node {
     }
 }
 
-/// Counts a command when it is dropped, because most clients give up before the node does.
-struct Failure<'a>(Option<&'a AtomicU64>);
+/// Counts a failed command when it is dropped with its counter still set. It is a drop guard because most clients give
+/// up before the node does, which drops the future without an error.
+struct FailureGuard<'a>(Option<&'a AtomicU64>);
 
-impl Drop for Failure<'_> {
+impl Drop for FailureGuard<'_> {
     fn drop(&mut self) {
         if let Some(count) = self.0 {
             count.fetch_add(1, Ordering::Relaxed);
@@ -156,8 +166,11 @@ impl Drop for Failure<'_> {
     }
 }
 
+/// The error for a reply of the wrong kind, which only a bug can cause.
 pub(super) fn unexpected(reply: &Reply) -> Status {
-    Status::internal(format!("the reply {reply:?} does not fit its command"))
+    Status::internal(format!(
+        "the store has returned the unexpected reply {reply:?}: this is a bug in SlimCluster, so report it"
+    ))
 }
 
 pub(super) fn read_error(error: ReadError) -> Status {
@@ -177,7 +190,8 @@ pub(super) fn submit_error(error: SubmitError) -> Status {
         SubmitError::NotCommitted(Refused::TooLarge { .. }) => Refusal::TooLarge.into(),
         SubmitError::NotCommitted(Refused::ShuttingDown) => Refusal::Stopped.into(),
         SubmitError::NotCommitted(Refused::Unreadable { nodes }) => Status::unavailable(format!(
-            "the keys of etcd are missing on {}: run the current agent there, or call serve or attach_when_used",
+            "the etcd store is not attached on {}: upgrade the agent there, or let the program call \
+             slimcluster_etcd::serve or attach_when_used",
             nodes.join(", ")
         )),
         SubmitError::NotCommitted(other) => Status::unavailable(other.to_string()),
@@ -186,9 +200,9 @@ pub(super) fn submit_error(error: SubmitError) -> Status {
     }
 }
 
-/// etcd gives a request the same time. It allows one more attempt after the default `request_timeout`.
-const PATIENCE: Duration = Duration::from_secs(7);
+/// The timeout of a write, as in etcd. It allows one more attempt after the default `request_timeout`.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(7);
 /// A call waits this long for a node that has just started.
-const OPENING_MAX: Duration = Duration::from_secs(5);
-/// Each one takes a thread.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Each large read occupies a thread.
 const LARGE_READS_MAX: usize = 2;

@@ -1,4 +1,5 @@
-//! Drives the streams of watches: it brings them requests, changes and time.
+//! The handler of etcd's Watch service. The module `watch` has the logic, without I/O. This file feeds it the client's
+//! requests, the changes of the store, and the ticks for progress notifications.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,30 +8,32 @@ use futures_util::{StreamExt as _, stream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
+use super::background::RETRY_PAUSE;
 use super::node::{Node, Requests, Responses, Result};
-use super::upkeep::PAUSE;
 use crate::proto::{WatchRequest, WatchResponse};
 use crate::store::Budget;
 use crate::watch::WatchStream;
 
 impl Node {
-    /// The watchers continue after the last request. Nothing happens while the client does not read.
+    /// Serves one watch stream. Its watchers continue after the client's last request. The stream does no work while
+    /// the client does not read (backpressure).
     pub fn watch(self: Arc<Self>, requests: Requests<WatchRequest>) -> Responses<WatchResponse> {
         self.streams.send_modify(|count| *count += 1);
         let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let watching =
-            Watching { stream: WatchStream::new(&self.notifier), node: self, requests: requests.fuse(), ticks };
-        stream::unfold(Box::new(watching), |mut watching| async { Some((watching.next().await, watching)) }).boxed()
+        let call = WatchCall { stream: WatchStream::new(&self.notifier), node: self, requests: requests.fuse(), ticks };
+        stream::unfold(Box::new(call), |mut call| async { Some((call.next().await, call)) }).boxed()
     }
 
-    /// Shows each change to the notifier. While no stream is open, changes wake no task. Never returns.
-    pub(super) async fn call_watchers(&self) {
+    /// Passes each change of the store to the notifier. Never returns. While no stream is open, it does not subscribe
+    /// to the store, so that writes wake no task.
+    pub(super) async fn notify_watchers(&self) {
         let mut streams = self.streams.subscribe();
         let changed = Notify::new();
         loop {
             drop(streams.wait_for(|count| *count > 0).await);
-            // This condition runs under the lock of the state, so it leaves the work to the other future.
+            // `wait_for` calls this closure after each change, under the lock of the state. So the closure only wakes
+            // `advance`, which does the work outside the lock. The wait ends when the last stream has closed.
             let notice = self.store.wait_for(|_| {
                 changed.notify_one();
                 *self.streams.borrow() == 0
@@ -46,20 +49,21 @@ impl Node {
                 () = advance => true,
             };
             if has_failed {
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
-struct Watching {
+/// One open watch call. It counts in `Node::streams` until it is dropped.
+struct WatchCall {
     node: Arc<Node>,
     stream: WatchStream,
     requests: stream::Fuse<Requests<WatchRequest>>,
     ticks: Interval,
 }
 
-impl Watching {
+impl WatchCall {
     async fn next(&mut self) -> Result<Vec<WatchResponse>> {
         loop {
             tokio::select! {
@@ -67,22 +71,23 @@ impl Watching {
                 _ = self.ticks.tick() => self.stream.tick(),
                 () = self.stream.work() => {}
             }
-            let mut responses = self.stream.poll(|| self.node.local(), Budget::of_a_task())?;
-            responses.iter_mut().for_each(|response| self.node.sign(&mut response.header));
+            let mut responses = self.stream.poll(|| self.node.local(), Budget::for_async_task())?;
+            responses.iter_mut().for_each(|response| self.node.complete_header(&mut response.header));
             if !responses.is_empty() {
                 return Ok(responses);
             }
-            // A watcher may search a long history without finding an event.
+            // A watcher may search a long history without finding an event, and must not starve other tasks meanwhile.
             tokio::task::yield_now().await;
         }
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchCall {
     fn drop(&mut self) {
         self.node.streams.send_modify(|count| *count -= 1);
     }
 }
 
-/// A client that has reconnected continues from its last progress, so that must be newer than any compaction.
+/// The interval of progress notifications. It is short, because a client that reconnects continues from its last known
+/// revision, and fails if that was compacted.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);

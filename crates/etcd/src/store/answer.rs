@@ -1,4 +1,9 @@
-//! Reads the answer of a transaction from the history. Only the node of the client does this, outside of `apply`.
+//! Builds the response of a transaction. Only the client's node does this, outside of `apply`, so a large response
+//! delays no write.
+//!
+//! `apply` returns only a [`Trace`]: the branches that ran, and the number of deleted keys. This file walks through the
+//! request again along that trace. It reads each range and each previous value from the history, at the *moment* (the
+//! sequence number of a change, see `keys.rs`) that the operation saw.
 
 use std::slice;
 
@@ -12,22 +17,23 @@ use crate::proto::{
     SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 
-/// The work that a request may still cause, in bytes of records.
+/// The work that a request may still cause, in bytes of records that it reads.
 pub struct Budget(u64);
 
 impl Budget {
-    /// About a millisecond, which a task may take from the other tasks of its thread.
-    pub fn of_a_task() -> Self {
+    /// About a millisecond of work, which does not stall the other tasks of the thread.
+    pub fn for_async_task() -> Self {
         Budget(1 << 20)
     }
 
-    /// Compares with about two million keys. Every node repeats them, and all writes wait meanwhile.
-    pub(super) fn of_a_write() -> Self {
+    /// Allows a transaction to compare about two million keys. Every node repeats that work, and all writes wait
+    /// meanwhile.
+    pub(super) fn for_apply() -> Self {
         Budget(300_000_000)
     }
 
     /// The largest message that clients of gRPC accept.
-    pub fn of_a_thread() -> Self {
+    pub fn for_blocking_thread() -> Self {
         Budget(i32::MAX as u64)
     }
 
@@ -40,7 +46,7 @@ impl Budget {
         self.0 == 0
     }
 
-    /// Counts one record, of which `bytes` are read.
+    /// Counts one record, of which `bytes` are read. Returns `None` if the budget is used up.
     pub fn spend(&mut self, bytes: usize) -> Option<()> {
         self.0 = self.0.saturating_sub(OVERHEAD_BYTES + bytes as u64);
         (!self.is_spent()).then_some(())
@@ -48,21 +54,26 @@ impl Budget {
 }
 
 impl Trace {
-    /// `store` includes the transaction, and may be later. It is required only for ranges and previous values.
+    /// Builds the response. `store` must have applied the transaction, and may have applied later ones. It is required
+    /// only for ranges and previous values.
     pub fn answer(&self, txn: &TxnRequest, store: Option<&Store>, budget: &mut Budget) -> Result<TxnResponse, Refusal> {
         let branches = self.branches.iter();
         let deleted = self.deleted.iter();
-        let (_, moment) = self.before;
-        let mut replay = Replay { store, budget, before: self.before, moment, branches, deleted };
+        let (revision_before, moment_before) = self.before;
+        let mut replay =
+            Replay { store, budget, revision_before, moment_before, moment: moment_before, branches, deleted };
         let response = replay.txn(txn)?;
         Ok(TxnResponse { header: replay.header(), ..response })
     }
 }
 
+/// A position in the trace of a transaction, while its response is built.
 struct Replay<'a> {
     store: Option<&'a Store>,
     budget: &'a mut Budget,
-    before: (i64, i64),
+    revision_before: i64,
+    moment_before: i64,
+    /// The moment that the next operation sees. Each put and each deleted key advances it by one.
     moment: i64,
     branches: slice::Iter<'a, bool>,
     deleted: slice::Iter<'a, i64>,
@@ -97,15 +108,16 @@ impl<'a> Replay<'a> {
 
     fn range(&mut self, range: &RangeRequest) -> Result<RangeResponse, Refusal> {
         let span = Span::new(&range.key, &range.range_end);
-        let is_old = range.revision > 0;
-        let keys = self.keys(if is_old { range.revision } else { self.before.0 })?;
-        let moment = if is_old { keys.moment_of(range.revision) } else { self.moment };
+        let is_historical = range.revision > 0;
+        let keys = self.keys(if is_historical { range.revision } else { self.revision_before })?;
+        let moment = if is_historical { keys.moment_of(range.revision) } else { self.moment };
         let limit = usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        let needed = needed(range, limit);
+        let keys_needed = keys_needed(range, limit);
         let mut seen = 0;
         let mut found = Vec::new();
         for record in keys.range(span, moment) {
-            if found.len() == needed {
+            if found.len() == keys_needed {
+                // The response has the number of all keys in the range. The tree counts them without a full scan.
                 seen = keys.count(span, moment);
                 break;
             }
@@ -119,11 +131,12 @@ impl<'a> Replay<'a> {
         Ok(RangeResponse { header: self.header(), kvs, more: found.len() > limit, count: seen as i64 })
     }
 
+    /// The keys in `span` before the current operation, if the client has asked for them with `prev_kv`.
     fn previous(&mut self, is_wanted: bool, span: Span<'_>) -> Result<Vec<KeyValue>, Refusal> {
         if !is_wanted {
             return Ok(Vec::new());
         }
-        self.keys(self.before.0)?.range(span, self.moment).map(|record| self.message(record, false)).collect()
+        self.keys(self.revision_before)?.range(span, self.moment).map(|record| self.message(record, false)).collect()
     }
 
     fn message(&mut self, record: &Record, keys_only: bool) -> Result<KeyValue, Refusal> {
@@ -134,18 +147,21 @@ impl<'a> Replay<'a> {
         self.budget.spend(kv.key.len() + kv.value.len()).map(|()| kv).ok_or(Refusal::AnswerTooLarge)
     }
 
-    /// Fails if this node has paused for seconds after a write, and a compaction has freed the revision meanwhile.
+    /// The keys, if `revision` can still be read. That fails only if this node has paused for seconds after a write,
+    /// and a compaction has freed the revision meanwhile.
     fn keys(&self, revision: i64) -> Result<&'a Keys, Refusal> {
         self.store.filter(|store| store.space.floor <= revision).map(|store| &store.keys).ok_or(Refusal::TimedOut)
     }
 
     fn header(&self) -> Option<Header> {
-        Header::at(self.before.0 + i64::from(self.moment > self.before.1))
+        // A transaction has the next revision from its first change on.
+        let has_written = self.moment > self.moment_before;
+        Header::at(self.revision_before + i64::from(has_written))
     }
 }
 
 /// How many keys a range must find before it sorts them. One key more than the limit tells whether there are more.
-fn needed(range: &RangeRequest, limit: usize) -> usize {
+fn keys_needed(range: &RangeRequest, limit: usize) -> usize {
     let filters =
         [range.min_mod_revision, range.max_mod_revision, range.min_create_revision, range.max_create_revision];
     match (SortTarget::of(range.sort_target), SortOrder::of(range.sort_order)) {

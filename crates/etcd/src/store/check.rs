@@ -1,16 +1,21 @@
-//! The checks of a transaction that need no state. They refuse the same requests as etcd, with the same errors.
+//! Validates a transaction before it runs, without the store: the number of operations, empty keys, conflicting
+//! options, and keys that are written twice.
+//!
+//! These checks refuse the same requests as etcd, with the same errors.
 
 use std::collections::BTreeSet;
 
 use super::span::Span;
 use crate::proto::{Operation, Refusal, SortOrder, SortTarget, TxnRequest};
 
+/// The largest write request: 1.5 MiB, as in etcd.
 pub const REQUEST_BYTES_MAX: usize = 1_536 * 1_024;
-/// A nested transaction may have as many operations as the outer ones leave over.
+/// The limit for the compares and for each branch. A nested transaction gets the part that the outer ones leave over.
 const OPERATIONS_MAX: usize = 128;
 
 pub fn check(txn: &TxnRequest) -> Result<(), Refusal> {
     check_operations(txn, OPERATIONS_MAX)?;
+    // Only several operations can write a key twice.
     if has_several(txn) { Writes::of(Operation::Txn(txn)).map(drop) } else { Ok(()) }
 }
 
@@ -41,11 +46,12 @@ fn check_operations(txn: &TxnRequest, allowed: usize) -> Result<(), Refusal> {
         }
         Some(Operation::Delete(delete)) => require(!delete.key.is_empty(), Refusal::EmptyKey),
         Some(Operation::Txn(nested)) => check_operations(nested, allowed - widest),
+        // etcd reports an empty operation with this error.
         None => Err(Refusal::KeyNotFound),
     })
 }
 
-/// Everything that an operation may write.
+/// The keys that an operation may put, and the ranges that it may delete.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -53,10 +59,10 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Fails if a branch writes a key twice.
+    /// Fails if one branch may write a key twice.
     ///
-    /// etcd has two exceptions, on which clients may rely: a delete without an end, and a nested delete after a nested
-    /// put.
+    /// etcd misses two such cases, and clients may rely on that: a delete up to the end of all keys, and a nested
+    /// delete after a nested put.
     fn of(operation: Operation<'a>) -> Result<Self, Refusal> {
         let mut writes = Writes::default();
         match operation {
@@ -74,7 +80,8 @@ impl<'a> Writes<'a> {
     }
 
     fn of_branch(txn: &'a TxnRequest, succeeded: bool) -> Result<Self, Refusal> {
-        // A delete conflicts with the puts before it in this order.
+        // Each delete is checked only against the puts that were merged before it. So this order gives etcd's results:
+        // plain puts, then nested transactions from last to first, then plain deletes.
         let mut operations: Vec<_> = txn.branch(succeeded).rev().collect();
         operations.sort_by_key(|it| (!matches!(it, Operation::Put(_)), matches!(it, Operation::Delete(_))));
         let mut all = Writes::default();

@@ -1,4 +1,7 @@
-//! Gathers the keys of another etcd beside the store. Clients see all of them at once, or none.
+//! The store's side of an import from another etcd.
+//!
+//! The keys and leases arrive in several commands (*steps*), and are staged in an [`Import`] that clients cannot see.
+//! The last step swaps them in, so clients see all keys at once, or none.
 
 use std::time::Duration;
 
@@ -11,6 +14,7 @@ use super::machine::Store;
 use super::record::Record;
 use crate::proto::{ImportRequest, Refusal};
 
+/// The keys and leases of an unfinished import. Snapshots store its field names.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Import {
     id: u64,
@@ -23,9 +27,10 @@ pub(super) struct Import {
 }
 
 impl Store {
-    /// Returns the id of the import. An error ends it.
+    /// Applies one step, and returns the id of its import. An error discards the earlier steps of that import.
     pub(super) fn import(&mut self, cx: &ApplyContext, step: &ImportRequest) -> Result<u64, Refusal> {
         let mut import = match step.id {
+            // The first step. The recovery base keeps the id unique even if a restore has taken the log back.
             0 => Import { id: cx.recovery_base() + cx.index().0, ..Import::default() },
             id => self.import.take_if(|import| import.id == id).ok_or(Refusal::ImportEnded)?,
         };
@@ -38,10 +43,12 @@ impl Store {
         if import.keys.bytes() + import.leases.bytes() > self.space.bytes_max {
             return Err(Refusal::NoSpace);
         }
+        // Only the last step has a revision.
         if step.revision == 0 {
             self.import = Some(import);
             return Ok(id);
         }
+        // Each lease starts its full TTL now, however long the import has taken.
         for (id, lease) in import.leases.ids().filter_map(|id| Some((id, import.leases.get(id)?))) {
             self.leases.begin(now, id, lease.ttl);
         }
@@ -68,15 +75,17 @@ impl Import {
             if !is_valid {
                 return Err(Refusal::Malformed);
             }
+            // The sequence 0 keeps an imported key out of the history, so watchers get no event for it.
             self.keys.add(&Record::new(0, kv));
             self.revision = self.revision.max(kv.mod_revision);
         }
         self.revision = self.revision.max(step.revision);
-        self.end = now + PAUSE_MAX;
+        self.end = now + IDLE_TIMEOUT;
         Ok(())
     }
 }
 
-/// Revisions and versions need room to rise.
+/// The limit for imported revisions and versions, so that they cannot overflow when they rise later.
 const NUMBER_MAX: i64 = 1 << 62;
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// An import is discarded after this time without a step.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);

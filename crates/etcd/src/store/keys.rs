@@ -1,6 +1,13 @@
-//! All versions of all keys, by key, by time and by lease.
+//! The multi-version (MVCC) key space: all versions of all keys, indexed by key, by time and by lease.
 //!
-//! A *moment* is the sequence number of the last change that a read sees.
+//! Two counters measure time:
+//!
+//! * etcd's *revision* rises by one with each transaction that writes.
+//! * The *sequence* number rises by one with each put and each deleted key, also within a transaction.
+//!
+//! A read happens at a *moment*: the sequence number of the last change that it sees. So a range within a transaction
+//! can see the earlier writes of that transaction, although they all have the same revision. A deletion is stored as a
+//! record, too (a tombstone).
 
 use std::ops::Add;
 
@@ -21,14 +28,20 @@ pub struct Keys {
     history: Tree<Record>,
     /// The present records with a lease, sorted by lease, then by key.
     leased: Tree<Record>,
+    /// The newest change, and the progress of the compaction.
     marks: Marks,
+    /// The size of all versions.
     bytes: u64,
+    /// The size of the current versions.
     present_bytes: u64,
 }
 
-// Invariant: forgotten <= swept <= now.
+/// Three sequence numbers. Snapshots store these field names.
+///
+/// Invariant: forgotten <= swept <= now.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Marks {
+    /// The newest change.
     now: i64,
     /// The last change that has left the history.
     forgotten: i64,
@@ -44,10 +57,12 @@ struct Version {
     until: i64,
 }
 
+/// The `until` of a version that is still current.
 const PRESENT: i64 = i64::MAX;
 
 /// Reads.
 impl Keys {
+    /// The moment of the newest change.
     pub fn now(&self) -> i64 {
         self.marks.now
     }
@@ -61,22 +76,26 @@ impl Keys {
         self.latest(key, moment).filter(|record| !record.is_deletion())
     }
 
+    /// The records that are visible in `span` at `moment`, in key order.
     pub fn range<'a>(&'a self, span: Span<'a>, moment: i64) -> impl Iterator<Item = &'a Record> {
         let before = |version: &Version| version.record.key() < span.key;
+        // A single key needs only a lookup. A range scans, and skips subtrees in which no version is visible.
         let is_one = span.end.is_empty();
         let many =
-            (!is_one).then(|| self.versions.iter_from(&before, move |lives| lives.visible_at(moment) != Some(0)));
+            (!is_one).then(|| self.versions.iter_from(&before, move |summary| summary.visible_at(moment) != Some(0)));
         let many = many.into_iter().flatten().filter(move |version| (version.from..version.until).contains(&moment));
         let many = many.map(|version| &version.record).take_while(move |record| span.reaches(record.key()));
         is_one.then(|| self.get(span.key, moment)).flatten().into_iter().chain(many)
     }
 
-    /// The time of this call depends on the changes after `moment`, and hardly on the number of keys.
+    /// Counts the keys in `span` at `moment`. It uses the summaries of subtrees, so its cost depends on the changes
+    /// after `moment`, and hardly on the number of keys.
     pub fn count(&self, span: Span<'_>, moment: i64) -> u64 {
         let from = |version: &Version| version.record.key() < span.key;
-        self.versions.count(&from, &|version| span.reaches(version.record.key()), |lives| lives.visible_at(moment))
+        self.versions.count(&from, &|version| span.reaches(version.record.key()), |summary| summary.visible_at(moment))
     }
 
+    /// The changes from `revision` on, oldest first, for watchers.
     pub fn changes_from(&self, revision: i64) -> impl Iterator<Item = &Record> {
         self.history.iter_from(&|record| record.revision() < revision, |_| true)
     }
@@ -95,6 +114,7 @@ impl Keys {
         self.present_bytes
     }
 
+    /// The last record of `key` up to `moment`. It may be a tombstone.
     fn latest(&self, key: &[u8], moment: i64) -> Option<&Record> {
         self.versions.last(up_to(key, moment)).map(|version| &version.record).filter(|record| record.key() == key)
     }
@@ -122,13 +142,15 @@ impl Keys {
         self.replace(record.key(), record.sequence(), |_| record.clone());
     }
 
+    /// Records the next change. `next` gets the current record of the key, if there is one.
     fn change(&mut self, key: &[u8], next: impl FnOnce(Option<&Record>) -> KeyValue) {
         self.marks.now += 1;
         let now = self.marks.now;
         self.replace(key, now, |old| Record::new(now, &next(old)));
     }
 
-    /// `next` gets the present record of the key, and returns the one with the sequence `from`.
+    /// Ends the current version of `key` at the sequence `from`, adds the new one, and updates the indexes and sizes.
+    /// `next` gets the current record, and returns the new one.
     fn replace(&mut self, key: &[u8], from: i64, next: impl FnOnce(Option<&Record>) -> Record) {
         let (replaced, record) = self.versions.edit(up_to(key, from), |versions, at| {
             let old = versions[..at].last_mut().filter(|old| old.until == PRESENT && old.record.key() == key);
@@ -157,9 +179,11 @@ impl Keys {
         }
     }
 
-    /// Frees one change's share of the data that only revisions below `floor` need. Returns false if none is left.
+    /// One step of a compaction: frees the version that the oldest unswept change has replaced. Returns false if only
+    /// data for `floor` and later revisions is left.
     ///
-    /// The changes of `floor` itself stay, also its deletions, because a watch may begin there.
+    /// A change below `floor` also leaves the history, and its tombstone is freed. The changes of `floor` itself stay,
+    /// also its deletions, because a watch may begin there.
     pub(super) fn sweep(&mut self, floor: i64) -> bool {
         let after = |sequence| self.history.iter_from(&|record| record.sequence() <= sequence, |_| true).next();
         let obsolete = after(self.marks.forgotten).filter(|change| change.revision() < floor);
@@ -186,48 +210,53 @@ impl Keys {
     }
 }
 
+/// The tree position after the versions of `key` up to `moment`.
 fn up_to(key: &[u8], moment: i64) -> impl Fn(&Version) -> bool {
     move |version| version.record.key().cmp(key).then(version.from.cmp(&moment)).is_le()
 }
 
-/// The summary of some versions.
+/// The summary of the versions in a subtree.
 #[derive(Clone, Copy)]
-struct Lives {
+struct VersionSummary {
+    /// The number of versions.
     all: u64,
+    /// The number of versions that are still current.
     present: u64,
     /// The first and the last moment at which one of them has appeared or disappeared.
     first: i64,
     last: i64,
 }
 
-impl Lives {
+impl VersionSummary {
+    /// The number of versions that are visible at `moment`. Returns `None` if the summary cannot tell.
     fn visible_at(&self, moment: i64) -> Option<u64> {
         if moment >= self.last {
             Some(self.present)
         } else if moment < self.first {
             Some(0)
         } else {
+            // A single version is visible from `first` to just before `last`.
             (self.all == 1).then_some(1)
         }
     }
 }
 
-impl Add for Lives {
-    type Output = Lives;
+impl Add for VersionSummary {
+    type Output = VersionSummary;
 
-    fn add(self, other: Lives) -> Lives {
+    fn add(self, other: VersionSummary) -> VersionSummary {
         let first = self.first.min(other.first);
         let last = self.last.max(other.last);
-        Lives { all: self.all + other.all, present: self.present + other.present, first, last }
+        VersionSummary { all: self.all + other.all, present: self.present + other.present, first, last }
     }
 }
 
 impl Item for Version {
-    type Summary = Lives;
+    type Summary = VersionSummary;
 
-    fn summary(&self) -> Lives {
+    fn summary(&self) -> VersionSummary {
         let (present, last) = if self.until == PRESENT { (1, self.from) } else { (0, self.until) };
-        Lives { all: 1, present, first: self.from, last }
+        VersionSummary { all: 1, present, first: self.from, last }
     }
 }
 
@@ -249,7 +278,7 @@ impl Serialize for Keys {
 impl Serialize for Tree<Version> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Without the length, MessagePack would gather the whole list in memory.
-        let length = self.count(&|_| false, &|_| true, |lives| Some(lives.all));
+        let length = self.count(&|_| false, &|_| true, |summary| Some(summary.all));
         let mut list = serializer.serialize_seq(Some(length as usize))?;
         self.iter_from(&|_| false, |_| true).try_for_each(|version| list.serialize_element(&version.record))?;
         list.end()

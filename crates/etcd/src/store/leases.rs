@@ -1,4 +1,7 @@
-//! The leases and their ends, in log time. That time stands still without a leader, so an election ends no lease.
+//! The table of leases, by id and by expiry.
+//!
+//! Leases expire in log time. That clock stands still without a leader, so an election makes no lease expire. Snapshots
+//! store the field names in this file.
 
 use std::time::Duration;
 
@@ -16,8 +19,9 @@ pub struct Leases {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Lease {
-    /// In seconds.
+    /// The granted time to live, in seconds.
     pub ttl: i64,
+    /// The lease expires at this time, unless it is renewed.
     pub end: LogTime,
 }
 
@@ -31,6 +35,7 @@ impl Leases {
         self.by_end.iter().map(|(_, id)| *id)
     }
 
+    /// The earliest expiry, and the id of its lease.
     pub(super) fn next_end(&self) -> Option<(LogTime, i64)> {
         self.by_end.first().copied()
     }
@@ -39,7 +44,7 @@ impl Leases {
         self.by_id.size() as u64 * LEASE_BYTES
     }
 
-    /// Returns the time that was granted.
+    /// Adds a lease, and returns its TTL, which is at least `TTL_MIN`.
     pub(super) fn grant(&mut self, now: LogTime, id: i64, ttl: i64) -> Result<i64, Refusal> {
         if ttl > TTL_MAX {
             return Err(Refusal::TtlTooLarge);
@@ -62,7 +67,7 @@ impl Leases {
         }
     }
 
-    /// Gives a new or a known lease its whole time.
+    /// Starts the full TTL of a new or existing lease at `now`, and returns that TTL.
     pub(super) fn begin(&mut self, now: LogTime, id: i64, ttl: i64) -> i64 {
         self.remove(id);
         let end = now + Duration::from_secs(ttl.unsigned_abs());

@@ -1,4 +1,6 @@
-//! The commands of the log, and their effects. Logs and snapshots of users hold the names in this file.
+//! The replicated state machine [`Store`], its commands and its replies.
+//!
+//! Do not rename the fields and variants in this file: users' logs and snapshots store them by name.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,19 +16,24 @@ use crate::proto::Refusal;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Store {
+    /// etcd's revision: it rises by one with each transaction, revocation or expiry that changes a key.
     pub revision: i64,
     pub keys: Keys,
     pub leases: Leases,
+    /// The size limit, the compaction and the alarms.
     pub space: Space,
     /// The cluster that has last opened the store. A recovery gives a cluster another id.
     pub cluster_id: Option<u64>,
+    /// The first parts of large requests, which wait for their second parts.
     pub(super) heads: Heads,
+    /// The staged keys of an unfinished import.
     pub(super) import: Option<Import>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// A node sends this before it serves a client, unless the store has these values.
+    /// Records the cluster id and the size limit. A node sends it before it serves clients, unless the store has these
+    /// values already. A new id reveals a recovery.
     Open {
         cluster_id: u64,
         bytes_max: u64,
@@ -34,16 +41,20 @@ pub enum Command {
     /// The first part of a large payload.
     Head(Bytes),
     Txn(Payload),
+    /// Discards the history before this revision.
     Compact(i64),
-    /// The store chooses an id if it is 0.
+    /// Creates a lease. The store chooses the id if it is 0.
     Grant {
         id: i64,
         ttl: i64,
     },
+    /// Restarts the TTL of the leases with these ids.
     Renew(Vec<i64>),
+    /// Deletes the lease with this id, and its keys.
     Revoke(i64),
-    /// This changes nothing. It is a command because only `apply` knows the log time.
+    /// Reads the remaining time of a lease. It is a command because only `apply` knows the log time.
     TimeToLive(i64),
+    /// Raises or clears the alarm `NOSPACE` for a member.
     Alarm {
         member: u64,
         is_raised: bool,
@@ -51,13 +62,20 @@ pub enum Command {
     Import(Payload),
 }
 
-/// A reply is small whatever the store holds, because every node keeps it for a while.
+/// Replies contain no keys or values. They must be small, because every node keeps each one for a while, to answer a
+/// retried command.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
     Done,
+    /// The id of a `Head` or of an import.
     Id(u64),
     Txn(Trace),
-    Lease { id: i64, ttl: i64, granted_ttl: i64 },
+    Lease {
+        id: i64,
+        ttl: i64,
+        granted_ttl: i64,
+    },
+    /// The TTL of each lease, or 0 for an unknown one.
     Renewed(Vec<i64>),
 }
 
@@ -91,7 +109,7 @@ impl StateMachine for Store {
     fn deadline(&self, _: &ApplyContext) -> Option<LogTime> {
         let lease = self.leases.next_end().map(|(end, _)| end);
         let import = self.import.as_ref().map(|it| it.end);
-        [lease, import, self.heads.next_end(), self.next_tidying()].into_iter().flatten().min()
+        [lease, import, self.heads.next_end(), self.next_space_deadline()].into_iter().flatten().min()
     }
 
     fn on_deadline(&mut self, cx: &ApplyContext) {
@@ -102,7 +120,7 @@ impl StateMachine for Store {
         }
         self.import.take_if(|import| import.end <= now);
         self.heads.expire(now);
-        self.tidy(now);
+        self.reclaim_space(now);
     }
 }
 
@@ -113,7 +131,7 @@ impl Store {
         let now = cx.log_time();
         match command {
             Command::Open { cluster_id, bytes_max } => {
-                self.open_in(cx, cluster_id);
+                self.record_cluster(cx, cluster_id);
                 self.space.resize(bytes_max);
                 Ok(Reply::Done)
             }
@@ -131,6 +149,7 @@ impl Store {
             Command::Grant { mut id, ttl } => {
                 self.reserve(LEASE_BYTES)?;
                 while id == 0 {
+                    // The shift keeps the id positive.
                     id = (cx.rng().next() >> 1) as i64;
                 }
                 Ok(Reply::Lease { id, ttl: self.leases.grant(now, id, ttl)?, granted_ttl: 0 })
@@ -143,6 +162,7 @@ impl Store {
             }
             Command::TimeToLive(id) => {
                 let times = self.leases.get(id).map(|lease| (lease.end.since(now).as_secs() as i64, lease.ttl));
+                // etcd reports the TTL -1 for an unknown lease.
                 let (ttl, granted_ttl) = times.unwrap_or((-1, 0));
                 Ok(Reply::Lease { id, ttl, granted_ttl })
             }
@@ -154,18 +174,22 @@ impl Store {
         }
     }
 
-    /// Clients may know revisions that a recovery has lost. The next ones must be above them, even if the same backup
-    /// is restored twice.
-    fn open_in(&mut self, cx: &ApplyContext, cluster_id: u64) {
+    /// Records the cluster id. After a restore or recovery, it also makes the revision jump.
+    ///
+    /// Clients may know revisions that the recovery has lost. The next revisions must be above those, even if the same
+    /// backup is restored twice. The recovery base gives that guarantee: it is 0 at first, and rises with each
+    /// recovery.
+    fn record_cluster(&mut self, cx: &ApplyContext, cluster_id: u64) {
         let base = i64::try_from(cx.recovery_base()).unwrap_or(0);
         match self.cluster_id.replace(cluster_id) {
             Some(before) if before == cluster_id => {}
-            _ if base > 0 && self.revision < SHORT_REVISIONS_END => {
-                // Only an import takes the revision above the next base.
+            _ if base > 0 && self.revision < RECOVERY_BASE_MAX => {
+                // The revision is below the new base, unless an import has brought a higher one.
                 self.revision = if self.revision < base { base } else { self.revision + base };
                 self.space.compact_at_once(cx.log_time(), self.revision);
             }
-            // Release 0.1.2 takes the date in microseconds, and revisions never go back.
+            // There is no base, or the revision is beyond all bases, because a recovery by release 0.1.2 has set it to
+            // the date in microseconds. Revisions never go back, so jump to the date again.
             Some(_) => self.continue_above(cx.log_time(), i64::try_from(cx.wall_time().0).unwrap_or(0)),
             None => {}
         }
@@ -173,11 +197,11 @@ impl Store {
 
     fn revoke(&mut self, now: LogTime, id: i64) {
         self.leases.remove(id);
-        self.revise(now, |keys, revision| keys.delete(keys.of_lease(id).cloned().collect(), revision));
+        self.with_next_revision(now, |keys, revision| keys.delete(keys.of_lease(id).cloned().collect(), revision));
     }
 
-    /// Gives `change` the next revision, which counts only if a key changes.
-    pub(super) fn revise(&mut self, now: LogTime, change: impl FnOnce(&mut Keys, i64)) {
+    /// Runs `change` with the next revision. The store's revision rises only if a key has changed.
+    pub(super) fn with_next_revision(&mut self, now: LogTime, change: impl FnOnce(&mut Keys, i64)) {
         let before = self.keys.now();
         change(&mut self.keys, self.revision + 1);
         if self.keys.now() != before {
@@ -186,14 +210,16 @@ impl Store {
         }
     }
 
-    /// Leaves a wide gap after `revision`, and compacts all before. So each client of another history reads anew.
+    /// Jumps far above `revision`, and compacts everything before. A client that knows revisions from before the import
+    /// or recovery then gets the error "compacted", and reads all keys again.
     pub(super) fn continue_above(&mut self, now: LogTime, revision: i64) {
         self.revision = self.revision.max(revision) + REVISION_GAP;
         self.space.compact_at_once(now, self.revision);
     }
 }
 
-/// Commands wait during a step, so it should take about a millisecond.
+/// The most leases that one `on_deadline` revokes. Commands wait meanwhile, so it should take about a millisecond.
 const EXPIRIES_PER_STEP: usize = 256;
 const REVISION_GAP: i64 = 1_000_000_000;
-const SHORT_REVISIONS_END: i64 = 100_000_000_000_000;
+/// Every recovery base is below this number, and every current date in microseconds is above it.
+const RECOVERY_BASE_MAX: i64 = 100_000_000_000_000;

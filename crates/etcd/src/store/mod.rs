@@ -1,12 +1,12 @@
-//! The state machine: keys with their history, and leases. It is a plain value without I/O.
+//! The state machine: keys with their history (MVCC), and leases. It is a plain value without I/O.
 //!
-//! A clone takes constant time and never changes. So reads, watches and snapshots work on clones, and delay no write.
-//! `apply` does not even compute the answer of a transaction. It only reports the branches that it took, and the node
-//! of the client reads the answer from the history.
+//! The store is made of persistent (copy-on-write) trees, so a clone is cheap and never changes. Reads, watches and
+//! snapshots work on clones, and delay no write. `apply` does not even build the response of a transaction. It only
+//! reports the branches that it took, and the client's node reads the response from the history.
 //!
-//! Reading order: `record` (one version of a key), `span`, `tree`, `keys` (all versions), `leases`, `machine` (the
-//! commands), `check`, `txn` and `answer` (the three steps of a transaction), `space` (compaction and alarms),
-//! `payload` (large commands), `import`.
+//! Reading order: `record` (one version of a key), `span` (a key range), `tree` (the B-tree), `keys` (all versions),
+//! `leases`, `machine` (the commands), `check`, `txn` and `answer` (validate a transaction, run it, build its
+//! response), `space` (compaction and alarms), `payload` (large commands), `import`.
 
 mod answer;
 mod check;

@@ -1,4 +1,4 @@
-//! One version of one key.
+//! One version of one key, packed into a single shared allocation. The indexes in `keys.rs` all point to it.
 
 use std::sync::Arc;
 
@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::proto::KeyValue;
 
-/// Six numbers of 64 bits in little-endian order, then the key and the value. Snapshots hold the same bytes.
+/// Six little-endian numbers of 64 bits, then the key and the value. Snapshots hold the same bytes.
 ///
-/// The numbers are the sequence, both revisions, the version, the lease and the length of the key.
+/// The numbers are the sequence, the create revision, the mod revision, the version, the lease and the length of the
+/// key.
 #[derive(Clone)]
 pub struct Record(Arc<[u8]>);
 
@@ -28,18 +29,22 @@ impl Record {
         self.number(1)
     }
 
+    /// The revision of this change: etcd's `mod_revision`.
     pub fn revision(&self) -> i64 {
         self.number(2)
     }
 
+    /// The number of puts since the key was created.
     pub fn version(&self) -> i64 {
         self.number(3)
     }
 
+    /// The id of the key's lease, or 0 for none.
     pub fn lease(&self) -> i64 {
         self.number(4)
     }
 
+    /// Whether this record is a tombstone.
     pub fn is_deletion(&self) -> bool {
         self.version() == 0
     }
@@ -52,8 +57,8 @@ impl Record {
         &self.0[NUMBERS_BYTES..][self.number(5) as usize..]
     }
 
-    /// The size of this record in the store. A deletion is free, because those of the latest revision survive every
-    /// compaction and could keep the store full.
+    /// The size with which this record counts towards the store's limit. A tombstone counts as 0, because those of the
+    /// latest revision survive every compaction and could keep the store full.
     pub fn bytes(&self) -> u64 {
         if self.is_deletion() { 0 } else { Record::bytes_of(self.key(), self.value()) }
     }
@@ -91,7 +96,7 @@ impl<'de> Deserialize<'de> for Record {
         let record = Record(Bytes::deserialize(deserializer)?[..].into());
         match record.0.len().checked_sub(NUMBERS_BYTES) {
             Some(rest) if record.number(5) as usize <= rest => Ok(record),
-            _ => Err(de::Error::custom("a record is shorter than its key")),
+            _ => Err(de::Error::custom("the snapshot of the etcd store is damaged: a record is shorter than its key")),
         }
     }
 }

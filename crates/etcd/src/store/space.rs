@@ -1,7 +1,13 @@
-//! Keeps the store within its size: compaction, and the alarm for no space.
+//! Keeps the store within its size limit, by compaction and by the alarm `NOSPACE`.
 //!
-//! A compaction refuses older revisions at once, but frees them only after a grace. Running watches and the answers of
-//! the latest transactions still read them.
+//! A compaction discards old versions in two phases:
+//!
+//! 1. `compacted` rises at once, so new requests for older revisions are refused.
+//! 2. After a grace period, `floor` rises, and the *sweep* frees the versions in small steps. The grace period lets
+//!    running watches and the responses of the latest transactions still read them.
+//!
+//! Clients can request a compaction. The store also compacts by itself when old versions take too much room, but then
+//! keeps at least `HISTORY_MIN` of history.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,19 +18,22 @@ use slimcluster::LogTime;
 use super::machine::Store;
 use crate::proto::Refusal;
 
-// Invariant: floor <= compacted. `sweep` is `None` only if they are equal and everything below is freed.
+/// Snapshots store these field names.
+///
+/// Invariant: floor <= compacted. `sweep` is `None` only if they are equal and everything below is freed.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Space {
     pub bytes_max: u64,
     /// The lowest revision that a new request may name. It is -1 at first, as in etcd.
     pub compacted: i64,
-    /// The lowest revision that is still whole.
+    /// The lowest revision that can still be read completely.
     pub floor: i64,
-    /// The next floor, and when the freeing begins.
+    /// The pending or running sweep: the time at which it begins, and the floor that it sets.
     sweep: Option<(LogTime, i64)>,
-    /// The last revision of each recent minute with changes, and when it is old enough for an automatic compaction.
+    /// The candidates for an automatic compaction, one for each recent minute with changes: the time at which that
+    /// minute is old enough, and its last revision.
     minutes: VecDeque<(LogTime, i64)>,
-    /// The store has refused a write, and has had little room ever since.
+    /// The store has refused a write, and at least 98 % of it has been in use ever since.
     is_full: bool,
     /// The members for which a client has raised the alarm.
     alarms: BTreeSet<u64>,
@@ -50,6 +59,7 @@ impl Space {
         self.alarms.iter().copied().chain(self.is_full.then_some(0)).collect()
     }
 
+    /// Whether the sweep has freed all versions that a compaction at `revision` discards.
     pub fn has_freed(&self, revision: i64) -> bool {
         self.floor >= revision && self.sweep.is_none_or(|(_, next)| next > revision)
     }
@@ -77,17 +87,20 @@ impl Space {
         self.sweep.get_or_insert((now + GRACE, revision));
     }
 
+    /// Compacts without a grace period.
     pub(super) fn compact_at_once(&mut self, now: LogTime, revision: i64) {
         self.floor = revision;
         self.sweep = Some((now, revision));
         self.compact(now, revision);
     }
 
+    /// Records a new revision in `minutes`.
     pub(super) fn note(&mut self, now: LogTime, revision: i64) {
         match self.minutes.back_mut() {
             Some((old_at, last)) if now + HISTORY_MIN <= *old_at => *last = revision,
             _ => self.minutes.push_back((now + HISTORY_MIN + Duration::from_secs(60), revision)),
         }
+        // Of the minutes that are old enough, only the latest one is needed.
         while self.minutes.get(1).is_some_and(|(old_at, _)| *old_at <= now) {
             self.minutes.pop_front();
         }
@@ -99,25 +112,31 @@ impl Store {
         self.keys.bytes() + self.leases.bytes()
     }
 
+    /// Checks that `bytes` more fit, and that no alarm is raised.
     pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), Refusal> {
         if bytes == 0 {
             return Ok(());
         }
         let fits = self.bytes() + bytes <= self.space.bytes_max;
+        // One large write that does not fit raises no alarm while smaller ones still have room.
         self.space.is_full |= !fits && !self.has_room();
         if fits && !self.space.is_full && self.space.alarms.is_empty() { Ok(()) } else { Err(Refusal::NoSpace) }
     }
 
-    pub(super) fn next_tidying(&self) -> Option<LogTime> {
+    /// When `reclaim_space` has work: at once to clear the alarm, or else at the next sweep or automatic compaction.
+    pub(super) fn next_space_deadline(&self) -> Option<LogTime> {
         let ends_alarm = (self.space.is_full && self.has_room()).then_some(LogTime(0));
         ends_alarm.or(self.space.sweep.or(self.next_compaction()).map(|(at, _)| at))
     }
 
-    pub(super) fn tidy(&mut self, now: LogTime) {
+    /// Does one step of a due sweep, or starts a due automatic compaction. Clears the alarm if there is room again.
+    pub(super) fn reclaim_space(&mut self, now: LogTime) {
         let is_due = |(at, _): &(LogTime, i64)| *at <= now;
         if let Some((_, floor)) = self.space.sweep.filter(is_due) {
             self.space.floor = floor;
-            if !(0..SWEEPS_PER_STEP).all(|_| self.keys.sweep(floor)) {
+            let is_finished = !(0..SWEEPS_PER_STEP).all(|_| self.keys.sweep(floor));
+            if is_finished {
+                // A compaction that came during this sweep gets its own sweep, with its own grace period.
                 self.space.sweep = (self.space.compacted > floor).then_some((now + GRACE, self.space.compacted));
             }
         } else if self.space.sweep.is_none()
@@ -128,25 +147,27 @@ impl Store {
         self.space.is_full &= !self.has_room();
     }
 
-    /// Old versions may take a quarter of the room that the present keys and the leases leave, and none in a full
-    /// store.
+    /// The time and the revision of the next automatic compaction, if old versions take too much room. They may take a
+    /// quarter of the room that the current keys and the leases leave, and none in a full store.
     fn next_compaction(&self) -> Option<(LogTime, i64)> {
         let old = self.keys.bytes() - self.keys.present_bytes();
         let room = self.space.bytes_max.saturating_sub(self.bytes() - old);
-        self.space.minutes.front().copied().filter(|_| old > if self.space.is_full { 0 } else { room / 4 })
+        let old_max = if self.space.is_full { 0 } else { room / 4 };
+        if old > old_max { self.space.minutes.front().copied() } else { None }
     }
 
+    /// Whether more than 2 % of the store is free.
     fn has_room(&self) -> bool {
         self.bytes() < self.space.bytes_max - self.space.bytes_max / 50
     }
 }
 
-/// The tests of the library go up to a state of this size.
+/// 1 GiB, which is the largest state that the library's tests cover.
 pub const BYTES_MAX_DEFAULT: u64 = 1 << 30;
-/// Kubernetes compacts by itself, and needs up to ten minutes of history.
+/// An automatic compaction keeps this much history. Kubernetes compacts by itself, and needs up to ten minutes.
 pub const HISTORY_MIN: Duration = Duration::from_secs(600);
 const GRACE: Duration = Duration::from_secs(2);
-/// Commands wait during a step, which takes a few milliseconds. Tests get many steps from few keys.
+/// Commands wait during a step, which takes a few milliseconds. Tests use small steps, to get many from few keys.
 const SWEEPS_PER_STEP: usize = if cfg!(test) { 16 } else { 2_048 };
 /// A cluster has at most this many nodes.
 const ALARMS_MAX: usize = 64;

@@ -1,6 +1,6 @@
-//! The keys that a request means.
+//! A key range, in etcd's notation of `key` and `range_end`.
 
-/// An empty `end` means only `key`. The end `\0` means all keys from `key` on. Any other end is excluded.
+/// An empty `end` means only `key`. The end `\0` means all keys from `key` on. Any other end is exclusive.
 #[derive(Clone, Copy)]
 pub struct Span<'a> {
     pub key: &'a [u8],
@@ -18,7 +18,7 @@ impl<'a> Span<'a> {
         key >= self.key && self.reaches(key)
     }
 
-    /// Whether `key` is within the span or before it.
+    /// Whether `key` is not beyond the end of the span: it is within the span, or before it.
     pub fn reaches(self, key: &[u8]) -> bool {
         match self.end {
             [] => key <= self.key,

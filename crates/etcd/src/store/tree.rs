@@ -1,14 +1,17 @@
-//! A B-tree whose clones share their nodes, with a summary of each subtree.
+//! A persistent (copy-on-write) B-tree that keeps a summary of each subtree, such as a count.
 //!
-//! Each page of a range must tell how many keys the whole range has. The maps of `rpds` would have to visit them all.
+//! Clones share their nodes, and a change copies only the path to its leaf. The summaries exist because each page of an
+//! etcd range reports how many keys the whole range has. The persistent maps of the crate `rpds` would have to visit
+//! all those keys.
 //!
-//! The tree does not know the order of its items. A caller names a position by a function `before`, which holds for
-//! exactly the items before that position.
+//! The tree does not know the order of its items. A caller names a position by a predicate `before`, which is true for
+//! exactly the items before that position, as in `slice::partition_point`.
 
 use std::ops::Add;
 use std::slice;
 use std::sync::Arc;
 
+/// An element of a tree. The summary of a subtree is the sum of the summaries of its items.
 pub trait Item: Clone {
     type Summary: Copy + Add<Output = Self::Summary>;
 
@@ -39,6 +42,7 @@ enum Node<T: Item> {
 
 #[derive(Clone)]
 struct Child<T: Item> {
+    /// The smallest item of the subtree, which guides the search.
     first: T,
     summary: T::Summary,
     node: Arc<Node<T>>,
@@ -53,6 +57,7 @@ impl<T: Item> Default for Tree<T> {
 }
 
 impl<T: Item> Tree<T> {
+    /// The last item before a position.
     pub fn last(&self, before: impl Fn(&T) -> bool) -> Option<&T> {
         let mut node = &*self.0;
         loop {
@@ -70,6 +75,7 @@ impl<T: Item> Tree<T> {
         wanted: W,
     ) -> impl Iterator<Item = &'a T> + use<'a, T, W> {
         let mut node = &*self.0;
+        // For each level above the current leaf, the children that are still to be visited.
         let mut path = Vec::<slice::Iter<'a, Child<T>>>::new();
         let mut leaf = loop {
             match node {
@@ -143,7 +149,9 @@ impl<T: Item> Node<T> {
                 let count = |at: usize| {
                     let from = from.filter(|_| at == first);
                     let to = to.filter(|_| at == last);
-                    let whole = known(&children[at].summary).filter(|_| from.is_none() && to.is_none());
+                    // The summary helps only if no bound cuts through the child.
+                    let is_fully_inside = from.is_none() && to.is_none();
+                    let whole = if is_fully_inside { known(&children[at].summary) } else { None };
                     whole.unwrap_or_else(|| children[at].node.count(from, to, known))
                 };
                 (first..=last).map(count).sum()
@@ -151,6 +159,7 @@ impl<T: Item> Node<T> {
         }
     }
 
+    /// Edits a leaf below this node, and then rebalances the child on the way to it.
     fn edit<R>(&mut self, before: &impl Fn(&T) -> bool, change: impl FnOnce(&mut Vec<T>, usize) -> R) -> R {
         let children = match self {
             Node::Branch(children) => children,
@@ -164,6 +173,7 @@ impl<T: Item> Node<T> {
         };
         let mut at = child_at(children, before);
         let result = Arc::make_mut(&mut children[at].node).edit(before, change);
+        // Merge a child that is too small with a neighbour. The split below divides the result if it is too large.
         if children[at].node.width() < WIDTH_MIN {
             at = at.saturating_sub(1);
             let upper = Arc::unwrap_or_clone(children.remove(at + 1).node);
@@ -172,6 +182,7 @@ impl<T: Item> Node<T> {
         if let Some(upper) = Arc::make_mut(&mut children[at].node).split() {
             children.insert(at + 1, upper);
         }
+        // Refresh the child's first item and summary.
         children[at] = Child::new(Arc::clone(&children[at].node));
         result
     }
@@ -216,12 +227,16 @@ impl<T: Item> Child<T> {
     }
 }
 
+/// The index of the child that has the last item before the position, or 0 if there is no such item.
 fn child_at<T: Item>(children: &[Child<T>], before: impl Fn(&T) -> bool) -> usize {
     position(&children[1..], |child| before(&child.first))
 }
 
-/// A comparison follows a pointer. A scan waits for several of these loads at once, and so beats a binary search. It
-/// begins at the end, where the history is mostly read, and first looks only at every fourth entry.
+/// The number of entries for which `before` holds.
+///
+/// This is a linear scan, not a binary search. Each comparison follows a pointer, and in a scan the processor overlaps
+/// these cache misses. The scan begins at the end, where the history is mostly read, and first checks only every fourth
+/// entry.
 fn position<E>(entries: &[E], before: impl Fn(&E) -> bool) -> usize {
     let Some(group) = entries.chunks(STRIDE).rposition(|group| before(&group[0])) else { return 0 };
     let second = group * STRIDE + 1;
@@ -229,7 +244,7 @@ fn position<E>(entries: &[E], before: impl Fn(&E) -> bool) -> usize {
 }
 
 const STRIDE: usize = 4;
-/// Tests get deep trees from few keys.
+/// The most entries of a node. Tests use small nodes, to get deep trees from few keys.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 32 };
 const WIDTH_MIN: usize = WIDTH_MAX / 4;
 /// A leaf grows by this many items, because doubling would waste memory.

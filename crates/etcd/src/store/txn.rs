@@ -1,4 +1,5 @@
-//! Runs a transaction: it chooses all branches, checks all operations, and only then writes.
+//! Runs a transaction. It first evaluates all compares to choose the branches, then checks all chosen operations, and
+//! only then writes. So a transaction that fails changes no key.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,10 +12,11 @@ use super::record::Record;
 use super::span::Span;
 use crate::proto::{Compare, CompareTarget, Operation, PutRequest, Refusal, Relation, TxnRequest};
 
-/// The course of a transaction. Together with the history, it gives the answer.
+/// The record of how a transaction ran. `answer.rs` builds the response from it and from the history. Snapshots store
+/// these field names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Trace {
-    /// The revision and the moment before the transaction.
+    /// The revision and the moment (see `keys.rs`) before the transaction.
     pub(super) before: (i64, i64),
     /// Whether the compares held, for each transaction that ran, outer ones first.
     pub(super) branches: Vec<bool>,
@@ -24,16 +26,18 @@ pub struct Trace {
 }
 
 impl Store {
-    /// Returns the operations that will run. Compares and checks all see the state before the transaction.
+    /// Chooses the branches, and returns their trace and the operations that will run. Compares and checks all see the
+    /// state before the transaction.
     pub fn plan<'a>(&self, txn: &'a TxnRequest, budget: &mut Budget) -> Result<(Trace, Vec<Operation<'a>>), Refusal> {
         let mut trace = Trace { before: (self.revision, self.keys.now()), ..Trace::default() };
-        let mut open = vec![Operation::Txn(txn)];
+        // A stack, so that nested transactions are flattened in the order of the request.
+        let mut pending = vec![Operation::Txn(txn)];
         let mut chosen = Vec::new();
-        while let Some(operation) = open.pop() {
+        while let Some(operation) = pending.pop() {
             if let Operation::Txn(txn) = operation {
                 let succeeded = self.all_hold(&txn.compare, budget).ok_or(Refusal::TooManyOperations)?;
                 trace.branches.push(succeeded);
-                open.extend(txn.branch(succeeded).rev());
+                pending.extend(txn.branch(succeeded).rev());
             } else {
                 chosen.push(operation);
             }
@@ -56,17 +60,18 @@ impl Store {
         Ok((trace, chosen))
     }
 
+    /// Runs a transaction within `apply`. Ranges are skipped, because `answer.rs` reads them later.
     pub(super) fn transact(&mut self, now: LogTime, txn: &TxnRequest) -> Result<Trace, Refusal> {
-        let (mut trace, operations) = self.plan(txn, &mut Budget::of_a_write())?;
+        let (mut trace, operations) = self.plan(txn, &mut Budget::for_apply())?;
         let before = self.keys.now();
         self.reserve(
-            puts(&operations).map(|put| Record::bytes_of(&put.key, &content(&self.keys, put, before).0)).sum(),
+            puts(&operations).map(|put| Record::bytes_of(&put.key, &value_and_lease(&self.keys, put, before).0)).sum(),
         )?;
-        self.revise(now, |keys, revision| {
+        self.with_next_revision(now, |keys, revision| {
             for operation in operations {
                 match operation {
                     Operation::Put(put) => {
-                        let (value, lease) = content(keys, put, before);
+                        let (value, lease) = value_and_lease(keys, put, before);
                         keys.put(&put.key, value, lease, revision);
                     }
                     Operation::Delete(delete) => {
@@ -82,10 +87,11 @@ impl Store {
         Ok(trace)
     }
 
-    /// Returns `None` if the budget ends first.
+    /// Whether all compares are true for all keys in their ranges. Returns `None` if the budget ends first.
     fn all_hold(&self, compares: &[Compare], budget: &mut Budget) -> Option<bool> {
         for compare in compares {
             let mut records = self.keys.range(Span::new(&compare.key, &compare.range_end), self.keys.now());
+            // An empty range is compared once, as a missing key.
             for record in [records.next()].into_iter().chain(records.map(Some)) {
                 budget.spend(compare.value.len())?;
                 if !holds(compare, record) {
@@ -101,14 +107,15 @@ fn puts<'a>(operations: &[Operation<'a>]) -> impl Iterator<Item = &'a PutRequest
     operations.iter().filter_map(|operation| if let Operation::Put(put) = operation { Some(*put) } else { None })
 }
 
-/// The value and the lease that a put stores.
-fn content(keys: &Keys, put: &PutRequest, moment: i64) -> (Bytes, i64) {
+/// The value and the lease that a put stores. `ignore_value` and `ignore_lease` keep those that the key has at
+/// `moment`.
+fn value_and_lease(keys: &Keys, put: &PutRequest, moment: i64) -> (Bytes, i64) {
     let kept = |is_kept: bool| is_kept.then(|| keys.get(&put.key, moment)).flatten();
     let value = kept(put.ignore_value).map_or_else(|| put.value.clone(), |old| old.to_message().value);
     (value, kept(put.ignore_lease).map_or(put.lease, Record::lease))
 }
 
-/// All numbers of a missing key are 0, but every compare of its value fails.
+/// Evaluates a compare for one key. All numbers of a missing key are 0, but every compare of its value fails.
 fn holds(compare: &Compare, record: Option<&Record>) -> bool {
     let number = |of: fn(&Record) -> i64| record.map_or(0, of);
     let order = match (CompareTarget::of(compare.target), record) {

@@ -1,4 +1,7 @@
-//! One certificate, and the rules that Go's `crypto/x509` has for it.
+//! Parses one X.509 certificate, and checks its dates, purpose, key and signature.
+//!
+//! The checks follow Go's `crypto/x509`, so that certificates that work with etcd also work here. Each error names the
+//! certificate and the remedy. An *authority* is a certificate authority (CA).
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -24,13 +27,17 @@ pub struct Certificate {
     parsed: CertificateInner<Raw>,
     /// The part that the issuer has signed, as it was received.
     signed: Vec<u8>,
-    key_kind: Vec<u8>,
-    signature_kind: Vec<u8>,
+    /// The encoded algorithm identifier of the public key.
+    key_algorithm: Vec<u8>,
+    /// The encoded algorithm identifier of the issuer's signature.
+    signature_algorithm_id: Vec<u8>,
     constraints: Option<BasicConstraints>,
     usage: Option<KeyUsage>,
+    /// The extended key usage, if the certificate has that extension.
     purposes: Option<Vec<ObjectIdentifier>>,
 }
 
+/// The side of the connection that a certificate must be valid for.
 #[derive(Clone, Copy)]
 pub enum Purpose {
     Client,
@@ -39,7 +46,7 @@ pub enum Purpose {
 
 impl Certificate {
     pub fn parse(der: &CertificateDer<'_>) -> Result<Self, Error> {
-        Self::decode(der).map_err(|error| refusal(format!("a certificate is malformed ({error}); make it anew")))
+        Self::decode(der).map_err(|error| refusal(format!("a certificate is malformed ({error}); issue a new one")))
     }
 
     fn decode(der: &CertificateDer<'_>) -> Result<Self, BoxError> {
@@ -55,8 +62,8 @@ impl Certificate {
             der: der.clone().into_owned(),
             public_key: body.subject_public_key_info().to_der()?,
             signed: SliceReader::new(AnyRef::from_der(der)?.value())?.tlv_bytes()?.to_vec(),
-            key_kind: content(&body.subject_public_key_info().algorithm)?,
-            signature_kind: content(body.signature())?,
+            key_algorithm: encoded_value(&body.subject_public_key_info().algorithm)?,
+            signature_algorithm_id: encoded_value(body.signature())?,
             constraints: body.get_extension()?.map(|(_, it)| it),
             usage: body.get_extension()?.map(|(_, it)| it),
             purposes: body.get_extension()?.map(|(_, ExtendedKeyUsage(it))| it),
@@ -64,7 +71,8 @@ impl Certificate {
         })
     }
 
-    /// These rules hold for each certificate of a chain, also for the trusted one.
+    /// Checks the dates, the critical extensions and the extended key usage. These rules hold for each certificate of a
+    /// chain, also for the trusted one.
     pub fn check_use(&self, purpose: Purpose, now: UnixTime) -> Result<(), Error> {
         let begin = self.body().validity().not_before;
         let end = self.body().validity().not_after;
@@ -74,7 +82,7 @@ impl Certificate {
         if now.as_secs() > end.to_unix_duration().as_secs() {
             return Err(refusal(format!("{self} has expired at {end}; renew it")));
         }
-        if let Some(unknown) = self.extensions().find(|it| it.critical && !KNOWN.contains(&it.extn_id)) {
+        if let Some(unknown) = self.extensions().find(|it| it.critical && !KNOWN_EXTENSIONS.contains(&it.extn_id)) {
             return Err(refusal(format!("{self} has the unknown critical extension {}; remove it", unknown.extn_id)));
         }
         let (id, name) = match purpose {
@@ -82,14 +90,17 @@ impl Certificate {
             Purpose::Server => (rfc5280::ID_KP_SERVER_AUTH, "serverAuth"),
         };
         if self.purposes.as_ref().is_some_and(|all| !all.contains(&id)) && !self.names_any_purpose() {
-            return Err(refusal(format!("{self} has another purpose; add {name} to its extended key usage")));
+            return Err(refusal(format!(
+                "{self} is not valid for this side of the connection; add {name} to its extended key usage"
+            )));
         }
         Ok(())
     }
 
-    /// `below` is the number of authorities between this one and the end of the chain.
+    /// Checks that this certificate may sign others. `is_trusted` means that it is in the CA file. `below` is the
+    /// number of intermediate CAs between this one and the leaf certificate.
     pub fn check_authority(&self, is_trusted: bool, below: usize) -> Result<(), Error> {
-        // Version 1 cannot say what it is, so only the user can make it an authority.
+        // Version 1 has no extension that could mark it as a CA, so it counts as one only if it is in the CA file.
         let is_authority = self.is_authority() || is_trusted && self.is_old();
         if !is_authority || self.usage.is_some_and(|usage| !usage.key_cert_sign()) {
             return Err(refusal(format!("{self} may not sign certificates; it needs CA:TRUE and keyCertSign")));
@@ -103,7 +114,7 @@ impl Certificate {
     }
 
     pub fn check_signed_by(&self, issuer: &Certificate, algorithms: &[Algorithm]) -> Result<(), Error> {
-        let fitting = algorithms.iter().copied().filter(|it| *it.signature_alg_id() == *self.signature_kind);
+        let fitting = algorithms.iter().copied().filter(|it| *it.signature_alg_id() == *self.signature_algorithm_id);
         if fitting.clone().next().is_none() {
             let kind = name_of(self.body().signature().oid);
             return Err(refusal(format!("{self} is signed with {kind}; sign it with SHA-256, SHA-384 or SHA-512")));
@@ -114,20 +125,21 @@ impl Certificate {
         Err(refusal(format!("{self} is signed by another key than that of {issuer}; give the CA that has signed it")))
     }
 
-    /// Fails if no algorithm can judge the signatures of this key.
+    /// Whether `signature` is this certificate's signature of `message`. Fails if none of `algorithms` supports its
+    /// key.
     pub fn has_signed(
         &self,
         mut algorithms: impl Iterator<Item = Algorithm>,
         message: &[u8],
         signature: &[u8],
     ) -> Result<bool, Error> {
-        let algorithm = algorithms.find(|it| *it.public_key_alg_id() == *self.key_kind);
+        let algorithm = algorithms.find(|it| *it.public_key_alg_id() == *self.key_algorithm);
         self.check_key_size()?;
         let algorithm = algorithm.ok_or_else(|| self.unusable_key())?;
         Ok(algorithm.verify_signature(self.key(), message, signature).is_ok())
     }
 
-    /// ring reports a key of another size as a wrong signature.
+    /// Refuses an RSA key of a size that the crate ring does not support. ring would only report a wrong signature.
     pub fn check_key_size(&self) -> Result<(), Error> {
         if self.rsa_bits().is_none_or(|bits| (2_048..=8_192).contains(&bits)) {
             Ok(())
@@ -155,6 +167,7 @@ impl Certificate {
         self.body().issuer() == other.body().subject()
     }
 
+    /// Whether the extended key usage has `anyExtendedKeyUsage`.
     pub fn names_any_purpose(&self) -> bool {
         self.purposes.as_ref().is_some_and(|all| all.contains(&rfc5280::ANY_EXTENDED_KEY_USAGE))
     }
@@ -163,7 +176,7 @@ impl Certificate {
         self.constraints.as_ref().is_some_and(|it| it.ca)
     }
 
-    /// `openssl x509 -req` made version 1 until OpenSSL 3.2.
+    /// Whether the X.509 version is below 3. `openssl x509 -req` made version 1 until OpenSSL 3.2.
     pub fn is_old(&self) -> bool {
         self.body().version() != Version::V3
     }
@@ -176,11 +189,12 @@ impl Certificate {
     pub fn extension<'a, T: Decode<'a, Error = der::Error> + AssociatedOid>(
         &'a self,
     ) -> Result<Option<(bool, T)>, Error> {
-        let malformed = |error| refusal(format!("{self} has a malformed extension ({error}); make it anew"));
+        let malformed = |error| refusal(format!("{self} has a malformed extension ({error}); issue a new one"));
         self.body().get_extension().map_err(malformed)
     }
 
-    /// No policy is checked. etcd 3.4 and release 0.1.2 accept constraints that are not critical.
+    /// We check no certificate policies, so `trust.rs` refuses critical constraints on them. Those that are not
+    /// critical are ignored, as in etcd 3.4 and in our release 0.1.2.
     pub fn has_critical_policy_constraints(&self) -> bool {
         self.extensions().any(|it| it.critical && it.extn_id == rfc5280::ID_CE_POLICY_CONSTRAINTS)
     }
@@ -191,7 +205,7 @@ impl Certificate {
 
     /// The size is rounded up to whole bytes, as ring does it.
     fn rsa_bits(&self) -> Option<usize> {
-        let key = (*self.key_kind == *alg_id::RSA_ENCRYPTION).then(|| self.key())?;
+        let key = (*self.key_algorithm == *alg_id::RSA_ENCRYPTION).then(|| self.key())?;
         Some(Vec::<UintRef<'_>>::from_der(key).ok()?.first()?.as_bytes().len() * 8)
     }
 
@@ -204,7 +218,7 @@ impl Certificate {
     }
 }
 
-/// A stranger chooses the name, so it is cut and escaped.
+/// Shows the subject. An untrusted peer chooses it, so it is shortened and escaped for the log.
 impl Display for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut name = String::new();
@@ -213,12 +227,13 @@ impl Display for Certificate {
     }
 }
 
+/// A rustls error that rejects a certificate with our own text.
 pub fn refusal(why: String) -> Error {
     CertificateError::Other(OtherError(Arc::from(BoxError::from(why)))).into()
 }
 
 /// rustls names an algorithm by its encoding without tag and length.
-fn content(value: &impl EncodeValue) -> der::Result<Vec<u8>> {
+fn encoded_value(value: &impl EncodeValue) -> der::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     value.encode_value(&mut bytes).map(|()| bytes)
 }
@@ -227,8 +242,9 @@ fn name_of(id: ObjectIdentifier) -> String {
     DB.by_oid(&id).map_or_else(|| id.to_string(), str::to_owned)
 }
 
-/// These extensions may be critical. Policies have no effect without policy constraints, which `trust` refuses.
-const KNOWN: [ObjectIdentifier; 10] = [
+/// The extensions that may be marked critical. Policies are harmless: they have no effect without policy constraints,
+/// and `trust.rs` refuses critical ones.
+const KNOWN_EXTENSIONS: [ObjectIdentifier; 10] = [
     rfc5280::ID_CE_BASIC_CONSTRAINTS,
     rfc5280::ID_CE_CERTIFICATE_POLICIES,
     rfc5280::ID_CE_CRL_DISTRIBUTION_POINTS,

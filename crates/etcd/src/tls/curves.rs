@@ -1,4 +1,7 @@
-//! The ECDSA that ring lacks: P-521, SHA-512 with the smaller curves, and private keys without their public half.
+//! Adds the ECDSA variants that Go supports and ring, the cryptography library behind rustls, does not: the curve
+//! P-521, SHA-512 with the smaller curves, and private key files without the public key.
+//!
+//! The crates `p256`, `p384` and `p521` do the mathematics. This file adapts them to the traits of rustls.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +18,8 @@ use tokio_rustls::rustls::pki_types::{
 use tokio_rustls::rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use tokio_rustls::rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-/// In TLS 1.2, a scheme fixes only the hash. In TLS 1.3, it means its first algorithm.
+/// The added algorithms, and the TLS signature schemes that use them. In TLS 1.2, a scheme fixes only the hash, so it
+/// has several algorithms. In TLS 1.3, it also fixes the curve, and only its first algorithm applies.
 pub static ADDED: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     all: &[&P521_SHA512, &P521_SHA384, &P521_SHA256, &P384_SHA512, &P256_SHA512],
     mapping: &[
@@ -25,19 +29,20 @@ pub static ADDED: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     ],
 };
 
-/// Reads a key as PKCS #8 or SEC 1.
+/// Reads a private key of any of the three curves, as PKCS #8 or SEC 1.
 pub fn load_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     Some(Arc::new([&P256, &P384, &P521].iter().find_map(|curve| (curve.load)(der))?))
 }
 
+/// The operations of one curve. The macro `curve!` fills them in from the crate for that curve.
 #[derive(Debug)]
 struct Curve {
     id: AlgorithmIdentifier,
-    verify: fn(key: &[u8], hash: &[u8], signature: &[u8]) -> Verdict,
-    load: fn(&[u8]) -> Option<Key>,
+    verify: fn(key: &[u8], hash: &[u8], signature: &[u8]) -> VerifyResult,
+    load: fn(&[u8]) -> Option<PrivateKey>,
 }
 
-type Verdict = Result<(), p256::ecdsa::Error>;
+type VerifyResult = Result<(), p256::ecdsa::Error>;
 
 macro_rules! curve {
     ($library:ident, $id:expr, $scheme:expr) => {
@@ -56,7 +61,7 @@ macro_rules! curve {
                     let signature: $library::ecdsa::Signature = key.try_sign(message).ok()?;
                     Some(signature.to_der().as_bytes().to_vec())
                 };
-                Some(Key { scheme: $scheme, public, sign: Arc::new(sign) })
+                Some(PrivateKey { scheme: $scheme, public, sign: Arc::new(sign) })
             },
         }
     };
@@ -66,6 +71,7 @@ static P256: Curve = curve!(p256, alg_id::ECDSA_P256, ECDSA_NISTP256_SHA256);
 static P384: Curve = curve!(p384, alg_id::ECDSA_P384, ECDSA_NISTP384_SHA384);
 static P521: Curve = curve!(p521, alg_id::ECDSA_P521, ECDSA_NISTP521_SHA512);
 
+/// A verification algorithm: one curve with one hash.
 #[derive(Debug)]
 struct Ecdsa {
     curve: &'static Curve,
@@ -93,16 +99,17 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     }
 }
 
+/// A private key that signs handshakes.
 #[derive(Clone)]
-struct Key {
+struct PrivateKey {
     scheme: SignatureScheme,
     public: SubjectPublicKeyInfoDer<'static>,
-    sign: Arc<Sign>,
+    sign: Arc<SignFn>,
 }
 
-type Sign = dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync;
+type SignFn = dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync;
 
-impl SigningKey for Key {
+impl SigningKey for PrivateKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
         if offered.contains(&self.scheme) { Some(Box::new(self.clone())) } else { None }
     }
@@ -116,9 +123,13 @@ impl SigningKey for Key {
     }
 }
 
-impl Signer for Key {
+impl Signer for PrivateKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        (self.sign)(message).ok_or_else(|| Error::General("the private key cannot sign".to_owned()))
+        (self.sign)(message).ok_or_else(|| {
+            Error::General(
+                "the private key has failed to sign the TLS handshake; issue a new key and certificate".to_owned(),
+            )
+        })
     }
 
     fn scheme(&self) -> SignatureScheme {
@@ -126,7 +137,7 @@ impl Signer for Key {
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Key").field("scheme", &self.scheme).finish_non_exhaustive()
     }

@@ -1,4 +1,7 @@
-//! Gives rustls our identity and our trust, and explains its errors.
+//! Builds the rustls configurations for the server and for the import client, and turns rustls errors into advice.
+//!
+//! Both use [`Trust`] as their certificate verifier, because the default verifier refuses certificates that etcd
+//! accepts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -52,27 +55,35 @@ pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Clie
     Ok(config)
 }
 
-/// The cause and the remedy. "It" is the other side.
+/// The cause of a failed handshake, and the remedy. The server and the import client both use these texts.
 pub fn explain(error: &Error) -> String {
     use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA, UnsupportedCertificate};
     match error {
         Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "its certificate is from an unknown authority; add that to the CA file, or let it send its whole chain"
+            "the certificate of the other side is from an unknown authority; add that CA to the CA file, or let the \
+             other side send its whole chain"
                 .into()
         }
-        Error::NoCertificatesPresented => "it has shown no certificate; give it one of the client CA".into(),
+        Error::NoCertificatesPresented => {
+            "the client has sent no certificate; give it one that the client CA has signed".into()
+        }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "it does not speak TLS; use https on both sides".into()
+            "the other side does not speak TLS; use https on both sides".into()
         }
         Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
-            "it does not support our kind of key; use a key of P-256 or RSA".into()
+            "the other side does not support our kind of key; use a key of P-256 or RSA".into()
         }
-        Error::AlertReceived(AlertDescription::CertificateRequired) => "it requires a client certificate".into(),
+        Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            "the server requires a client certificate; give one, with its key".into()
+        }
         Error::AlertReceived(
             alert @ (BadCertificate | CertificateExpired | CertificateUnknown | UnknownCA | UnsupportedCertificate),
         ) => {
-            format!("it refuses our certificate ({alert:?}); check its CA file, and our names, dates and purposes")
+            format!(
+                "the other side refuses our certificate ({alert:?}); check its CA file, and the host names, \
+                 dates and extended key usage of our certificate"
+            )
         }
         other => other.to_string(),
     }
@@ -83,34 +94,42 @@ fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into())
 }
 
+/// Loads a CA file. `option` names the setting in an error.
 fn trust(provider: &CryptoProvider, option: &'static str, file: &Path) -> Result<Arc<Trust>, StartError> {
     let trust = pem::certificates(file).and_then(|all| Trust::new(&all, provider.signature_verification_algorithms));
     trust.map(Arc::new).map_err(wrong_file(option, file))
 }
 
-/// Both sides prove in the same way that they own their key. The functions of rustls refuse certificates of version 1.
-macro_rules! proofs {
+/// The methods that verify the peer's handshake signature, which proves that it has the private key. They are the same
+/// for clients and servers. The ready-made functions of rustls would refuse certificates of X.509 version 1.
+macro_rules! signature_verification_methods {
     () => {
         fn verify_tls12_signature(
             &self,
             message: &[u8],
-            own: &CertificateDer<'_>,
+            peer_certificate: &CertificateDer<'_>,
             proof: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let schemes = self.usual.mapping.iter().chain(curves::ADDED.mapping);
             let algorithms = schemes.filter(|(scheme, _)| *scheme == proof.scheme).flat_map(|(_, all)| *all);
-            let is_valid = Certificate::parse(own)?.has_signed(algorithms.copied(), message, proof.signature())?;
+            let is_valid =
+                Certificate::parse(peer_certificate)?.has_signed(algorithms.copied(), message, proof.signature())?;
             is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
         }
 
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            own: &CertificateDer<'_>,
+            peer_certificate: &CertificateDer<'_>,
             proof: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let algorithms = if proof.scheme == P521 { &curves::ADDED } else { &self.usual };
-            verify_tls13_signature_with_raw_key(message, &Certificate::parse(own)?.public_key.into(), proof, algorithms)
+            verify_tls13_signature_with_raw_key(
+                message,
+                &Certificate::parse(peer_certificate)?.public_key.into(),
+                proof,
+                algorithms,
+            )
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -126,34 +145,35 @@ impl ClientCertVerifier for Trust {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        shown: &[CertificateDer<'_>],
+        peer_certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(&Certificate::parse(own)?, shown, Purpose::Client, now).map(|()| ClientCertVerified::assertion())
+        self.check(&Certificate::parse(peer_certificate)?, intermediates, Purpose::Client, now)
+            .map(|()| ClientCertVerified::assertion())
     }
 
-    proofs!();
+    signature_verification_methods!();
 }
 
 impl ServerCertVerifier for Trust {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        shown: &[CertificateDer<'_>],
+        peer_certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = Certificate::parse(own)?;
-        self.check(&parsed, shown, Purpose::Server, now)?;
+        let parsed = Certificate::parse(peer_certificate)?;
+        self.check(&parsed, intermediates, Purpose::Server, now)?;
         if !parsed.has(ID_CE_SUBJECT_ALT_NAME) {
             return Err(refusal(format!("{parsed} names no host; give it the subjectAltName {}", name.to_str())));
         }
-        verify_server_name(&own.try_into()?, name).map(|()| ServerCertVerified::assertion())
+        verify_server_name(&peer_certificate.try_into()?, name).map(|()| ServerCertVerified::assertion())
     }
 
-    proofs!();
+    signature_verification_methods!();
 }
 
 const P521: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;

@@ -1,4 +1,5 @@
-//! Our own certificate chain with its private key.
+//! Loads the certificate chain and the private key that this process presents in a handshake, and checks that they
+//! belong together.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,12 +24,15 @@ pub fn load(provider: &CryptoProvider, certificate: &Path, key: &Path) -> Result
     })?;
     if key.public_key().is_some_and(|public| *public != *own.public_key) {
         let file = certificate.display();
-        return Err(wrong_key(format!("it does not belong to {own}; give the key of the first certificate in {file}")));
+        return Err(wrong_key(format!(
+            "the key does not belong to {own}; give the key of the first certificate in {file}"
+        )));
     }
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
-/// Go ignores the label of a key, so some tools write a wrong one.
+/// Tries all encodings, regardless of the PEM label. Go ignores that label, so some tools write a wrong one.
+/// `curves.rs` loads the keys that the provider does not support.
 fn signing_key(provider: &CryptoProvider, der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     let forms = [PrivateKeyDer::Pkcs8(der.into()), PrivateKeyDer::Pkcs1(der.into()), PrivateKeyDer::Sec1(der.into())];
     let usual = forms.iter().find_map(|form| provider.key_provider.load_private_key(form.clone_key()).ok());

@@ -1,8 +1,11 @@
-//! Certificates and keys as people make them for etcd, for the server and for the import. Go accepts more of them than
-//! rustls does with ring.
+//! TLS for the etcd server and for the import client.
 //!
-//! Reading order: `pem` (the files), `certificate` (one of them), `curves` (the ECDSA that ring lacks), `identity` (our
-//! own key), `trust` (the chain of the other side), `names`, `handshake` (the connection to rustls).
+//! Users bring the certificates and keys that they made for etcd. Go, in which etcd is written, accepts more of them
+//! than rustls does with its cryptography library ring. So this module has its own checks, which follow Go's.
+//!
+//! Reading order: `pem` (reads the files), `certificate` (checks one certificate), `curves` (the ECDSA that ring
+//! lacks), `identity` (our own certificate and key), `trust` (verifies the peer's chain), `names` (name constraints),
+//! `handshake` (the rustls configuration).
 
 mod certificate;
 mod curves;

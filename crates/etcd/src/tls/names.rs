@@ -1,4 +1,7 @@
-//! Name constraints, by the rules of Go. webpki refuses all those for URIs and mail addresses.
+//! Checks X.509 name constraints (RFC 5280, section 4.2.1.10), with which a CA limits the names in the certificates
+//! below it. Each constraint permits or excludes a *base*, such as a domain or an IP network.
+//!
+//! The checks follow Go. The crate webpki is not enough, because it refuses all constraints on URIs and mail addresses.
 
 use std::mem::discriminant;
 use std::net::IpAddr;
@@ -11,28 +14,35 @@ use x509_cert::ext::pkix::{NameConstraints, SubjectAltName};
 
 use super::certificate::{Certificate, refusal};
 
-/// Go has the same limit.
+/// Bounds the work for one certificate. Go has the same limit.
 const COMPARISONS_MAX: usize = 250_000;
 
-/// Checks the certificates `below` an authority. Returns whether webpki can do so, too.
+/// Checks the certificates `below` a CA against its name constraints. Returns whether webpki supports these
+/// constraints, too.
 pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Error> {
     let Some((is_critical, constraints)) = authority.extension::<NameConstraints>()? else { return Ok(true) };
     let [permitted, excluded] = [constraints.permitted_subtrees, constraints.excluded_subtrees]
         .map(|trees| trees.into_iter().flatten().map(|tree| tree.base).collect::<Vec<_>>());
     let mut all = permitted.iter().chain(&excluded);
     if is_critical && all.clone().any(|base| matches!(base, DirectoryName(_))) {
-        return Err(refusal(format!("{authority} has critical name constraints for subjects; remove those")));
+        return Err(refusal(format!(
+            "{authority} has critical name constraints on directory names, which are not supported; remove those"
+        )));
     }
     for certificate in below {
         let names = certificate.extension()?.map_or_else(Vec::new, |(_, SubjectAltName(names))| names);
         if names.len() * all.clone().count() > COMPARISONS_MAX {
-            return Err(refusal(format!("{certificate} has too many names for the constraints above it; give fewer")));
+            return Err(refusal(format!(
+                "{certificate} has too many names for the name constraints of its CA; give it fewer names"
+            )));
         }
         for name in &names {
-            let is_alike = |base: &&GeneralName| discriminant(*base) == discriminant(name);
-            let mut permits = permitted.iter().filter(is_alike).map(|base| is_within(name, base, false)).peekable();
+            let is_same_kind = |base: &&GeneralName| discriminant(*base) == discriminant(name);
+            let mut permits = permitted.iter().filter(is_same_kind).map(|base| is_within(name, base, false)).peekable();
+            // A kind of name without a permitted base is unrestricted. A name that cannot be compared is refused.
             let is_permitted = permits.peek().is_none() || permits.any(|it| it == Some(true));
-            if !is_permitted || excluded.iter().filter(is_alike).any(|base| is_within(name, base, true) != Some(false))
+            if !is_permitted
+                || excluded.iter().filter(is_same_kind).any(|base| is_within(name, base, true) != Some(false))
             {
                 let name = match name {
                     DnsName(text) | Rfc822Name(text) | Uri(text) => {
@@ -40,14 +50,18 @@ pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Er
                     }
                     _ => "an address or another name".to_owned(),
                 };
-                return Err(refusal(format!("{certificate} has {name} outside the name constraints of {authority}")));
+                return Err(refusal(format!(
+                    "{certificate} has {name} outside the name constraints of {authority}; issue it with \
+                     permitted names only"
+                )));
             }
         }
     }
     Ok(all.all(|base| matches!(base, DnsName(_) | IpAddress(_))))
 }
 
-/// `None` for a name that cannot be judged. For an exclusion, it is enough that a wildcard can stand for the base.
+/// Whether `name` is within `base`. Returns `None` if they cannot be compared. For an exclusion, it is enough that a
+/// wildcard name could match the base: `*.example.org` is excluded by `db.example.org`.
 fn is_within(name: &GeneralName, base: &GeneralName, is_exclusion: bool) -> Option<bool> {
     match (name, base) {
         (DnsName(name), DnsName(base)) => {
@@ -68,6 +82,7 @@ fn is_within(name: &GeneralName, base: &GeneralName, is_exclusion: bool) -> Opti
         }
         (IpAddress(name), IpAddress(base)) => {
             let (name, base) = (name.as_bytes(), base.as_bytes());
+            // An IP constraint is a network address, followed by its mask.
             let (network, mask) = base.split_at(base.len() / 2);
             let is_equal = name.iter().zip(network).zip(mask).all(|((own, other), mask)| (own ^ other) & mask == 0);
             matches!((name.len(), base.len()), (4 | 16, 8 | 32)).then_some(name.len() == mask.len() && is_equal)
@@ -76,7 +91,8 @@ fn is_within(name: &GeneralName, base: &GeneralName, is_exclusion: bool) -> Opti
     }
 }
 
-/// A domain includes all names below it. With a leading point, it has only those.
+/// A domain includes itself and its subdomains. With a leading dot, it includes only the subdomains. Returns `None` for
+/// a malformed name.
 fn is_in_domain(host: &str, domain: &str) -> Option<bool> {
     let is_label =
         |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_*".contains(&it));

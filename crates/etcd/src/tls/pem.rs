@@ -1,4 +1,5 @@
-//! Reads certificates and keys as editors and secrets deliver them.
+//! Reads certificates and private keys from PEM files. It tolerates the byte order marks, line endings and indentation
+//! that editors and secret stores add.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ fn text(file: &Path) -> Result<String, String> {
     Ok(text.split(['\r', '\n']).flat_map(|line| [settings::clean(line), "\n"]).collect())
 }
 
-/// Returns at least one.
+/// All certificates in the file. The list is never empty.
 pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let all = CertificateDer::pem_slice_iter(text(file)?.as_bytes()).collect::<Result<Vec<_>, _>>();
     all.ok().filter(|all| !all.is_empty()).ok_or_else(|| "give a file with certificates in the format PEM".to_owned())
@@ -21,12 +22,13 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String>
 pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let text = text(file)?;
     if text.contains("Proc-Type: 4,ENCRYPTED") {
-        return Err("it has a passphrase; remove that with `openssl pkey`".to_owned());
+        return Err("the key has a passphrase; remove that with `openssl pkey`".to_owned());
     }
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes());
     key.map_err(|_| "give a file with a private key in the format PEM, without a passphrase".to_owned())
 }
 
+/// Returns a function that turns a problem with `file` into a start error. `option` names the setting.
 pub fn wrong_file(option: &'static str, file: &Path) -> impl Fn(String) -> StartError + Copy {
     move |problem| StartError::Option { option, value: file.display().to_string(), problem }
 }

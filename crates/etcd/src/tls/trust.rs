@@ -1,7 +1,9 @@
-//! Finds a chain from the certificate of the other side to a trusted one, by the rules of Go.
+//! Verifies the peer's certificate: a depth-first search finds a chain from it to a certificate in the CA file, by the
+//! rules of Go's `crypto/x509`.
 //!
-//! webpki then judges the same chain, unless it refuses that kind on principle. It cannot be the only judge, because it
-//! ignores the dates, the purposes and the path length of the trusted certificate.
+//! The crate webpki then verifies the same chain as a second check, unless it is of a kind that webpki always refuses
+//! and Go accepts. webpki cannot be the only check, because it ignores the dates, the extended key usage and the path
+//! length of the trusted certificate.
 
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
@@ -11,12 +13,13 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use super::certificate::{Algorithm, Certificate, Purpose, refusal};
 use super::{curves, names};
 
+/// The trust store: the certificates of a CA file.
 #[derive(Debug)]
 pub struct Trust {
     trusted: Vec<Certificate>,
     /// A client chooses its certificate by these names.
     pub subjects: Vec<DistinguishedName>,
-    /// The algorithms of the provider.
+    /// The signature algorithms of the rustls provider, without those that `curves.rs` adds.
     pub usual: WebPkiSupportedAlgorithms,
 }
 
@@ -25,35 +28,39 @@ impl Trust {
     pub fn new(trusted: &[CertificateDer<'_>], usual: WebPkiSupportedAlgorithms) -> Result<Self, String> {
         let trusted: Vec<_> = trusted.iter().flat_map(Certificate::parse).collect();
         if trusted.is_empty() {
-            return Err("its certificates are malformed; give the certificate of an authority".to_owned());
+            return Err("all certificates in the file are malformed; give the certificate of a CA".to_owned());
         }
         let anchors = trusted.iter().flat_map(|it| anchor_from_trusted_cert(&it.der));
         Ok(Trust { subjects: anchors.map(|it| DistinguishedName::in_sequence(&it.subject)).collect(), trusted, usual })
     }
 
-    /// `shown` has the further certificates that the other side has sent, in any order.
+    /// Verifies the peer's `leaf` certificate. `intermediates` are the further certificates that it has sent, in any
+    /// order.
     pub fn check(
         &self,
-        own: &Certificate,
-        shown: &[CertificateDer<'_>],
+        leaf: &Certificate,
+        intermediates: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<(), Error> {
-        own.check_use(purpose, now)?;
-        own.check_key_size()?;
-        if self.trusted.iter().any(|it| it.der == own.der) {
+        leaf.check_use(purpose, now)?;
+        leaf.check_key_size()?;
+        // A certificate that is itself in the CA file needs no chain.
+        if self.trusted.iter().any(|it| it.der == leaf.der) {
             return Ok(());
         }
-        let shown = shown.iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>()?;
+        let intermediates = intermediates.iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>()?;
         let algorithms = [self.usual.all, curves::ADDED.all].concat();
         let steps = STEPS_MAX;
-        Search { trusted: &self.trusted, shown: &shown, algorithms, purpose, now, steps }.complete(&[own])
+        ChainSearch { trusted: &self.trusted, intermediates: &intermediates, algorithms, purpose, now, steps }
+            .complete(&[leaf])
     }
 }
 
-struct Search<'a> {
+/// The state of one search for a chain. A chain begins with the leaf, and grows towards the CA.
+struct ChainSearch<'a> {
     trusted: &'a [Certificate],
-    shown: &'a [Certificate],
+    intermediates: &'a [Certificate],
     algorithms: Vec<Algorithm>,
     purpose: Purpose,
     now: UnixTime,
@@ -61,46 +68,59 @@ struct Search<'a> {
     steps: usize,
 }
 
-impl Search<'_> {
-    /// Tries each issuer of the last certificate. During the change of an authority, two have the same name.
+impl ChainSearch<'_> {
+    /// Tries each possible issuer of the last certificate in `chain`. There can be several: while a CA is rotated, the
+    /// old and the new one have the same name.
     fn complete(&mut self, chain: &[&Certificate]) -> Result<(), Error> {
         let last = chain[chain.len() - 1];
-        let mut flaw = None;
-        let mut mismatch = None;
-        let candidates = self.trusted.iter().map(|it| (it, true)).chain(self.shown.iter().map(|it| (it, false)));
+        // An error from an issuer whose signature is right tells more than a wrong signature, so it is preferred.
+        let mut chain_error = None;
+        let mut signature_error = None;
+        let candidates =
+            self.trusted.iter().map(|it| (it, true)).chain(self.intermediates.iter().map(|it| (it, false)));
         for (issuer, is_trusted) in candidates {
             if !last.names_as_issuer(issuer) || chain.iter().any(|it| it.der == issuer.der) {
                 continue;
             }
-            let too_many = || refusal(format!("{} has too many possible issuers; give fewer", chain[0]));
+            let too_many = || {
+                refusal(format!(
+                    "{} has too many possible issuers; remove unused certificates from its chain and from the CA file",
+                    chain[0]
+                ))
+            };
             self.steps =
-                self.steps.checked_sub(if is_trusted { 1 } else { STEPS_OF_A_STRANGER }).ok_or_else(too_many)?;
+                self.steps.checked_sub(if is_trusted { 1 } else { STEPS_PER_UNTRUSTED_ISSUER }).ok_or_else(too_many)?;
             match last.check_signed_by(issuer, &self.algorithms).map(|()| self.extend(chain, issuer, is_trusted)) {
                 Ok(Ok(())) => return Ok(()),
-                Ok(Err(error)) => flaw = flaw.or(Some(error)),
-                Err(error) => mismatch = Some(error),
+                Ok(Err(error)) => chain_error = chain_error.or(Some(error)),
+                Err(error) => signature_error = Some(error),
             }
         }
-        Err(flaw.or(mismatch).unwrap_or(CertificateError::UnknownIssuer.into()))
+        Err(chain_error.or(signature_error).unwrap_or(CertificateError::UnknownIssuer.into()))
     }
 
+    /// Adds an issuer whose signature is verified, and continues the search unless the issuer is trusted.
     fn extend(&mut self, chain: &[&Certificate], issuer: &Certificate, is_trusted: bool) -> Result<(), Error> {
         issuer.check_use(self.purpose, self.now)?;
         issuer.check_authority(is_trusted, chain.len() - 1)?;
         if is_trusted { self.confirm(chain, issuer) } else { self.complete(&[chain, &[issuer]].concat()) }
     }
 
+    /// The last checks of a complete chain: policy constraints, name constraints, and the second check by webpki.
     fn confirm(&self, chain: &[&Certificate], root: &Certificate) -> Result<(), Error> {
         if let Some(bound) = chain.iter().find(|it| it.has_critical_policy_constraints()) {
-            return Err(refusal(format!("{bound} has critical policy constraints; put it into the CA file")));
+            return Err(refusal(format!(
+                "{bound} has critical policy constraints, which are not supported; put it into the CA file"
+            )));
         }
-        let own = chain[0];
+        let leaf = chain[0];
         let between = &chain[1..];
-        let mut is_usual = !(own.is_old() || own.is_authority() || chain.iter().any(|it| it.names_any_purpose()));
+        let mut webpki_supports_chain =
+            !(leaf.is_old() || leaf.is_authority() || chain.iter().any(|it| it.names_any_purpose()));
         for (below, authority) in (1..).zip(between.iter().chain([&root])) {
-            is_usual &= names::check(authority, &chain[..below])?;
+            webpki_supports_chain &= names::check(authority, &chain[..below])?;
         }
-        if !is_usual {
+        if !webpki_supports_chain {
             return Ok(());
         }
         let usage = match self.purpose {
@@ -108,15 +128,16 @@ impl Search<'_> {
             Purpose::Server => KeyUsage::server_auth(),
         };
         let between: Vec<_> = between.iter().map(|it| it.der.clone()).collect();
-        let verdict = EndEntityCert::try_from(&own.der).and_then(|own| {
+        let verdict = EndEntityCert::try_from(&leaf.der).and_then(|leaf| {
             let anchors = [anchor_from_trusted_cert(&root.der)?];
-            own.verify_for_usage(&self.algorithms, &anchors, &between, self.now, usage, None, None).map(drop)
+            leaf.verify_for_usage(&self.algorithms, &anchors, &between, self.now, usage, None, None).map(drop)
         });
-        verdict.map_err(|error| refusal(format!("the chain of {own} has the flaw {error}; make it anew")))
+        verdict.map_err(|error| refusal(format!("the chain of {leaf} is invalid ({error}); issue new certificates")))
     }
 }
 
-/// Go and webpki check at most this many signatures, too.
+/// The budget of a search. Go and webpki also check at most this many signatures.
 const STEPS_MAX: usize = 100;
-/// Any client can show certificates whose signatures take milliseconds to check, so only eleven of those are tried.
-const STEPS_OF_A_STRANGER: usize = 9;
+/// The cost of an issuer that the peer has sent, while a trusted one costs 1. Any client can send certificates whose
+/// signatures take milliseconds to check, so only eleven of those are tried.
+const STEPS_PER_UNTRUSTED_ISSUER: usize = 9;

@@ -1,7 +1,14 @@
-//! The decisions of watches, without I/O.
+//! The logic of etcd's watches, without I/O.
 //!
-//! A watcher is a position in the history. It gets events only when its client reads, so a slow client has no queue. A
-//! watcher that has all events waits in the `notifier` of the node, and costs nothing until one of its keys changes.
+//! A client opens a *stream* (one Watch call), and creates any number of *watchers* on it, each for a key or a key
+//! range. A watcher is only a position in the store's history. It reads events from there when its client is ready for
+//! them, so a slow client needs no buffer.
+//!
+//! A watcher is in one of two states:
+//!
+//! * *Ready*: it may lack events, and waits in its stream for its turn to read the history.
+//! * *Waiting*: it has all events. It is registered in the node's `notifier`, and costs no work until one of its keys
+//!   changes.
 //!
 //! Reading order: `watcher`, `stream` (the watchers of one call), `notifier`.
 

@@ -1,4 +1,8 @@
-//! The watchers of one call. They take turns, so that one that is far behind holds up no other.
+//! The watchers of one Watch call: their creation and cancellation, their events, and progress notifications.
+//!
+//! The watchers that are behind read the history round-robin, within a budget, so one that is far behind does not
+//! starve the others. All of them read only up to a common revision, the *horizon*. That lets the stream answer a
+//! progress request, which promises the client that it has all events up to the reported revision.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,17 +14,20 @@ use super::watcher::Watcher;
 use crate::proto::{Header, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::store::{Budget, Store};
 
-// Invariant: no event after `horizon` was sent. A watcher that is not ready has all events up to `horizon`.
+/// Invariant: no event after `horizon` was sent. A watcher that is not ready has all events up to `horizon`.
 pub struct WatchStream {
     notifier: Notifier,
     id: u64,
     wake_up: Arc<Notify>,
     watchers: BTreeMap<i64, Watcher>,
+    /// The ids of the watchers that may lack events, in the order of their turns.
     ready: VecDeque<i64>,
+    /// The next id to try for a watcher whose client has chosen none.
     next_id: i64,
     horizon: i64,
     /// The number of open requests for progress, and the revision of the node at the first one.
     progress: Option<(usize, i64)>,
+    /// The responses that the next `poll` returns.
     out: Vec<WatchResponse>,
 }
 
@@ -45,7 +52,7 @@ impl WatchStream {
         self.wake_up.notified().await;
     }
 
-    /// A call of `poll` must follow.
+    /// Handles a request to create or cancel a watcher, or to report progress. A call of `poll` must follow.
     pub fn handle(&mut self, store: &Store, request: &WatchRequest) {
         self.notifier.advance(store);
         if let Some(create) = &request.create_request {
@@ -58,7 +65,8 @@ impl WatchStream {
         }
     }
 
-    /// Tells quiet watchers how far they are, if they have asked for that. A call of `poll` must follow.
+    /// Sends a progress notification to each watcher that has asked for them, is up to date, and has had no event since
+    /// the last tick. A call of `poll` must follow.
     pub fn tick(&mut self) {
         self.catch_up();
         for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.wants_progress) {
@@ -80,25 +88,30 @@ impl WatchStream {
             self.read(&latest()?, &mut budget);
         }
         if !self.ready.is_empty() {
+            // The budget is spent, so ask for another `poll`.
             self.wake_up.notify_one();
-        } else if let Some((count, _)) = self.progress.filter(|_| self.may_report_progress()) {
+        } else if self.may_report_progress()
+            && let Some((count, _)) = self.progress
+        {
             self.out.extend(std::iter::repeat_n(response(NO_WATCHER, self.horizon), count));
             self.progress = None;
-            // The notifier may have called while the horizon stood still.
+            // The notifier may have woken watchers while the horizon stood still.
             self.wake_up.notify_one();
         }
         Ok(std::mem::take(&mut self.out))
     }
 
-    /// Moves the horizon to the revision of the notifier. It stands still while progress waits for the ready watchers,
-    /// because they might never all reach a moving one.
+    /// Moves the horizon to the revision of the notifier, and makes the woken watchers ready.
+    ///
+    /// The horizon stands still while a progress request waits for the ready watchers. Under steady writes, they might
+    /// never all reach a moving horizon.
     fn catch_up(&mut self) {
         if self.may_report_progress() {
             return;
         }
-        let called;
-        (self.horizon, called) = self.notifier.lock().take_called(self.id);
-        for (id, from) in called {
+        let woken;
+        (self.horizon, woken) = self.notifier.lock().take_woken(self.id);
+        for (id, from) in woken {
             if let Some(watcher) = self.watchers.get_mut(&id) {
                 watcher.next = watcher.next.max(from);
                 watcher.is_ready = true;
@@ -107,17 +120,22 @@ impl WatchStream {
         }
     }
 
-    /// A client continues after the reported revision. So a node that lags must not report one below a watcher's start.
+    /// Whether a progress request is open, and the horizon is high enough to answer it.
+    ///
+    /// A client that reconnects continues after the reported revision. So a node that lags must not report a revision
+    /// below the start of a watcher.
     fn may_report_progress(&self) -> bool {
         self.progress.is_some_and(|(_, revision)| revision <= self.horizon)
             && self.watchers.values().all(|watcher| watcher.next <= self.horizon + 1)
     }
 
+    /// Lets the ready watchers read in turn, until none is left or the budget is spent.
     fn read(&mut self, store: &Store, budget: &mut Budget) {
         while !budget.is_spent()
             && let Some(id) = self.ready.pop_front()
             && let Some(watcher) = self.watchers.get_mut(&id)
         {
+            // A compaction has freed events that this watcher lacks.
             if watcher.next < store.space.floor {
                 self.cancel(id, 0, store.space.compacted);
                 continue;
@@ -156,7 +174,8 @@ impl WatchStream {
         }
     }
 
-    /// Chooses an id if `id` is 0.
+    /// Validates a new watcher, and returns its id. Chooses one if `id` is 0. The errors that begin with `mvcc:` are
+    /// etcd's exact texts.
     fn admit(&mut self, watcher: &Watcher, id: i64) -> Result<i64, &'static str> {
         if !watcher.span().reaches(&watcher.key) {
             return Err("mvcc: watcher range is empty");
@@ -164,7 +183,7 @@ impl WatchStream {
         if id != 0 && self.watchers.contains_key(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream");
         }
-        if !self.notifier.lock().admit(watcher) {
+        if !self.notifier.lock().reserve_memory(watcher) {
             return Err("this node has too many watchers: cancel some, or use another node");
         }
         if id != 0 {
@@ -177,10 +196,11 @@ impl WatchStream {
         Ok(self.next_id - 1)
     }
 
+    /// Removes a watcher, and tells the client. `compact_revision` is 0 unless a compaction is the reason.
     fn cancel(&mut self, id: i64, revision: i64, compact_revision: i64) {
         if let Some(watcher) = self.watchers.remove(&id) {
             self.ready.retain(|other| *other != id);
-            self.notifier.lock().dismiss((self.id, id), &watcher);
+            self.notifier.lock().unregister((self.id, id), &watcher);
             self.out.push(WatchResponse { canceled: true, compact_revision, ..response(id, revision) });
         }
     }
@@ -188,7 +208,7 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.watchers.iter().for_each(|(id, watcher)| self.notifier.lock().dismiss((self.id, *id), watcher));
+        self.watchers.iter().for_each(|(id, watcher)| self.notifier.lock().unregister((self.id, *id), watcher));
         self.notifier.lock().close(self.id);
     }
 }
@@ -197,6 +217,7 @@ fn response(watch_id: i64, revision: i64) -> WatchResponse {
     WatchResponse { header: Header::at(revision), watch_id, ..WatchResponse::default() }
 }
 
+/// The watch id of a response that concerns no single watcher.
 const NO_WATCHER: i64 = -1;
-/// Further open requests share the answers of these.
+/// The most progress requests that wait for a response. Further ones get no response of their own.
 const PROGRESS_REQUESTS_MAX: usize = 64;

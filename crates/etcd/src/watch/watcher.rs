@@ -1,4 +1,4 @@
-//! One watcher: the events that it wants, and how far it has got.
+//! One watcher: its key range, its filters, and its position in the history. It turns stored changes into events.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -8,10 +8,11 @@ use crate::store::{Budget, REQUEST_BYTES_MAX, Record, Span, Store};
 
 pub(super) struct Watcher {
     pub key: Bytes,
+    /// The range end, as in [`Span`].
     pub end: Bytes,
     /// The client has all events before this revision.
     pub next: i64,
-    /// The watcher waits for its turn in the stream, not in the notifier.
+    /// The watcher may lack events, and waits for its turn in the stream. Otherwise it waits in the notifier.
     pub is_ready: bool,
     /// The watcher has had no event since the last tick.
     pub is_quiet: bool,
@@ -20,6 +21,7 @@ pub(super) struct Watcher {
     wants_deletes: bool,
     /// Events after this revision carry the previous value.
     previous_after: i64,
+    /// The client allows a large response to be split into several.
     wants_fragments: bool,
 }
 
@@ -27,7 +29,7 @@ impl Watcher {
     pub fn new(request: &WatchCreateRequest, store: &Store) -> Self {
         let passes = |filter| !request.filters.iter().any(|number| Filter::of(*number) == Some(filter));
         Watcher {
-            // The copies free the buffer of the connection.
+            // A clone would keep the connection's whole read buffer alive, so the bytes are copied.
             key: Bytes::copy_from_slice(if request.key.is_empty() { b"\0" } else { &request.key }),
             end: Bytes::copy_from_slice(&request.range_end),
             next: if request.start_revision == 0 { store.revision + 1 } else { request.start_revision },
@@ -50,7 +52,8 @@ impl Watcher {
         self.key.len() + self.end.len() + 512
     }
 
-    /// Reads whole revisions up to `last`, until the budget is spent.
+    /// Reads the events up to the revision `last`. It stops early if the budget is spent, but never within a revision:
+    /// etcd delivers the events of one transaction together.
     pub fn read(&mut self, store: &Store, last: i64, budget: &mut Budget) -> Vec<Event> {
         let mut events = Vec::new();
         for change in store.keys.changes_from(self.next).take_while(|change| change.revision() <= last) {
@@ -66,12 +69,14 @@ impl Watcher {
         events
     }
 
+    /// The event for a change, if this watcher wants it.
     fn event(&self, store: &Store, change: &Record) -> Option<Event> {
         let (kind, is_wanted) = match change.is_deletion() {
             true => (EventKind::Delete, self.wants_deletes),
             false => (EventKind::Put, self.wants_puts),
         };
         (is_wanted && self.span().contains(change.key())).then(|| {
+            // A new key has no previous value, and that of a compacted revision is not available.
             let has_previous = change.version() != 1 && change.revision() > store.space.floor.max(self.previous_after);
             let previous =
                 has_previous.then(|| store.keys.get(change.key(), store.keys.moment_of(change.revision() - 1)));

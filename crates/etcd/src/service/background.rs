@@ -1,4 +1,10 @@
-//! Attaches and opens the store, and keeps the node's view of the cluster current.
+//! Attaches the store to a node, and runs the background work of a node that serves etcd:
+//!
+//! * It *opens* the store: it waits until the node is ready, and records the cluster id and the size limit in the
+//!   store. Calls wait for that.
+//! * It keeps the response header and `has_leader` up to date.
+//! * It compacts the history while a node is near its memory limit.
+//! * It raises a health warning before the store is full.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,38 +46,41 @@ impl Node {
     }
 
     /// This must run as long as the node serves clients.
-    pub async fn keep_up(self: Arc<Self>, bytes_max: u64) {
+    pub async fn run_background_work(self: Arc<Self>, bytes_max: u64) {
         let serve = async {
             while let Err(status) = self.open(bytes_max).await {
                 drop(self.opened.send_replace(Err(status)));
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             }
             drop(self.opened.send_replace(Ok(())));
-            self.call_watchers().await;
+            self.notify_watchers().await;
         };
-        tokio::join!(self.follow_status(), self.compact_without_memory(), self.warn_before_alarm(), serve);
+        tokio::join!(self.follow_status(), self.compact_under_memory_pressure(), self.warn_before_alarm(), serve);
     }
 
+    /// Shows in the node's health that the store is near its size limit.
     async fn warn_before_alarm(&self) {
         let mut warning = LimitWarning::default();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             if let Ok(store) = self.local() {
                 warning.update(self.cluster(), "bytes of the etcd store", store.bytes(), store.space.bytes_max);
             }
         }
     }
 
-    /// The store compacts only by its own size, which may be above the memory limit. Kubernetes cannot help then,
-    /// because its compaction begins with a put.
-    async fn compact_without_memory(&self) {
+    /// Compacts the history that is older than `HISTORY_MIN` while a node is near its memory limit.
+    ///
+    /// The store's automatic compaction depends only on its own size limit, which may be above the memory limit.
+    /// Kubernetes cannot compact then, because its compaction begins with a put, which is refused.
+    async fn compact_under_memory_pressure(&self) {
         let mut seen = SeenRevisions::default();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let Ok((revision, compacted)) = self.local().map(|it| (it.revision, it.space.compacted)) else { continue };
             let old = seen.note(Instant::now(), revision);
             if let Some(old) = old.filter(|old| *old > compacted && self.check_memory().is_err()) {
-                // Another node may be faster. After any other failure, the next look tries again.
+                // The error is harmless: another node has compacted first, or the next round tries again.
                 let _ = self.submit(Command::Compact(old)).await;
             }
         }
@@ -81,15 +90,19 @@ impl Node {
         self.cluster().watch_status().wait_for(|status| status.ready).await.ok_or(Refusal::Stopped)?;
         let stored = self.latest().await.map(|store| (store.cluster_id, store.space.bytes_max))?;
         let cluster_id = short_id(self.cluster().status().uuid.ok_or(Refusal::NoLeader)?.0);
+        // The command is needed only at the first start, after a recovery, and for a new size limit.
         if stored != (Some(cluster_id), bytes_max) {
             self.store.submit(Command::Open { cluster_id, bytes_max }).await.map_err(submit_error)??;
         }
         self.local().map(drop)
     }
 
+    /// Updates the header, the count of leader changes and `has_leader` whenever the node's status changes.
     async fn follow_status(&self) {
         let mut statuses = self.cluster().watch_status();
+        // While there is no working leader: the time at which `has_leader` turns false.
         let mut leaderless_at = None;
+        // The last term in which this node has seen a leader.
         let mut led_term = None;
         loop {
             let status = statuses.current();
@@ -97,13 +110,14 @@ impl Node {
             if status.leader.as_ref().is_some_and(|leader| led_term.replace(leader.term) != Some(leader.term)) {
                 self.leader_changes.fetch_add(1, Ordering::Relaxed);
             }
-            let is_led = status.leader.is_some() && status.waiting().is_none();
-            leaderless_at = leaderless_at.or(Some(Instant::now() + ELECTION_MAX)).filter(|_| !is_led);
+            let has_working_leader = status.leader.is_some() && status.waiting().is_none();
+            leaderless_at =
+                if has_working_leader { None } else { leaderless_at.or(Some(Instant::now() + ELECTION_MAX)) };
             let has_leader = leaderless_at.is_none_or(|at| Instant::now() < at);
             self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
             tokio::select! {
                 changed = statuses.changed() => if changed.is_none() { return },
-                () = sleep_until(leaderless_at.unwrap_or_else(Instant::now)), if has_leader && !is_led => {}
+                () = sleep_until(leaderless_at.unwrap_or_else(Instant::now)), if has_leader && !has_working_leader => {}
             }
         }
     }
@@ -114,7 +128,7 @@ impl Node {
 struct SeenRevisions(VecDeque<(Instant, i64)>);
 
 impl SeenRevisions {
-    /// Returns the latest revision that has become old enough since the last call.
+    /// Records the current revision. Returns the latest one that has become old enough since the last call.
     fn note(&mut self, now: Instant, revision: i64) -> Option<i64> {
         self.0.push_back((now + HISTORY_MIN, revision));
         let old = self.0.partition_point(|(old_at, _)| *old_at <= now);
@@ -129,16 +143,16 @@ pub(super) fn header_of(cluster: &Cluster) -> Header {
     Header { cluster_id, member_id, revision: 0, raft_term: status.term.0 }
 }
 
-/// The ids of etcd have 64 bits.
+/// Folds one of our 128-bit ids into the 64 bits that etcd's ids have.
 pub(super) fn short_id(id: u128) -> u64 {
     (id >> 64) as u64 ^ id as u64
 }
 
 /// The pause after a failure of background work.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Calls that need a leader fail only after this time without one.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
@@ -147,8 +161,8 @@ mod tests {
     #[test]
     fn a_node_without_memory_keeps_ten_minutes_of_history() {
         let (mut seen, start) = (SeenRevisions::default(), Instant::now());
-        let looks = [(0, 1), (5, 2), (599, 3), (605, 4), (1_200, 4)];
-        let old = looks.map(|(seconds, revision)| seen.note(start + Duration::from_secs(seconds), revision));
+        let polls = [(0, 1), (5, 2), (599, 3), (605, 4), (1_200, 4)];
+        let old = polls.map(|(seconds, revision)| seen.note(start + Duration::from_secs(seconds), revision));
         assert_eq!(old, [None, None, None, Some(2), Some(3)]);
     }
 }
