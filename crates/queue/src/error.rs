@@ -1,4 +1,4 @@
-//! The error of all operations on queues.
+//! [`QueueError`], the error of all operations on queues, and the checks of names and options that return it.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -44,7 +44,7 @@ pub enum QueueError {
     #[error("all queues have reached their limit of {ALL_BYTES_MAX} bytes: {MAKE_ROOM}")]
     AllFull,
     /// The queue does not exist, and cannot be created.
-    #[error("there are {QUEUES_MAX} queues, which is the limit: remove one, or use keys instead of many queues")]
+    #[error("there are {QUEUES_MAX} queues, which is the limit: remove one, or use job keys instead of many queues")]
     TooManyQueues,
     /// The state machine of the user has not returned the reply of its queue. The command may have been applied.
     #[error("the state machine has not returned the reply of its queue: correct the closures of Queue::within")]
@@ -74,7 +74,8 @@ impl QueueError {
     }
 }
 
-/// The result has the same HTTP response. [`slimcluster::Error::downcast_ref`] returns the errors of queues alone.
+/// The converted error gives the same HTTP response. `Replicate`, `Submit` and `Read` become their inner errors. For
+/// the other variants, [`slimcluster::Error::downcast_ref`] returns the [`QueueError`].
 impl From<QueueError> for slimcluster::Error {
     fn from(error: QueueError) -> Self {
         match error {

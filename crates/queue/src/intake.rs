@@ -1,13 +1,15 @@
-//! The side of the queues for an outbox in any database: jobs as text, and pushes that count exactly once.
-//! `slimcluster-outbox` builds on it for SQLite.
+//! The queue's side of a transactional outbox: jobs as text for a database row, and pushes that add each job exactly
+//! once. `slimcluster-outbox` builds on it for SQLite, and it suits any other database.
 //!
-//! A transaction stores a [`JobText`] in a row. One relay, under a hold, then repeats three steps:
+//! A transaction stores a [`JobText`] in a row of the outbox table. One task, the *relay*, moves the rows to the queue.
+//! It runs under a [`Hold`], and repeats three steps:
 //!
-//! 1. [`Intake::push`] adds the jobs of the oldest rows. A *receipt* of each row lets the queue drop repetitions.
+//! 1. [`Intake::push`] adds the jobs of the oldest rows. The queue keeps a *receipt* for each row: an idempotency key
+//!    that never expires. So a push that is repeated after a crash adds no second job.
 //! 2. The relay deletes these rows.
-//! 3. [`Intake::forget_except`] drops the receipts that have no row.
+//! 3. [`Intake::forget_except`] deletes the receipts whose rows are gone.
 
-// A receipt is an idempotency key that never expires. Release 0.1.2 applies and stores such a key, too.
+// Receipts are stored as ordinary idempotency keys, so nodes of release 0.1.2 can apply and store them, too.
 
 use std::collections::BTreeSet;
 
@@ -17,15 +19,15 @@ use serde::{Deserialize, Serialize};
 use slimcluster::{Codec, CodecError, Hold, MessagePack, Refused, Replicated, SubmitError};
 
 use crate::error::check_name;
-use crate::limits::{ALL_BYTES_MAX, AT_ONCE, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
+use crate::limits::{ALL_BYTES_MAX, BATCH_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, QUEUE_BYTES_DEFAULT};
 use crate::new_job::Options;
 use crate::state::{Backlog, Backlogs, Command, FOREVER, Machine, Push, Reply};
 use crate::{NewJob, Pushed, Queue, QueueError, Queues};
 
-/// More than one batch adds, so that old receipts go away, too.
-const FORGOTTEN_MAX: usize = 8 * AT_ONCE;
+/// The most receipts that one call deletes. It is more than one batch of pushes adds, so that a backlog shrinks.
+const FORGOTTEN_MAX: usize = 8 * BATCH_MAX;
 
-/// A job that has passed the checks. Every later release reads these texts.
+/// A validated job as text, for a row of an outbox. Every later release can read these texts.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct JobText {
@@ -47,18 +49,25 @@ pub struct Pending {
     payload: String,
 }
 
-/// The way of one relay into one queue.
+/// The handle through which the relay of one outbox pushes jobs to one queue.
+#[doc(alias = "outbox")]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Intake {
     queue: Queue<()>,
+    /// The fenced state machine, for the commands that all releases can read.
     plain: Replicated<Machine>,
+    /// The same machine with the codec [`WithReceipts`], for the other commands.
     with_receipts: Replicated<Machine>,
+    /// The beginning of all receipts of this outbox.
     prefix: String,
 }
 
-/// MessagePack under another id, for the commands that release 0.1.2 cannot read. The log refuses them until all
-/// nodes have this codec. A higher `VERSION` would end the way back for every user of queues, even without an outbox.
+/// The codec for the commands that release 0.1.2 cannot read: MessagePack under another codec id. The log refuses these
+/// commands until all nodes have the codec.
+///
+/// A higher `VERSION` of the state machine would do that, too. But it would prevent a downgrade for every user of
+/// queues, even for those without an outbox.
 #[derive(Clone)]
 pub(crate) struct WithReceipts;
 
@@ -89,7 +98,8 @@ impl JobText {
         }
         let options = serde_json::to_string(&(&job.options, bytes_max)).map_err(unreadable)?;
         let push = job.encoded(bytes_max)?;
-        // Such a job would block its queue forever. Receipts may take the other half.
+        // A job that never fits would block all later rows of its queue. The limit is half of the queue, because
+        // receipts may take the other half.
         let bytes = push.bytes_with_receipt();
         let room = bytes_max.unwrap_or(QUEUE_BYTES_DEFAULT) / 2;
         if bytes > room {
@@ -113,13 +123,15 @@ impl Pending {
 }
 
 impl Intake {
-    /// `source` names the outbox. `hold` fences all commands.
+    /// `source` names the outbox. The cluster rejects all commands of this handle once `hold` is lost, so a former
+    /// relay cannot push a row again.
     pub fn new(queues: &Queues, queue: &str, source: &str, hold: &Hold) -> Result<Self, QueueError> {
         let [plain, with_receipts] = [&queues.plain, &queues.with_receipts].map(|machine| hold.fenced(machine));
         Ok(Intake { queue: queues.queue(queue)?, plain, with_receipts, prefix: format!("{source}/") })
     }
 
-    /// Returns how many of the first rows have their jobs, and why the next one has none. Later rows may have jobs too.
+    /// Pushes the jobs of `rows`. Returns how many rows from the start are now in the queue, and the error of the next
+    /// row, if there is one. Rows after that one may be in the queue, too.
     pub async fn push(&self, rows: &[Pending]) -> (usize, Option<QueueError>) {
         let mut queued = 0;
         let all = async {
@@ -136,7 +148,8 @@ impl Intake {
         (queued, refusal)
     }
 
-    /// Whether receipts and keys take half of the room that these rows may use, or a quarter of that of all queues.
+    /// Whether it is time to delete receipts: together with idempotency keys and unique names, they take more than half
+    /// of the size limit of these rows' queue, or more than a quarter of the limit for all queues.
     pub async fn is_crowded(&self, rows: &[Pending]) -> Result<bool, QueueError> {
         let bytes_max = rows.iter().filter_map(|row| row.options().ok()?.1).min().unwrap_or(QUEUE_BYTES_DEFAULT);
         let is_crowded = |queues: &Machine| {
@@ -146,23 +159,28 @@ impl Intake {
         Ok(self.plain.read(is_crowded).await?)
     }
 
-    /// Forgets a bounded number of receipts. They stay while a node has an older build. `tokens` must include each row
-    /// that still exists and may have been pushed, or its job comes twice.
+    /// Deletes a bounded number of this outbox's receipts, except those of `tokens`. Nothing is deleted while a node
+    /// has an older build.
+    ///
+    /// `tokens` must include each row that still exists and may have been pushed. Otherwise its job is added twice.
     pub async fn forget_except(&self, tokens: Vec<String>) -> Result<(), QueueError> {
         let kept: BTreeSet<String> = tokens.iter().map(|token| self.receipt(token)).collect();
         let spent = |queue: &Backlog| -> Vec<String> {
             let spent = queue.receipts(&self.prefix).filter(|receipt| !kept.contains(*receipt));
             spent.take(FORGOTTEN_MAX).map(str::to_owned).collect()
         };
-        let commands = self.queue.read(spent).await?.chunks(AT_ONCE).map(<[_]>::to_vec).map(Command::Forget).collect();
+        let commands =
+            self.queue.read(spent).await?.chunks(BATCH_MAX).map(<[_]>::to_vec).map(Command::Forget).collect();
         match self.submit_all(commands).await.into_iter().find_map(Result::err) {
             None | Some(SubmitError::NotCommitted(Refused::Unreadable { .. })) => Ok(()),
             Some(error) => Err(error.into()),
         }
     }
 
-    /// The commands of the first rows that may travel together. A full queue may refuse one job and take the next, so
-    /// they have at most one ordered job of each key.
+    /// The commands for the first rows that can be submitted as one batch.
+    ///
+    /// A batch has at most one ordered job for each job key. A full queue may refuse one job and accept the next,
+    /// smaller one, which would break their order.
     fn next_commands(&self, rows: &[Pending]) -> Result<Vec<Command>, QueueError> {
         let mut commands = Vec::new();
         let mut ordered_keys = BTreeSet::new();
@@ -173,6 +191,7 @@ impl Intake {
                 _ => break,
             };
             let receipt = self.receipt(&row.token);
+            // A push has room for only one idempotency key. If the user has set it, the receipt needs its own command.
             commands.push(match push.idempotency {
                 None => Command::Push(Push { idempotency: Some((receipt, FOREVER)), ..push }),
                 Some(_) => Command::PushWithReceipt(receipt, push),
@@ -207,7 +226,11 @@ impl Codec<(String, Command)> for WithReceipts {
 }
 
 fn unreadable(error: serde_json::Error) -> QueueError {
-    QueueError::option("the column", "options", format!("{error}; correct or delete the first row of this queue"))
+    QueueError::option(
+        "the column",
+        "options",
+        format!("{error}; correct or delete the first row for this queue in the outbox table"),
+    )
 }
 
 #[cfg(test)]

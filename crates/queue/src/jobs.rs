@@ -1,4 +1,7 @@
-//! A queue as a value in the user's own state machine.
+//! A queue that is embedded as a field in the user's own state machine.
+//!
+//! [`Jobs`] is the state. [`Queue::within`] connects it to the usual handle and workers, through closures that wrap
+//! commands and unwrap replies.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,7 +13,7 @@ use slimcluster::{ApplyContext, LogTime, Replicated, StateMachine};
 
 use crate::service::QueueService;
 use crate::state::{Backlog, Command, Counts, JobId, Reply, StoredJob};
-use crate::store::{InMachine, Look};
+use crate::store::{MachineAdapter, ReadFn};
 use crate::{NewJob, Pushed, Queue, QueueError};
 
 /// A queue as a field of your state machine. So one command can change your state and push a job: both happen, or none.
@@ -84,6 +87,7 @@ impl<J> Jobs<J> {
     }
 
     fn change(&mut self, cx: &ApplyContext, command: Command) -> Reply {
+        // An embedded queue shares no size limit with other queues.
         self.backlog.apply(cx, command, u64::MAX)
     }
 }
@@ -108,9 +112,9 @@ impl<J: 'static> Queue<J> {
     ) -> Result<Self, QueueError> {
         let full_name = format!("{}/{name}", machine.name());
         let own_name = full_name.clone();
-        let store = InMachine {
+        let store = MachineAdapter {
             machine: machine.clone(),
-            find: move |state: &S, look: Look<'_>| look(&(own_name.as_str(), &jobs(state).backlog)),
+            find: move |state: &S, visit: ReadFn<'_>| visit(&(own_name.as_str(), &jobs(state).backlog)),
             command: move |_: &str, wrapped| command(QueueCommand(wrapped)),
             reply: move |wrapped| reply(wrapped).map(|reply| reply.0),
         };

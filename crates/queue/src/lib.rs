@@ -26,8 +26,9 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
-// From the top: `http`; the handles `queues`, `queue` with `operations`, and `jobs`; `worker` and `rescuer`, which run
-// in the background; `service` and `store`, through which all of them reach the log; `state`, which decides.
+// The layers, from the top: `http`; the public handles (`queues`, `queue` with `operations`, and `jobs`); the
+// background tasks (`worker`, `rescuer`, `warnings`); `service` and `store`, through which all of them submit commands
+// and read; `state`, the replicated state machine that makes the decisions.
 mod boxed;
 mod error;
 #[cfg(feature = "http")]

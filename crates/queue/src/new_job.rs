@@ -1,4 +1,4 @@
-//! A job with its options, before it is pushed.
+//! [`NewJob`], the builder for a job and its options, with their validation. [`Pushed`] is the result of a push.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -22,7 +22,8 @@ pub struct NewJob<J> {
     pub(crate) options: Options,
 }
 
-/// An outbox stores these fields by name.
+/// The options as the user has given them, before validation. Do not rename the fields: outbox tables store them as
+/// JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
@@ -62,8 +63,8 @@ impl<J> NewJob<J> {
         NewJob { payload, options: Options::default() }
     }
 
-    /// Puts the job into the line of this key, such as a customer. Keys are served round-robin, so a key with many jobs
-    /// does not delay the others. A key has 1 to 512 bytes.
+    /// Sets the job key, such as a customer id. Keys are served round-robin, so a key with many jobs does not delay the
+    /// others. A key has 1 to 512 bytes.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.options.key = Some(key.into());
         self
@@ -136,9 +137,10 @@ impl<J> From<J> for NewJob<J> {
 }
 
 impl<J: Serialize + DeserializeOwned> NewJob<J> {
+    /// Serializes the payload, and validates the job. `bytes_max` is the queue's size limit, if it is not the default.
     pub(crate) fn encoded(self, bytes_max: Option<u64>) -> Result<Push, QueueError> {
         let payload = serde_json::to_vec(&self.payload).map_err(|error| QueueError::Payload(error.to_string()))?;
-        // JSON writes NaN as null, for example. No worker could read such a job.
+        // Check that the payload can be read back. For example, JSON writes NaN as `null`, which no worker could read.
         serde_json::from_slice::<J>(&payload)
             .map_err(|error| QueueError::Payload(format!("it was written as JSON and cannot be read back: {error}")))?;
         self.options.checked(&payload, bytes_max)
@@ -146,6 +148,7 @@ impl<J: Serialize + DeserializeOwned> NewJob<J> {
 }
 
 impl Options {
+    /// Validates the options, and builds the command.
     pub fn checked(self, payload: &[u8], bytes_max: Option<u64>) -> Result<Push, QueueError> {
         let Options { key, ordered, concurrency, rate, due, priority, attempts, unique, idempotency } = self;
         if payload.len() > PAYLOAD_BYTES_MAX {

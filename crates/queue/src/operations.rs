@@ -1,4 +1,8 @@
-//! The operations of operators on one queue.
+//! The methods of [`Queue`] for operators: count and list jobs, retry, release, cancel, delete and clear them, and
+//! pause or remove the queue.
+//!
+//! *Format 6* is a version of the cluster's stored data. Some of these operations use commands that older formats lack.
+//! Their first use raises the cluster to format 6, and release 0.1.2 cannot read its data from then on.
 
 use slimcluster::SubmitError;
 
@@ -56,8 +60,8 @@ impl<J> Queue<J> {
 
     /// Makes a dead or delayed job ready now. Returns false if there is no such job.
     ///
-    /// A dead job gets all its attempts again. If it is ordered, it comes next after the one of its key that is under
-    /// way. A delayed job keeps its attempts and its place, and needs format 6 like [`Queue::clear`].
+    /// A dead job gets all its attempts again. If it is ordered, it runs next after the current ordered job of its key.
+    /// A delayed job keeps its attempts and its place, and needs format 6 like [`Queue::clear`].
     ///
     /// # Errors
     /// [`QueueError::Submit`] says whether the change may have been applied.
@@ -68,22 +72,22 @@ impl<J> Queue<J> {
         if self.job(id).await?.is_none_or(|job| job.state != JobState::Delayed) {
             return Ok(false);
         }
-        self.allow_new_commands().await?;
+        self.require_format_6().await?;
         self.change(Command::Hasten(id)).await
     }
 
     /// Ends the claim of a running job. Returns false if there is no such job. The job is ready again and loses no
     /// attempt, or is deleted if it was cancelled.
     ///
-    /// An HTTP client loses the job at once, even if it still works on it. A worker first drops the handler where it
-    /// waits, which needs format 6 like [`Queue::clear`].
+    /// An HTTP client loses the job at once, even if it still works on it. A Rust worker first cancels the handler at
+    /// its next `.await`, which needs format 6 like [`Queue::clear`].
     ///
     /// # Errors
     /// Like [`Queue::retry`].
     pub async fn release(&self, id: JobId) -> Result<bool, QueueError> {
         let Some(command) = self.read(|queue| queue.release_of(id)).await? else { return Ok(false) };
         if let Command::Recall(..) = command {
-            self.allow_new_commands().await?;
+            self.require_format_6().await?;
         }
         self.change(command).await
     }
@@ -106,7 +110,7 @@ impl<J> Queue<J> {
         if !self.has_jobs_to_clear(filter).await? {
             return Ok(0);
         }
-        self.allow_new_commands().await?;
+        self.require_format_6().await?;
         let mut cleared = 0;
         let mut rest = Some(JobId::from(u64::MAX));
         while let Some(before) = rest {
@@ -129,8 +133,8 @@ impl<J> Queue<J> {
         self.change(Command::Delete(id)).await
     }
 
-    /// Deletes a job that waits or runs. Returns false if there is no such job. A running handler is dropped where it
-    /// waits, soon after this call.
+    /// Deletes a job that waits or runs. Returns false if there is no such job. Soon after this call, a running
+    /// handler is cancelled at its next `.await`.
     ///
     /// # Errors
     /// Like [`Queue::retry`].
@@ -163,6 +167,7 @@ impl<J> Queue<J> {
         self.change(Command::Remove).await
     }
 
+    /// Collects one page of a listing. It reads in bounded steps, so that a long search does not block commands.
     pub(crate) async fn page(
         &self,
         filter: &JobFilter,
@@ -192,8 +197,9 @@ impl<J> Queue<J> {
         Ok(false)
     }
 
-    /// This ends the way back, so call it only if a job will change.
-    async fn allow_new_commands(&self) -> Result<(), QueueError> {
+    /// Raises the cluster to format 6. That prevents a downgrade to release 0.1.2, so call it only if a job will
+    /// change.
+    async fn require_format_6(&self) -> Result<(), QueueError> {
         Ok(self.service.store.cluster().use_format_6().await.map_err(SubmitError::from)?)
     }
 }

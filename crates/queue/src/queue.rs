@@ -1,4 +1,5 @@
-//! The handle of one queue: its pushes, and its way to the state.
+//! [`Queue`], the handle of one queue. This file has its pushes and schedules, and the private methods that submit
+//! commands and read the state. `operations.rs` and `worker/handle.rs` add further methods.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -15,8 +16,9 @@ use crate::new_job::{NewJob, Pushed, wall_time};
 use crate::service::QueueService;
 use crate::state::{Backlog, Command, Reply};
 
-/// A schedule repeats a due time only until its run has succeeded.
-const DUE_TIME_KEPT: Duration = Duration::from_secs(86_400);
+/// The lifetime of a scheduled job's idempotency key. A day is ample, because a schedule repeats a due time only until
+/// its push has succeeded.
+const SCHEDULE_KEY_TTL: Duration = Duration::from_secs(86_400);
 
 /// A queue of jobs with payloads of the type `J`. Clones are cheap, and every method works on every node.
 ///
@@ -77,13 +79,13 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
     where
         J: Send + 'static,
     {
-        // The name of a schedule may be as long as a whole key.
         let queue = self.clone();
+        // The idempotency key has a hash of the name, because the name alone may reach the length limit for keys.
         let digest = xxhash_rust::xxh3::xxh3_128(name.as_bytes());
         self.cluster().schedule(name, cron, move |tick| {
             let (queue, mut job): (_, NewJob<J>) = (queue.clone(), job(tick.due()).into());
             let key = format!("slimcluster/schedule/{digest:x}/{}", wall_time(tick.due()).0);
-            job.options.idempotency.get_or_insert((key, DUE_TIME_KEPT));
+            job.options.idempotency.get_or_insert((key, SCHEDULE_KEY_TTL));
             async move { Ok(queue.push(job).await.map(drop)?) }
         })
     }
@@ -117,7 +119,7 @@ impl<J> Queue<J> {
         self.service.submit(&self.name, command).await
     }
 
-    /// Returns false for a conflict.
+    /// Submits a command. Returns false if the job or queue was not in the state that the command requires.
     pub(crate) async fn change(&self, command: Command) -> Result<bool, QueueError> {
         match self.submit(command).await? {
             Reply::TooManyQueues => Err(QueueError::TooManyQueues),
@@ -125,7 +127,7 @@ impl<J> Queue<J> {
         }
     }
 
-    /// A queue that does not exist reads like an empty one.
+    /// A linearizable read of this queue. For a queue that does not exist, it returns the default of `T`.
     pub(crate) async fn read<T: Default + Send>(
         &self,
         read: impl Fn(&Backlog) -> T + Send + Sync,

@@ -1,4 +1,4 @@
-//! The handle of all queues that live in the state machine of this crate.
+//! [`Queues`], which attaches this crate's state machine to a node, and returns the handles of the named queues in it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::boxed::SyncBoxFuture;
 use crate::intake::WithReceipts;
 use crate::service::QueueService;
 use crate::state::{Command, Machine};
-use crate::store::{InMachine, Look};
+use crate::store::{MachineAdapter, ReadFn};
 use crate::{Queue, QueueError};
 
 /// The queues of a cluster. Clones are cheap.
@@ -18,10 +18,12 @@ use crate::{Queue, QueueError};
 #[derive(Clone)]
 pub struct Queues {
     pub(crate) service: Arc<QueueService>,
+    /// The state machine with its usual codec.
     pub(crate) plain: Replicated<Machine>,
+    /// The same machine with the codec for an outbox's commands. See [`WithReceipts`].
     pub(crate) with_receipts: Replicated<Machine>,
     bytes_max: Option<u64>,
-    /// The handles that the routes use for these names.
+    /// The handles from `also_serving`, by their names in the HTTP routes.
     #[cfg(feature = "http")]
     pub(crate) served: Arc<std::collections::BTreeMap<Arc<str>, Queue<()>>>,
 }
@@ -45,13 +47,13 @@ impl Queues {
 
     fn attach_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<Queues, QueueError>> {
         Box::pin(async move {
-            // Only the first call announces its codec.
+            // This must come first: a node announces only the codec of its first attach to the cluster.
             let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
-            // JSON would write each byte of a payload as a number.
+            // MessagePack, because JSON would write each byte of a payload as a number.
             let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
-            let store = InMachine {
+            let store = MachineAdapter {
                 machine: machine.clone(),
-                find: |state: &Machine, look: Look<'_>| look(state),
+                find: |state: &Machine, visit: ReadFn<'_>| visit(state),
                 command: |queue: &str, command: Command| (queue.to_owned(), command),
                 reply: Some,
             };

@@ -1,8 +1,11 @@
-//! Frees the jobs of workers that have died.
+//! Detects dead workers, and gives their jobs back to the queue.
 //!
-//! Each worker holds a lock of its own, and runs jobs only under it. The *rescuer* waits for all these locks. When it
-//! gets one, that worker has certainly stopped, so the rescuer retires it. One node at a time is the rescuer, so that
-//! the number of waiters grows only with the workers. Without a worker, no node asks for a lock.
+//! Each worker holds a cluster lock of its own, and runs jobs only while it has that lock. The *rescuer* tries to
+//! acquire the locks of all workers. When it gets one, that worker has certainly stopped, so the rescuer submits
+//! `Command::Retire` for it.
+//!
+//! A further lock elects one node as the rescuer. Otherwise every node would wait for every worker's lock. While there
+//! is no worker, no node requests any lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,26 +16,26 @@ use tokio::time::sleep;
 
 use crate::QueueError;
 use crate::state::{Backlogs, Command, WorkerId};
-use crate::store::{Boxed, QueueStore};
+use crate::store::{BoxFuture, QueueStore};
 
 /// The pause after a request that the cluster has refused.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Runs until the node has stopped.
+/// Competes for the rescuer's `lock` while workers exist. Runs until the node has stopped.
 pub(crate) async fn run(store: Arc<dyn QueueStore>, lock: String) {
     let lock = store.cluster().lock(lock);
     let rescuing = async {
         loop {
-            until_workers(&*store, true).await;
+            wait_for_workers(&*store, true).await;
             let as_rescuer = async {
                 if let Ok(guard) = lock.acquire().await {
                     let _ = guard.run(watch_workers(&store)).await;
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             };
             tokio::select! {
                 () = as_rescuer => {}
-                () = until_workers(&*store, false) => {}
+                () = wait_for_workers(&*store, false) => {}
             }
         }
     };
@@ -42,7 +45,8 @@ pub(crate) async fn run(store: Arc<dyn QueueStore>, lock: String) {
     }
 }
 
-async fn until_workers(store: &dyn QueueStore, must_exist: bool) {
+/// Waits until there is a worker if `must_exist`, and until there is none otherwise.
+async fn wait_for_workers(store: &dyn QueueStore, must_exist: bool) {
     loop {
         let (workers, changed) = workers(store).await;
         if workers.is_empty() != must_exist {
@@ -52,8 +56,9 @@ async fn until_workers(store: &dyn QueueStore, must_exist: bool) {
     }
 }
 
+/// Keeps one [`retire`] task running for each worker.
 async fn watch_workers(store: &Arc<dyn QueueStore>) {
-    // Dropping a set ends its task.
+    // Each `JoinSet` has one task, and aborts it when it is dropped.
     let mut watched: BTreeMap<WorkerId, JoinSet<()>> = BTreeMap::new();
     loop {
         let (workers, changed) = workers(&**store).await;
@@ -65,16 +70,18 @@ async fn watch_workers(store: &Arc<dyn QueueStore>) {
     }
 }
 
+/// Waits until the worker has lost or released its lock, and then frees its jobs.
 async fn retire(store: Arc<dyn QueueStore>, queue: String, worker: WorkerId) {
-    // No worker takes its lock twice, so the guard is not needed.
+    // The guard is dropped at once. A worker never takes the same lock twice, so it cannot come back.
     while store.cluster().lock(worker.lock()).acquire().await.is_err() {
-        sleep(PAUSE).await;
+        sleep(RETRY_PAUSE).await;
     }
     while free_jobs(&*store, &queue, worker).await.is_err() {
-        sleep(PAUSE).await;
+        sleep(RETRY_PAUSE).await;
     }
 }
 
+/// Records which jobs are suspected of the crash (`state/suspects.rs`), and then retires the worker.
 async fn free_jobs(store: &(dyn QueueStore + 'static), queue: &str, worker: WorkerId) -> Result<(), QueueError> {
     let verdicts = store.read(|queues| queues.get(queue).map(|queue| queue.verdicts_after_death(worker))).await?;
     for command in verdicts.into_iter().flatten().chain([Command::Retire(worker)]) {
@@ -84,18 +91,18 @@ async fn free_jobs(store: &(dyn QueueStore + 'static), queue: &str, worker: Work
 }
 
 /// The workers with the names of their queues, and a future that ends when they have changed.
-async fn workers(store: &dyn QueueStore) -> (BTreeMap<WorkerId, String>, Boxed<'static, ()>) {
+async fn workers(store: &dyn QueueStore) -> (BTreeMap<WorkerId, String>, BoxFuture<'static, ()>) {
     loop {
         let mut workers = BTreeMap::new();
-        let mut look = |queues: &dyn Backlogs| {
+        let mut visit = |queues: &dyn Backlogs| {
             for (name, queue) in queues.all() {
                 workers.extend(queue.workers().map(|worker| (worker, name.to_owned())));
             }
             true
         };
-        match store.read_and_subscribe(&mut look).await {
+        match store.read_and_subscribe(&mut visit).await {
             Ok(changed) => return (workers, changed),
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(RETRY_PAUSE).await,
         }
     }
 }

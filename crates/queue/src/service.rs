@@ -1,4 +1,5 @@
-//! The parts that all queues of one state machine share: the way to the log, the rescuer and the metrics.
+//! [`QueueService`], which all queues of one state machine share on a node. It submits their commands, owns the
+//! background tasks (the rescuer and the limit warnings), and publishes the metrics and the dashboard's table.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,24 +10,26 @@ use tokio::task::AbortHandle;
 
 use crate::state::{Backlogs, Command, Counts, Machine, Reply};
 use crate::store::QueueStore;
-use crate::warnings::{self, Sizes};
+use crate::warnings::{self, SizeLimits};
 use crate::{QueueError, rescuer};
 
 pub(crate) struct QueueService {
     pub store: Arc<dyn QueueStore>,
     #[cfg(feature = "http")]
     pub name: Arc<str>,
-    /// Our own state machine, and whether it is known to be in use.
+    /// This crate's state machine, with a cache of `Machine::is_used`. It is `None` for a queue that is embedded in the
+    /// user's state machine.
     own_machine: Option<(Replicated<Machine>, AtomicBool)>,
-    pub sizes: Arc<Sizes>,
+    pub sizes: Arc<SizeLimits>,
     tasks: [AbortHandle; 2],
+    /// The metrics and the dashboard show the queues until this is dropped.
     _table: ShownTable,
 }
 
 impl QueueService {
-    /// `name` tells this service from the others of the cluster.
+    /// `name` distinguishes this service from those of other state machines in the cluster.
     pub fn new(store: Arc<dyn QueueStore>, name: &str, own_machine: Option<Replicated<Machine>>) -> Arc<Self> {
-        // Nodes of earlier releases compete for a lock with this name.
+        // Do not change the lock's name: nodes of earlier releases must compete for the same lock.
         let rescuer =
             tokio::spawn(rescuer::run(Arc::clone(&store), format!("slimcluster/keeper/{name}"))).abort_handle();
         let sizes = Arc::default();
@@ -49,7 +52,10 @@ impl QueueService {
         })
     }
 
-    /// A command that would change nothing stays out of the log, so that it does not close the way back.
+    /// Submits a command.
+    ///
+    /// While no queue has ever been used, a command that would change nothing is answered here. In the log, it would
+    /// prevent a rollback to a build without queues.
     pub async fn submit(&self, queue: &str, command: Command) -> Result<Reply, QueueError> {
         if let Command::Push(_) = command {
             self.check_memory()?;
@@ -69,7 +75,7 @@ impl QueueService {
         }
     }
 
-    /// Only pushes are refused, because the other commands make room.
+    /// Fails while a node is near its memory limit. Only pushes check this, because the other commands free memory.
     pub fn check_memory(&self) -> Result<(), SubmitError> {
         Ok(self.store.cluster().check_memory()?)
     }
@@ -78,7 +84,7 @@ impl QueueService {
         self.own_machine.is_some()
     }
 
-    /// Whether the queues are in our own state machine, and nodes may still lack it.
+    /// Whether this crate's state machine was never used, so that nodes may still run without it.
     async fn is_unused(&self) -> Result<bool, QueueError> {
         let Some((machine, was_used)) = &self.own_machine else { return Ok(false) };
         let is_used = was_used.load(Ordering::Relaxed)
@@ -97,7 +103,7 @@ impl Drop for QueueService {
     }
 }
 
-/// The caller has asked for a change, and knows nothing of the read before it.
+/// Converts the error of the read in `is_unused`. The caller has submitted a command, so it expects a `SubmitError`.
 fn not_committed(error: ReadError) -> SubmitError {
     SubmitError::NotCommitted(match error {
         ReadError::NoLeader { reason } => Refused::NoLeader { reason },

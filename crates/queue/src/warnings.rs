@@ -1,4 +1,5 @@
-//! Shows in health that a limit of the queues is near.
+//! A background task that warns in the node's health when the queues come near a limit: the number of queues, their
+//! total size, and the size and the workers of one queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -11,24 +12,25 @@ use crate::limits::{ALL_BYTES_MAX, QUEUE_BYTES_DEFAULT, QUEUES_MAX, WORKERS_MAX}
 use crate::state::Backlogs;
 use crate::store::QueueStore;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The sizes that this process has given to queues. Each push brings its own, so the state does not know them.
+/// The size limits that this process has set with `with_bytes_max`. The replicated state does not know them, because
+/// each push carries its own limit.
 #[derive(Default)]
-pub(crate) struct Sizes {
+pub(crate) struct SizeLimits {
     by_queue: Mutex<BTreeMap<Arc<str>, u64>>,
-    /// For the queues that this process has not used yet.
+    /// The limit from `Queues::with_bytes_max`, for the queues that are not in `by_queue`.
     of_others: OnceLock<u64>,
 }
 
-impl Sizes {
+impl SizeLimits {
     pub fn note_for_all(&self, bytes_max: u64) {
         self.of_others.get_or_init(|| bytes_max);
     }
 
     pub fn note(&self, queue: &Arc<str>, bytes_max: u64) {
         let mut sizes = self.lock();
-        // A program may make handles for any number of names.
+        // The map is bounded, because a program may create handles for any number of names.
         if sizes.insert(Arc::clone(queue), bytes_max).is_none() && sizes.len() > 2 * QUEUES_MAX {
             sizes.pop_first();
         }
@@ -43,11 +45,11 @@ impl Sizes {
     }
 }
 
-/// Runs until the node has stopped. A queue in the user's own state machine has no limit together with others.
-pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<Sizes>, has_own_machine: bool) {
+/// Runs until the node has stopped. The limits for all queues together apply only to this crate's own state machine.
+pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<SizeLimits>, has_own_machine: bool) {
     let cluster = store.cluster();
     let [mut names, mut all_bytes, mut bytes, mut workers] = <[LimitWarning; 4]>::default();
-    while timeout(LOOK_EVERY, cluster.stopped()).await.is_err() {
+    while timeout(POLL_INTERVAL, cluster.stopped()).await.is_err() {
         // A node that cannot read its state keeps the last warnings.
         let _ = store.read_local(&mut |queues: &dyn Backlogs| {
             let all = queues.all();
@@ -60,7 +62,8 @@ pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<Sizes>, has_own_m
                     ALL_BYTES_MAX,
                 );
             }
-            // Only the fullest queue is named, so that the list of problems stays short.
+            // Only the fullest queue is named, so that the list of problems stays short. The fill level is rounded to
+            // tenths.
             let filled = all.iter().map(|(name, queue)| (*name, queue.bytes(), sizes.of(name)));
             let (name, used, limit) =
                 filled.max_by_key(|(_, used, limit)| used * 10 / limit.max(&1)).unwrap_or_default();

@@ -1,4 +1,7 @@
-//! The routes of workers over HTTP: they claim jobs for a time, extend it, and say how each job has ended.
+//! The routes for HTTP workers: they claim jobs, extend their claims, and report how each job has ended.
+//!
+//! A *claim* is a lease on one job, with a time to live. The worker proves it with the claim token. The route `claim`
+//! can wait for a job (long polling).
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -14,10 +17,10 @@ use slimcluster::http::input::{Content, LongWait, NoParameters, whole_number};
 use tokio::time::{Instant, sleep_until};
 
 use super::taking::take;
-use super::{Api, Named, Payload, done_or_conflict, refused};
+use super::{Api, Payload, QueuePath, done_or_conflict, refused};
 use crate::JobId;
 use crate::error::{QueueError, check_name, check_range};
-use crate::limits::{AT_ONCE, DELAY_MAX, KEY_BYTES_MAX, LISTED_MAX};
+use crate::limits::{BATCH_MAX, DELAY_MAX, KEY_BYTES_MAX, LISTED_MAX};
 use crate::state::{Backlog, Backlogs, Claimed, Command, Ended, Ending, Reply};
 
 const TTL_MS: RangeInclusive<u64> = 1_000..=30 * 86_400_000;
@@ -26,6 +29,7 @@ const PAUSE_MS: RangeInclusive<u64> = 0..=DELAY_MAX.as_millis() as u64;
 const NOT_CLAIMED: &str = "has no claim with this token: it has ended, or the claim has expired";
 const NOT_EXTENDED: &str = "was cancelled, has ended, or its claim has expired: stop the work, and then call /fail";
 
+/// A non-negative integer in a JSON body.
 #[derive(Deserialize)]
 struct Whole(#[serde(deserialize_with = "whole_number")] u64);
 
@@ -36,6 +40,7 @@ struct ClaimBody {
     ttl_ms: Whole,
     wait_ms: Option<Whole>,
     max: Option<Whole>,
+    /// The client treats an expired claim as a crash, and wants suspected jobs isolated. See `taking.rs`.
     #[serde(default)]
     trials: bool,
 }
@@ -92,28 +97,30 @@ struct ClaimedView<'a> {
     payload: Payload<'a>,
 }
 
-/// The clients that wait for a job of one queue stand in a row. So a new job causes one claim on each node, however
-/// many clients wait.
+/// One lock for each queue, at which the long-polling clients line up. Only its holder watches the queue and claims. So
+/// a new job causes one claim on each node, however many clients wait (no thundering herd).
 #[derive(Default)]
-pub(super) struct Waiters(Mutex<HashMap<Arc<str>, Weak<Row>>>);
+pub(super) struct Waiters(Mutex<HashMap<Arc<str>, Weak<WaitLine>>>);
 
-type Row = tokio::sync::Mutex<()>;
+type WaitLine = tokio::sync::Mutex<()>;
 
 impl Waiters {
-    fn row(&self, queue: &Arc<str>) -> Arc<Row> {
-        let mut rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        rows.get(queue).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let row = Arc::default();
-            rows.retain(|_, row| row.strong_count() > 0);
-            rows.insert(Arc::clone(queue), Arc::downgrade(&row));
-            row
+    /// Returns the lock of a queue. It exists as long as a client uses it.
+    fn line(&self, queue: &Arc<str>) -> Arc<WaitLine> {
+        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        lines.get(queue).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let line = Arc::default();
+            lines.retain(|_, line| line.strong_count() > 0);
+            lines.insert(Arc::clone(queue), Arc::downgrade(&line));
+            line
         })
     }
 }
 
+/// Claims up to `max` jobs. If none is ready, it waits up to `wait_ms` for one.
 pub(super) async fn claim(
     State(api): State<Arc<Api>>,
-    Named { queue, .. }: Named,
+    QueuePath { queue, .. }: QueuePath,
     _: NoParameters,
     long_wait: LongWait,
     body: Content,
@@ -127,25 +134,32 @@ pub(super) async fn claim(
     let until = Instant::now() + wait;
     let take = || async {
         let jobs = take(&queue, command.clone(), trials).await;
-        jobs.inspect(|jobs| api.pauses.on_claimed(&queue.name, Instant::now(), jobs.len(), max))
+        jobs.inspect(|jobs| api.batch_windows.on_claimed(&queue.name, Instant::now(), jobs.len(), max))
     };
 
-    api.pauses.wait(&queue, max, until).await;
-    // A claim is a write, so a client asks for one only if a job is there.
+    api.batch_windows.wait(&queue, max, until).await;
+    // A claim is a write to the log, so it is submitted only if a job can start. The cheap local read may be stale, so
+    // a "no" is confirmed by a linearizable read.
     let mut can_start = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(Backlog::can_start);
     let has_job = queue.service.store.read_local(&mut can_start) == Ok(true) || queue.read(Backlog::can_start).await?;
     let mut jobs = if has_job { take().await? } else { Vec::new() };
     if jobs.is_empty() && !wait.is_zero() {
-        let not_waiting = |reason| refused(StatusCode::SERVICE_UNAVAILABLE, format_args!("no job is ready: {reason}"));
+        let not_waiting = |reason| {
+            refused(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format_args!("no job is ready, and the request cannot wait: {reason}"),
+            )
+        };
         let mut closing = Box::pin(long_wait.begin(queue.cluster()).map_err(not_waiting)?);
-        let row = api.waiters.row(&queue.name);
-        let mut first = None;
+        let line = api.waiters.line(&queue.name);
+        // The guard is kept across rounds, so a client that loses a job to another node stays first in line.
+        let mut first_in_line = None;
         while jobs.is_empty() {
             let turn = async {
-                if first.is_none() {
-                    first = Some(row.lock().await);
+                if first_in_line.is_none() {
+                    first_in_line = Some(line.lock().await);
                 }
-                api.pauses.wait(&queue, max, until).await;
+                api.batch_windows.wait(&queue, max, until).await;
                 queue.service.store.wait_for(&mut can_start).await
             };
             tokio::select! {
@@ -164,14 +178,15 @@ pub(super) async fn claim(
     Ok(Json(views.collect::<Vec<_>>()).into_response())
 }
 
-pub(super) async fn finish(named: Named, _: NoParameters, body: Content) -> Result<Response> {
+pub(super) async fn finish(named: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let FinishBody { token } = body.parse(r#"{"token":7}"#)?;
     end(named, token, Ending::Finished).await
 }
 
-pub(super) async fn finish_all(Named { queue, .. }: Named, _: NoParameters, body: Content) -> Result<Response> {
+/// Finishes many jobs in one command. The response lists the jobs whose claims were no longer valid.
+pub(super) async fn finish_all(QueuePath { queue, .. }: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let FinishAllBody { jobs } = body.parse(r#"{"jobs":[{"id":1,"token":7}]}"#)?;
-    check_range("the number of jobs", jobs.len(), &(0..=AT_ONCE))?;
+    check_range("the number of jobs", jobs.len(), &(0..=BATCH_MAX))?;
     let claims = jobs.into_iter().map(|JobClaim { id, token }| (id.0.into(), token.0)).collect();
     match queue.submit(Command::Finish(claims)).await? {
         Reply::NotClaimed(conflicts) => Ok(Json(serde_json::json!({ "conflicts": conflicts })).into_response()),
@@ -179,25 +194,25 @@ pub(super) async fn finish_all(Named { queue, .. }: Named, _: NoParameters, body
     }
 }
 
-pub(super) async fn extend(Named { queue, id }: Named, _: NoParameters, body: Content) -> Result<Response> {
+pub(super) async fn extend(QueuePath { queue, id }: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let ExtendBody { token: Whole(token), ttl_ms } = body.parse(r#"{"token":7}"#)?;
     let ttl = ttl_ms.map(|ttl| millis("ttl_ms", ttl, &TTL_MS)).transpose()?;
     Ok(done_or_conflict(queue.change(Command::Extend { id, token, ttl }).await?, id, NOT_EXTENDED))
 }
 
-pub(super) async fn fail(named: Named, _: NoParameters, body: Content) -> Result<Response> {
+pub(super) async fn fail(named: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let FailBody { token, error, retry_after_ms, give_up } = body.parse(r#"{"token":7,"error":"no answer"}"#)?;
     let pause = retry_after_ms.map(|pause| millis("retry_after_ms", pause, &PAUSE_MS)).transpose()?;
     let error = error.unwrap_or_else(|| "the client has named no error".to_owned());
     end(named, token, if give_up { Ending::GaveUp(error) } else { Ending::Failed(error, pause) }).await
 }
 
-pub(super) async fn snooze(named: Named, _: NoParameters, body: Content) -> Result<Response> {
+pub(super) async fn snooze(named: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let SnoozeBody { token, delay_ms } = body.parse(r#"{"token":7,"delay_ms":60000}"#)?;
     end(named, token, Ending::Snoozed(millis("delay_ms", delay_ms.unwrap_or(Whole(0)), &PAUSE_MS)?)).await
 }
 
-async fn end(Named { queue, id }: Named, Whole(token): Whole, ending: Ending) -> Result<Response> {
+async fn end(QueuePath { queue, id }: QueuePath, Whole(token): Whole, ending: Ending) -> Result<Response> {
     Ok(done_or_conflict(queue.change(Command::End(Ended(id, token, ending.shortened()))).await?, id, NOT_CLAIMED))
 }
 

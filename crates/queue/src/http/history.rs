@@ -1,4 +1,5 @@
-//! The last hour of each queue, for the charts of the page. Each node keeps its own, in memory.
+//! The statistics of each queue over the last hour, for the charts of the dashboard. Each node samples its own state,
+//! and keeps the samples only in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -10,14 +11,14 @@ pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(10);
 /// An hour, in 8 KiB.
 const SAMPLES_MAX: usize = 360;
 
-/// The jobs that have finished so far, the attempts that have failed, and the jobs that are ready.
+/// Three numbers: the total of finished jobs, the total of failed attempts, and the jobs that are ready now.
 pub(super) type Sample = [u64; 3];
 
 #[derive(Default)]
 pub(super) struct History(Mutex<BTreeMap<String, VecDeque<Sample>>>);
 
 impl History {
-    /// Forgets all other queues.
+    /// Appends one sample for each queue. The history of a queue that is not in the list is dropped.
     pub fn add(&self, queues: Vec<(String, Sample)>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *all);

@@ -1,14 +1,18 @@
 //! The routes under `/v1/queues`, for services in other languages. `openapi.json` describes them.
 //!
-//! Handlers only translate: limits and guarantees are those of the Rust API. `push` adds jobs, `claims` has the routes
-//! of workers, `taking` chooses their jobs, and `pauses` lets their batches fill. `operations` has the routes of
-//! operators. `page` and `history` feed the dashboard.
+//! The handlers only translate: limits and guarantees are those of the Rust API.
+//!
+//! * `push` adds jobs.
+//! * `claims` has the routes for workers. `taking` submits their claims, and `batch_windows` delays a claim briefly so
+//!   that it gets more jobs.
+//! * `operations` has the routes for operators.
+//! * `page` and `history` serve the dashboard.
 
+mod batch_windows;
 mod claims;
 mod history;
 mod operations;
 pub(crate) mod page;
-mod pauses;
 mod push;
 mod taking;
 
@@ -68,25 +72,26 @@ impl Queues {
             .with_state(Arc::new(Api {
                 queues: self.clone(),
                 waiters: claims::Waiters::default(),
-                pauses: pauses::Pauses::default(),
+                batch_windows: batch_windows::BatchWindows::default(),
             }));
         self.service.store.cluster().api_router_with(routes, include_str!("openapi.json"))
     }
 }
 
+/// The state that the routes share.
 struct Api {
     queues: Queues,
     waiters: claims::Waiters,
-    pauses: pauses::Pauses,
+    batch_windows: batch_windows::BatchWindows,
 }
 
-/// The queue and the job in the path. The id is 0 on the routes without one.
-struct Named {
+/// Extracts the queue and the job id from the request's path. The id is 0 on the routes without one.
+struct QueuePath {
     queue: Queue<()>,
     id: JobId,
 }
 
-impl FromRequestParts<Arc<Api>> for Named {
+impl FromRequestParts<Arc<Api>> for QueuePath {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Response> {
@@ -101,12 +106,12 @@ impl FromRequestParts<Arc<Api>> for Named {
             Invalid(format!("{id:?} is no id of a job: give the number that the push has returned")).into_response()
         })?;
         let queue = api.queues.served.get(&*queue).cloned().map_or_else(|| api.queues.queue(&queue), Ok);
-        Ok(Named { queue: queue.map_err(IntoResponse::into_response)?, id: id.into() })
+        Ok(QueuePath { queue: queue.map_err(IntoResponse::into_response)?, id: id.into() })
     }
 }
 
-/// 400: an option or the payload is invalid. 413: too large. 429: full, so try again later. The others are those of the
-/// inner errors.
+/// The status is 400 for an invalid option or payload, 413 for a payload that is too large, and 429 for a full queue.
+/// The other variants have the status of the [`slimcluster::Error`] that they convert into.
 impl IntoResponse for QueueError {
     fn into_response(self) -> Response {
         match self {
@@ -124,14 +129,14 @@ impl IntoResponse for QueueError {
     }
 }
 
-/// The request was certainly not applied.
+/// The response to a request that was certainly not applied. A temporary refusal also gets `Retry-After`.
 fn refused(status: StatusCode, sentence: impl std::fmt::Display) -> Response {
-    let is_passing = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-    let retry_after = is_passing.then_some([(header::RETRY_AFTER, "1")]);
+    let is_temporary = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+    let retry_after = is_temporary.then_some([(header::RETRY_AFTER, "1")]);
     (status, [("slimcluster-outcome", "not-applied")], retry_after, format!("{sentence}\n")).into_response()
 }
 
-/// 200 with the id, or 409 with the sentence.
+/// Answers 200 with the job's id, or 409 with the text "job ID `conflict`".
 fn done_or_conflict(is_done: bool, id: JobId, conflict: &str) -> Response {
     match is_done {
         true => axum::Json(serde_json::json!({ "id": id })).into_response(),
@@ -139,7 +144,7 @@ fn done_or_conflict(is_done: bool, id: JobId, conflict: &str) -> Response {
     }
 }
 
-/// A payload is text, or base64 if it is not UTF-8, like the value of a key.
+/// A payload in a response: a string if it is UTF-8, and `{"base64": ...}` otherwise.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Payload<'a> {

@@ -1,4 +1,5 @@
-//! The routes of operators: numbers, lists, pauses, and changes of jobs.
+//! The HTTP routes for operators, which `slimcluster queues` also calls: counts, job lists, pause and resume, and
+//! changes of single jobs. Each route calls the method of `Queue` with the same purpose.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -13,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use slimcluster::http::input::{Content, Invalid, NoParameters, Parameters};
 
-use super::{Api, Named, Payload, done_or_conflict, refused};
+use super::{Api, Payload, QueuePath, done_or_conflict, refused};
 use crate::error::check_range;
 use crate::limits::LISTED_MAX;
 use crate::new_job::wall_time;
@@ -48,29 +49,33 @@ pub(super) async fn list(State(api): State<Arc<Api>>, _: NoParameters) -> Result
     Ok(Json(all.iter().map(|(name, counts)| counts_view(name, counts)).collect::<Value>()).into_response())
 }
 
-pub(super) async fn counts(Named { queue, .. }: Named, _: NoParameters) -> Result<Response> {
+pub(super) async fn counts(QueuePath { queue, .. }: QueuePath, _: NoParameters) -> Result<Response> {
     Ok(Json(counts_view(queue.name(), &queue.counts().await?)).into_response())
 }
 
-pub(super) async fn pause(Named { queue, .. }: Named, _: NoParameters) -> Result<Response> {
+pub(super) async fn pause(QueuePath { queue, .. }: QueuePath, _: NoParameters) -> Result<Response> {
     queue.pause().await?;
     Ok(Json(json!({ "paused": true })).into_response())
 }
 
-pub(super) async fn resume(Named { queue, .. }: Named, _: NoParameters) -> Result<Response> {
+pub(super) async fn resume(QueuePath { queue, .. }: QueuePath, _: NoParameters) -> Result<Response> {
     queue.resume().await?;
     Ok(Json(json!({ "paused": false })).into_response())
 }
 
-pub(super) async fn remove(Named { queue, .. }: Named, _: NoParameters) -> Result<Response> {
+pub(super) async fn remove(QueuePath { queue, .. }: QueuePath, _: NoParameters) -> Result<Response> {
     Ok(match queue.remove().await? {
         true => Json(json!({ "removed": true })).into_response(),
-        false => refused(StatusCode::CONFLICT, "the queue has jobs, workers or many idempotency keys: let them end"),
+        false => refused(
+            StatusCode::CONFLICT,
+            "the queue cannot be removed while it has jobs, workers or more than 1 MiB of idempotency keys: clear its \
+             jobs, stop its workers, and let the keys expire",
+        ),
     })
 }
 
 pub(super) async fn clear(
-    Named { queue, .. }: Named,
+    QueuePath { queue, .. }: QueuePath,
     Parameters(ClearQuery { state, key }): Parameters<ClearQuery>,
     Content(body): Content,
 ) -> Result<Response> {
@@ -81,21 +86,24 @@ pub(super) async fn clear(
     Ok(Json(json!({ "cleared": queue.clear(&JobFilter { state, key }).await? })).into_response())
 }
 
-pub(super) async fn dead(named: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
+pub(super) async fn dead(named: QueuePath, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
     if query.state.is_some() {
-        return Err(Invalid("`state` is refused here: give it to /jobs".to_owned()).into());
+        return Err(Invalid("`state` is refused here: /dead lists only dead jobs, so use /jobs".to_owned()).into());
     }
     jobs(named, Parameters(PageQuery { state: Some(JobState::Dead), ..query })).await
 }
 
-pub(super) async fn jobs(Named { queue, .. }: Named, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
+pub(super) async fn jobs(
+    QueuePath { queue, .. }: QueuePath,
+    Parameters(query): Parameters<PageQuery>,
+) -> Result<Response> {
     let PageQuery { after, limit, state, key } = query;
     let limit = check_range("limit", limit.unwrap_or(LISTED_MAX), &(1..=LISTED_MAX))?;
     let Page { jobs, has_more, .. } = queue.page(&JobFilter { state, key }, after, limit).await?;
     Ok(([("x-more", has_more.to_string())], Json(jobs.iter().map(job_view).collect::<Value>())).into_response())
 }
 
-pub(super) async fn job(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
+pub(super) async fn job(QueuePath { queue, id }: QueuePath, _: NoParameters) -> Result<Response> {
     Ok(match queue.job(id).await? {
         Some(job) => Json(job_view(&job)).into_response(),
         None => {
@@ -104,20 +112,24 @@ pub(super) async fn job(Named { queue, id }: Named, _: NoParameters) -> Result<R
     })
 }
 
-pub(super) async fn cancel(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
-    Ok(done_or_conflict(queue.cancel(id).await?, id, "neither waits nor runs: delete a job that is dead"))
+pub(super) async fn cancel(QueuePath { queue, id }: QueuePath, _: NoParameters) -> Result<Response> {
+    Ok(done_or_conflict(queue.cancel(id).await?, id, "is neither waiting nor running: if it is dead, delete it"))
 }
 
-pub(super) async fn retry(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
-    Ok(done_or_conflict(queue.retry(id).await?, id, "is neither dead nor delayed: release a job that runs"))
+pub(super) async fn retry(QueuePath { queue, id }: QueuePath, _: NoParameters) -> Result<Response> {
+    Ok(done_or_conflict(queue.retry(id).await?, id, "is neither dead nor delayed: if it is running, release it"))
 }
 
-pub(super) async fn release(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
-    Ok(done_or_conflict(queue.release(id).await?, id, "does not run, so it has no claim"))
+pub(super) async fn release(QueuePath { queue, id }: QueuePath, _: NoParameters) -> Result<Response> {
+    Ok(done_or_conflict(queue.release(id).await?, id, "does not run, so there is nothing to release"))
 }
 
-pub(super) async fn delete(Named { queue, id }: Named, _: NoParameters) -> Result<Response> {
-    Ok(done_or_conflict(queue.delete(id).await?, id, "is not among the dead jobs: cancel a job that waits or runs"))
+pub(super) async fn delete(QueuePath { queue, id }: QueuePath, _: NoParameters) -> Result<Response> {
+    Ok(done_or_conflict(
+        queue.delete(id).await?,
+        id,
+        "is not among the dead jobs: if it is waiting or running, cancel it",
+    ))
 }
 
 fn counts_view(name: &str, counts: &Counts) -> Value {
@@ -132,6 +144,7 @@ pub(super) fn job_view(job: &StoredJob<()>) -> Value {
     job_view_with(job, job.bytes())
 }
 
+/// The JSON of a job, with `payload` in place of its own. The dashboard passes a shortened one.
 pub(super) fn job_view_with(job: &StoredJob<()>, payload: &[u8]) -> Value {
     let millis = |date: Option<SystemTime>| date.map(|date| wall_time(date).0 / 1_000);
     json!({

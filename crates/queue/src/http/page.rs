@@ -1,4 +1,7 @@
-//! The actions behind the page's view of a queue. They work without the routes under `/v1`.
+//! The back end of the dashboard's queue view: it lists jobs, and runs the actions behind the buttons.
+//!
+//! The dashboard sends each request as a named [`Action`] on a row of its table "Queues". So the view also works on a
+//! node that does not serve the routes under `/v1`.
 
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
@@ -16,22 +19,24 @@ use crate::state::{Backlog, Command, Cursor, Reply};
 use crate::{JobFilter, JobId, JobState, Queue, StoredJob};
 
 const JOBS_SHOWN: usize = 25;
-/// The page asks every second, and a payload may have 1 MiB.
+/// Lists show only the beginning of a payload: the dashboard polls every second, and a payload may have 1 MiB.
 const PAYLOAD_BYTES_SHOWN: usize = 200;
 const BODY_BYTES_MAX: usize = 8 << 10;
 
-/// The body of all actions.
+/// The JSON body of a request from the dashboard. Each action uses some of the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Asked {
     id: Option<JobId>,
     state: Option<JobState>,
     key: Option<String>,
-    /// The `next` of the list before. It is a text, because JavaScript would round its numbers.
+    /// The pagination cursor: the field `next` of the previous response. It is a string, because JavaScript would round
+    /// its 64-bit numbers.
     from: Option<String>,
 }
 
-/// Lasts as long as the service.
+/// Adds the actions to the dashboard's table, and starts the task that samples the history until the service is
+/// dropped.
 pub(crate) fn add_actions(table: ShownTable, service: Weak<QueueService>) -> ShownTable {
     let history = Arc::<History>::default();
     tokio::spawn(take_samples(service.clone(), Arc::clone(&history)));
@@ -51,19 +56,28 @@ async fn take_samples(service: Weak<QueueService>, history: Arc<History>) {
     }
 }
 
+/// Runs one action. `action.row` is the name of the queue.
 async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut action: Action) -> Result<ActionAnswer> {
-    let service = service.ok_or_else(|| ExtensionError::not_applied(404, "the program has dropped this queue"))?;
+    let service = service.ok_or_else(|| {
+        ExtensionError::not_applied(
+            404,
+            "this node no longer serves the queue, because the program has dropped its handle: use another node",
+        )
+    })?;
     let queue = Queue::<()> { service, name: action.row.as_str().into(), bytes_max: None, payloads: PhantomData };
     let mut body = Vec::new();
-    while let Some(piece) = action.body.recv().await.filter(|_| body.len() <= BODY_BYTES_MAX) {
+    while let Some(piece) = action.body.recv().await
+        && body.len() <= BODY_BYTES_MAX
+    {
         body.extend(piece.map_err(invalid)?);
     }
     let Asked { id, state, key, from } = serde_json::from_slice(&body).map_err(invalid)?;
-    if !["jobs", "job"].contains(&action.name.as_str()) {
+    let is_read_only = ["jobs", "job"].contains(&action.name.as_str());
+    if !is_read_only {
         let node = queue.service.store.cluster().node_name();
         let job = id.map(tracing::field::display);
         let state = state.map(tracing::field::debug);
-        log!(INFO, node, queue = queue.name(), job, state, "an operator asks for {:?}", action.name);
+        log!(INFO, node, queue = queue.name(), job, state, "an operator asks for the queue action {:?}", action.name);
     }
     let id = || id.ok_or_else(|| invalid("give the `id` of a job"));
     let state = || state.ok_or_else(|| invalid("give the `state` of the jobs"));
@@ -96,6 +110,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
     Ok(ActionAnswer::Whole(format!("{answer}\n").into_bytes()))
 }
 
+/// One page of the jobs in a state, with the workers of the queue.
 async fn list(queue: &Queue<()>, state: JobState, from: Option<String>) -> Result<Value> {
     let from: Cursor = from.map_or(Ok(Cursor::default()), |text| serde_json::from_str(&text)).map_err(invalid)?;
     let read = |backlog: &Backlog| {
@@ -106,15 +121,16 @@ async fn list(queue: &Queue<()>, state: JobState, from: Option<String>) -> Resul
     Ok(json!({ "jobs": previews(&jobs), "next": next.map(|next| json!(next).to_string()), "workers": workers }))
 }
 
-/// No index has the keys, so this may look at the whole queue.
+/// Like `list`, for the jobs with one job key. Job keys have no index, so this may scan the whole queue.
 async fn search(queue: &Queue<()>, filter: &JobFilter, from: Option<String>) -> Result<Value> {
     let after = from.map(|text| text.parse::<u64>()).transpose().map_err(invalid)?;
     let page = queue.page(filter, after.map(JobId::from), JOBS_SHOWN).await?;
-    let next = page.jobs.last().filter(|_| page.has_more).map(|job| job.id.to_string());
+    let next = if page.has_more { page.jobs.last().map(|job| job.id.to_string()) } else { None };
     Ok(json!({ "jobs": previews(&page.jobs), "next": next, "workers": queue.read(Backlog::worker_views).await? }))
 }
 
-/// Goes through the dead jobs once, even if new ones keep dying.
+/// Retries the dead jobs, and returns how many. The number of dead jobs at the start bounds the loop, so it ends even
+/// if jobs keep dying.
 async fn retry_dead(queue: &Queue<()>, key: Option<String>) -> Result<u64> {
     let filter = JobFilter { state: Some(JobState::Dead), key };
     let dead = queue.counts().await?.dead;
@@ -122,7 +138,9 @@ async fn retry_dead(queue: &Queue<()>, key: Option<String>) -> Result<u64> {
     let mut after = None;
     while retried < dead {
         let jobs = queue.find(&filter, after, LISTED_MAX).await;
-        let partly = |error| ExtensionError::unknown(504, format!("only some jobs may be retried: {error}"));
+        let partly = |error| {
+            ExtensionError::unknown(504, format!("some dead jobs may not have been retried, so try again: {error}"))
+        };
         let ids: Vec<JobId> = jobs.map_err(partly)?.iter().map(|job| job.id).collect();
         let Some(last) = ids.last() else { break };
         after = Some(*last);

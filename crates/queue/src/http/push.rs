@@ -1,4 +1,4 @@
-//! Pushes a job over HTTP. The body is its payload.
+//! The route that pushes a job. The request body is the payload, and the query string has the job's options.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use slimcluster::WallTime;
 use slimcluster::http::input::{Content, Invalid, Parameters};
 
-use super::Named;
+use super::QueuePath;
 use crate::new_job::Options;
 use crate::state::{Command, Due};
 use crate::{JobId, Priority, Pushed};
 
-/// A lower number is a date before 1974.
+/// A lower `at_ms` is a date before 1974, so the client has probably sent seconds.
 const AT_MS_MIN: u64 = 100_000_000_000;
 const RATE_PER_MS_DEFAULT: u64 = 1_000;
 const IDEMPOTENCY_MS_DEFAULT: u64 = 3_600_000;
@@ -44,7 +44,7 @@ struct PushedView {
 }
 
 pub(super) async fn push(
-    Named { queue, .. }: Named,
+    QueuePath { queue, .. }: QueuePath,
     Parameters(query): Parameters<PushQuery>,
     Content(payload): Content,
 ) -> Result<Response> {
@@ -65,19 +65,21 @@ impl PushQuery {
             (None, Some(date)) => Due::At(WallTime(0) + Duration::from_millis(date)),
             (Some(_), Some(_)) => return Err(Invalid("delay_ms and at_ms exclude each other: give one".to_owned())),
         };
-        let rate = with_time(["rate", "rate_per_ms"], self.rate, self.rate_per_ms, RATE_PER_MS_DEFAULT)?;
-        // Such a key would swallow the job of a schedule or an outbox.
+        let rate = with_duration(["rate", "rate_per_ms"], self.rate, self.rate_per_ms, RATE_PER_MS_DEFAULT)?;
+        // The library's own pushes use this prefix. A client's key could make such a push look like a duplicate, and
+        // the job of a schedule or an outbox would be lost.
         if let Some(key) = self.idempotency_key.as_ref().filter(|key| key.starts_with("slimcluster/")) {
             let remedy = "names that begin with slimcluster/ belong to the library, so give another one";
             return Err(Invalid(format!("the idempotency key {key:?} is refused: {remedy}")));
         }
         let names = ["idempotency_key", "idempotency_ms"];
-        let idempotency = with_time(names, self.idempotency_key, self.idempotency_ms, IDEMPOTENCY_MS_DEFAULT)?;
+        let idempotency = with_duration(names, self.idempotency_key, self.idempotency_ms, IDEMPOTENCY_MS_DEFAULT)?;
         Ok(Options { key, ordered, concurrency, rate, due, priority, attempts, unique, idempotency })
     }
 }
 
-fn with_time<T>(
+/// Pairs an option with its duration parameter, such as `rate` with `rate_per_ms`. The two names are for the error.
+fn with_duration<T>(
     [name, time_name]: [&str; 2],
     value: Option<T>,
     millis: Option<u64>,

@@ -1,7 +1,14 @@
-//! Takes jobs for a client, and keeps a suspect apart from the other jobs that were lost before.
+//! Submits the claim of an HTTP worker, and decides which of the claimed jobs the worker gets.
 //!
-//! The queue does not know which clients share a process. So a trial concerns all clients of its queue. A client
-//! must ask for trials, because a claim also expires without a crash.
+//! Usually it gets all of them. With `"trials": true`, an expired claim counts as a crash of the worker, and this file
+//! isolates poison jobs (see `state/suspects.rs` for the terms):
+//!
+//! * A *suspect* is the only job of its response. That run is its *trial*.
+//! * A suspect and another *lost* job (one whose claim has expired before) never run at the same time. This holds
+//!   across all clients of the queue, because the queue does not know which of them share a process.
+//!
+//! A job that must not run now is given back to the queue, without using an attempt. Clients must ask for trials,
+//! because a claim can also expire without a crash.
 
 use std::time::Duration;
 
@@ -11,19 +18,25 @@ use tokio::sync::oneshot;
 use crate::state::{Backlog, Backlogs, Claimed, Command, Ended, Ending, Reply};
 use crate::{JobId, Queue, QueueError};
 
-/// A request claims again if all its jobs went back, because others may be ready. Each round takes two commits.
+/// If all claimed jobs were given back, the request claims again, because other jobs may be ready. The rounds are
+/// limited, because each takes two commits.
 const ROUNDS_MAX: usize = 16;
-/// The pause lets the jobs behind this one start.
-const LATER: Ending = Ending::Snoozed(Duration::from_secs(1));
+/// Gives a job back for a second, so that the jobs behind it can start.
+const POSTPONE: Ending = Ending::Snoozed(Duration::from_secs(1));
 
-/// The jobs of one claim.
+/// The jobs of one claim, divided by [`choose`].
 #[derive(Default)]
-struct Taken {
+struct ClaimOutcome {
+    /// The jobs that the client gets.
     given: Vec<Claimed>,
+    /// The commands that end the claims of all other jobs.
     ends: Vec<Command>,
 }
 
-/// Claims jobs. If the client goes away meanwhile, they are returned, and lose neither time nor an attempt.
+/// Claims jobs for a client.
+///
+/// The claim runs in its own task, which survives a disconnect of the client. That task then gives the jobs back, so
+/// they neither wait for the claim to expire nor lose an attempt.
 pub(super) async fn take(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<Claimed>, QueueError> {
     let queue = queue.clone();
     let (answer, answered) = oneshot::channel();
@@ -41,11 +54,11 @@ pub(super) async fn take(queue: &Queue<()>, command: Command, trials: bool) -> R
 
 async fn claim(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<Claimed>, QueueError> {
     for _ in 0..ROUNDS_MAX {
-        let Taken { given, ends } = claim_once(queue, command.clone(), trials).await?;
+        let ClaimOutcome { given, ends } = claim_once(queue, command.clone(), trials).await?;
         if ends.is_empty() {
             return Ok(given);
         }
-        // If this fails, the claims expire.
+        // A failure is ignored: the claims then expire by themselves.
         queue.service.store.submit_all(&queue.name, ends).await;
         if !given.is_empty() {
             return Ok(given);
@@ -54,44 +67,48 @@ async fn claim(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<
     Ok(Vec::new())
 }
 
-/// The reply has no payloads, because every node keeps each reply for a while.
-async fn claim_once(queue: &Queue<()>, command: Command, trials: bool) -> Result<Taken, QueueError> {
+/// Submits one claim, and reads its jobs from the state. The reply has only ids and tokens, because every node keeps
+/// each reply in memory for a while.
+async fn claim_once(queue: &Queue<()>, command: Command, trials: bool) -> Result<ClaimOutcome, QueueError> {
     let Reply::Claimed(claims) = queue.submit(command).await? else { return Err(QueueError::NoReply) };
-    let mut taken = None;
+    let mut outcome = None;
     let read = queue.service.store.read_local(&mut |queues: &dyn Backlogs| {
-        taken = queues.get(&queue.name).map(|queue| choose(queue, &claims, trials));
+        outcome = queues.get(&queue.name).map(|queue| choose(queue, &claims, trials));
         true
     });
     match read {
-        Ok(_) => Ok(taken.unwrap_or_default()),
-        // This node has just started. The claim is applied, so a failure here must not say otherwise.
+        Ok(_) => Ok(outcome.unwrap_or_default()),
+        // The local read fails on a node that has just started. The claim is applied already, so a further failure must
+        // be reported as an unknown outcome, not as a read error.
         Err(_) => queue.read(|queue| choose(queue, &claims, trials)).await.map_err(|_| SubmitError::NodeStopped.into()),
     }
 }
 
-fn choose(queue: &Backlog, claims: &[(JobId, u64)], trials: bool) -> Taken {
+/// Applies the rules for trials to the claimed jobs, given as ids and claim tokens.
+fn choose(queue: &Backlog, claims: &[(JobId, u64)], trials: bool) -> ClaimOutcome {
     let jobs = claims.iter().filter_map(|(id, token)| queue.claimed(*id, *token));
     if !trials {
-        return Taken { given: jobs.collect(), ends: Vec::new() };
+        return ClaimOutcome { given: jobs.collect(), ends: Vec::new() };
     }
-    let mut taken = Taken::default();
-    let mut elsewhere = None;
+    let mut outcome = ClaimOutcome::default();
+    let mut lost_elsewhere = None;
     for job in jobs {
-        // `Some` if clients run lost jobs, and `Some(true)` if one of these is a suspect.
-        let mut elsewhere = || *elsewhere.get_or_insert_with(|| queue.lost_at_clients(claims[0].1).max());
+        // `Some` if earlier claims have lost jobs that still run, and `Some(true)` if one of these is a suspect. It is
+        // computed at most once, and only if needed.
+        let mut lost_elsewhere = || *lost_elsewhere.get_or_insert_with(|| queue.lost_at_clients(claims[0].1).max());
         let ending = if let Some(verdict) = queue.verdict_after_expiry(job.id) {
             verdict
-        } else if job.was_lost && elsewhere().is_some_and(|has_suspect| has_suspect || job.is_suspect) {
-            LATER
-        } else if taken.given.first().is_some_and(|first| first.is_suspect || job.is_suspect) {
+        } else if job.was_lost && lost_elsewhere().is_some_and(|has_suspect| has_suspect || job.is_suspect) {
+            POSTPONE
+        } else if outcome.given.first().is_some_and(|first| first.is_suspect || job.is_suspect) {
             Ending::Returned
         } else {
-            taken.given.push(job);
+            outcome.given.push(job);
             continue;
         };
-        taken.ends.push(end(&job, ending));
+        outcome.ends.push(end(&job, ending));
     }
-    taken
+    outcome
 }
 
 fn end(job: &Claimed, ending: Ending) -> Command {

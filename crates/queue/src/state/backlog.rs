@@ -1,4 +1,8 @@
-//! One queue: its jobs, the moves between their stages, and its deadlines.
+//! [`Backlog`], the replicated state of one queue. This file dispatches its commands, moves jobs between their stages,
+//! and handles its timers.
+//!
+//! `push.rs`, `claims.rs`, `suspects.rs`, `views.rs`, `filter.rs` and `browse.rs` add further methods. Most private
+//! methods return `None` if the job is missing or in the wrong stage, which becomes `Reply::Conflict`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,37 +10,46 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use slimcluster::{ApplyContext, LogTime, WallTime};
 
-use super::census::Census;
 use super::claims::Claim;
-use super::command::{Command, Ended, Ending, Reply, beginning};
+use super::command::{Command, Ended, Ending, Reply, truncated};
 use super::duplicates::Duplicates;
 use super::filter::JobFilter;
 use super::lines::{LineId, Lines};
-use super::record::{JobId, Order, Record, Stage, Stamp};
+use super::ready_counts::ReadyCounts;
+use super::record::{JobId, JobStage, Order, Record, Stamp};
 use super::sorted::Sorted;
 use super::workers::{Gone, Workers, WorkersChanged};
-use crate::limits::{AT_ONCE, ITEM_BYTES};
+use crate::limits::{BATCH_MAX, ITEM_BYTES};
 
-/// The log's time stands still without a leader, and the wall clock may be set. So the queue looks at the clock this
-/// often while a job waits for a date.
+/// Deadlines are in log time, which stands still without a leader, and the wall clock may be adjusted. So the queue
+/// checks the wall clock this often while a job waits for a date.
 const DATES_CHECKED_EVERY: Duration = Duration::from_secs(10);
-const ERRORS_ALWAYS_FIT: u64 = 16 << 10;
+/// Error texts may take this many bytes, plus a quarter of the size of the jobs.
+const ERROR_BYTES_ALLOWANCE: u64 = 16 << 10;
+/// Further error texts are cut to this length.
 const SHORT_ERROR_BYTES: usize = 100;
 /// A removal frees all idempotency keys in one step. This many bytes of them take less than 1 ms.
 const REMOVED_BYTES_MAX: u64 = 1 << 20;
 
-// Invariant: each job is in the index of its stage, and in no other: `delayed`, `dated`, `ready` with a seat in
-// `lines`, `claims`, or `dead`. A ready job that is behind another one has no seat.
+/// Do not rename the fields: snapshots store them by name.
+///
+/// Invariant: each job is in the index of its stage, and in no other: `delayed`, `dated`, `ready`, `claims` or `dead`.
+/// A ready job is also in a priority lane of `lines`, unless it waits behind another ordered job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Backlog {
+    /// All jobs, in every stage.
     pub(super) jobs: Sorted<JobId, Record>,
+    /// The jobs that wait for a delay or a retry, by their due time in log time.
     pub(super) delayed: Sorted<(LogTime, JobId)>,
+    /// The jobs that wait for a date, by that date.
     pub(super) dated: Sorted<(WallTime, JobId)>,
-    pub(super) ready: Census,
+    pub(super) ready: ReadyCounts,
+    /// The running jobs.
     pub(super) claims: Sorted<JobId, Claim>,
     pub(super) dead: Sorted<JobId>,
 
+    /// The scheduler, which chooses the next job to start.
     pub(super) lines: Lines,
     pub(super) workers: Workers,
     /// When the claims of HTTP clients end.
@@ -45,18 +58,20 @@ pub(crate) struct Backlog {
     /// The last error of each job that has one.
     pub(super) errors: Sorted<JobId, Arc<str>>,
 
+    /// The last job id and the last claim token that were given out.
     pub(super) last_id: u64,
     pub(super) last_token: u64,
+    /// The totals of finished jobs and of failed attempts.
     pub(super) finished: u64,
     pub(super) failed: u64,
     /// The sizes of `jobs` and of `errors`.
     pub(super) bytes: u64,
     error_bytes: u64,
     pub(super) is_paused: bool,
-    /// The times of the last change.
+    /// The log time and the wall-clock time of the last change.
     pub(super) now: LogTime,
     pub(super) wall: WallTime,
-    /// Each change sets it first.
+    /// The timestamp for the jobs that the current change pushes or starts. Each change sets it, so it is not stored.
     #[serde(skip)]
     pub(super) stamp: Stamp,
 }
@@ -67,19 +82,22 @@ impl Backlog {
         Backlog { last_id: last_number, last_token: last_number, ..Backlog::default() }
     }
 
-    /// `room` is how many more bytes all queues together may have.
+    /// Applies a command, and then assigns ready jobs to free workers. `room` is the number of bytes that are left
+    /// within the limit for all queues.
     pub fn apply(&mut self, cx: &ApplyContext, command: Command, room: u64) -> Reply {
-        self.follow_log(cx);
+        self.sync_with_entry(cx);
         let reply = self.change(cx, command, room).unwrap_or(Reply::Conflict);
-        self.hand_out();
+        self.assign_jobs();
         reply
     }
 
-    fn follow_log(&mut self, cx: &ApplyContext) {
+    /// Takes the times and the recovery base from the current log entry. Each change begins with this.
+    fn sync_with_entry(&mut self, cx: &ApplyContext) {
         self.now = cx.log_time();
         self.wall = cx.wall_time();
         self.stamp = Stamp::of(cx);
-        // Clients may know ids and tokens that a recovery has lost.
+        // A restore takes the counters back, but clients may still know the lost ids and tokens. The recovery base
+        // rises with each restore, so no number is used twice.
         self.last_id = self.last_id.max(cx.recovery_base());
         self.last_token = self.last_token.max(cx.recovery_base());
     }
@@ -95,45 +113,51 @@ impl Backlog {
                     cx.emit(WorkersChanged);
                 }
             }
-            Command::Begin(id, token) => self.witness(id, token)?,
-            Command::Report(all) => all.into_iter().for_each(|ended| self.end_of_worker(cx, ended)),
+            Command::Begin(id, token) => self.mark_witnessed(id, token)?,
+            Command::Report(all) => all.into_iter().for_each(|ended| self.end_worker_claim(cx, ended)),
             Command::Leave(worker) | Command::Retire(worker) => {
                 self.workers
-                    .dismiss(worker, if matches!(command, Command::Leave(_)) { Gone::Left } else { Gone::Died });
+                    .mark_gone(worker, if matches!(command, Command::Leave(_)) { Gone::Left } else { Gone::Died });
                 cx.emit(WorkersChanged);
                 self.free_orphans(cx);
             }
             Command::Claim { owner, ttl, max } => return Some(Reply::Claimed(self.claim(&owner, ttl, max))),
             Command::Extend { id, token, ttl } => self.extend(id, token, ttl)?,
-            Command::End(ended) => self.end_of_client(cx, ended)?,
+            Command::End(ended) => self.end_client_claim(cx, ended)?,
             Command::Finish(claims) => {
-                let mut finish = |(id, token)| self.end_of_client(cx, Ended(id, token, Ending::Finished));
+                let mut finish = |(id, token)| self.end_client_claim(cx, Ended(id, token, Ending::Finished));
                 let failed = claims.into_iter().filter(|claim| finish(*claim).is_none());
                 return Some(Reply::NotClaimed(failed.map(|(id, _)| id).collect()));
             }
             Command::Pause => self.is_paused = true,
             Command::Resume => self.is_paused = false,
             Command::Cancel(id) => match self.jobs.get(&id)?.stage {
-                Stage::Dead => return None,
-                Stage::Running => self.cancel_claim(id)?,
+                JobStage::Dead => return None,
+                JobStage::Running => self.cancel_claim(id)?,
                 _ => self.delete(id)?,
             },
             Command::Retry(id) => self.revive(id)?,
             Command::Hasten(id) => match self.jobs.get(&id)?.stage {
-                Stage::Delayed(_) | Stage::Dated(_) => self.move_to(id, Stage::Ready(self.wall))?,
+                JobStage::Delayed(_) | JobStage::Dated(_) => self.move_to(id, JobStage::Ready(self.wall))?,
                 _ => return None,
             },
             Command::Recall(id, token) => self.recall(id, token)?,
             Command::Clear { state, key, before } => return Some(self.clear(&JobFilter { state, key }, before)),
             Command::Delete(id) => self.dead.get(&id).copied().and_then(|()| self.delete(id))?,
             Command::Remove => {
-                (self.jobs.is_empty() && self.workers.is_empty() && self.bytes() <= REMOVED_BYTES_MAX).then_some(())?;
+                // This only checks. `Machine::apply` removes the queue.
+                let is_removable = self.jobs.is_empty() && self.workers.is_empty() && self.bytes() <= REMOVED_BYTES_MAX;
+                if !is_removable {
+                    return None;
+                }
             }
         }
         Some(Reply::Done)
     }
 
+    /// When `on_deadline` has work next.
     pub fn deadline(&self) -> Option<LogTime> {
+        // The last step has left work over: jobs of a departed worker, or jobs for free slots. Continue at once.
         if self.workers.has_gone() || self.can_start() && self.workers.has_free_slot() {
             return Some(LogTime(0));
         }
@@ -144,17 +168,18 @@ impl Backlog {
         all.into_iter().flatten().min()
     }
 
+    /// Does one batch of due work: makes delayed jobs ready, and lets claims, rate limits and idempotency keys expire.
     pub fn on_deadline(&mut self, cx: &ApplyContext) {
-        self.follow_log(cx);
-        // Each kind has a share of the steps, so that a million due jobs do not delay the end of a claim.
+        self.sync_with_entry(cx);
+        // Each round takes one item of each kind, so that a million due jobs do not delay the expiry of a claim.
         let mut steps = 0;
-        while steps < AT_ONCE {
+        while steps < BATCH_MAX {
             let delayed = first_due(&self.delayed, self.now);
             let dated = first_due(&self.dated, self.wall);
             let done = [
-                delayed.and_then(|id| self.move_to(id, Stage::Ready(self.wall))).is_some(),
-                dated.and_then(|id| self.move_to(id, Stage::Ready(self.wall))).is_some(),
-                first_due(&self.expiries, self.now).and_then(|id| self.lose(cx, id)).is_some(),
+                delayed.and_then(|id| self.move_to(id, JobStage::Ready(self.wall))).is_some(),
+                dated.and_then(|id| self.move_to(id, JobStage::Ready(self.wall))).is_some(),
+                first_due(&self.expiries, self.now).and_then(|id| self.lose_claim(cx, id)).is_some(),
                 self.lines.wake_one(self.now),
                 self.duplicates.forget_one(self.now),
             ];
@@ -164,7 +189,7 @@ impl Backlog {
             }
         }
         self.free_orphans(cx);
-        self.hand_out();
+        self.assign_jobs();
     }
 
     /// Whether a claim would get a job now.
@@ -178,22 +203,23 @@ impl Backlog {
         self.ready.count() as usize
     }
 
-    /// The size with which this queue counts. A line without a job waits for the end of its rate's period.
+    /// The size that counts towards the queue's limit. It includes an estimate for the lines without jobs, which stay
+    /// in memory until their rate limit has no effect any more.
     pub fn bytes(&self) -> u64 {
-        let resting = self.lines.len().saturating_sub(self.jobs.len()) as u64;
-        self.bytes + self.error_bytes + self.duplicates.bytes() + resting * ITEM_BYTES
+        let idle_lines = self.lines.len().saturating_sub(self.jobs.len()) as u64;
+        self.bytes + self.error_bytes + self.duplicates.bytes() + idle_lines * ITEM_BYTES
     }
 
     pub(super) fn line_of(&self, job: &Record) -> LineId {
         self.lines.of(job.content.key_bytes())
     }
 
-    /// Changes the stage of a job, and keeps the indexes true. Claims are the business of the caller.
-    pub(super) fn move_to(&mut self, id: JobId, stage: Stage) -> Option<()> {
+    /// Changes the stage of a job, and updates the indexes. The caller must update `claims` itself.
+    pub(super) fn move_to(&mut self, id: JobId, stage: JobStage) -> Option<()> {
         let job = self.jobs.get_mut(&id)?;
         let before = job.clone();
         job.stage = stage;
-        if stage == Stage::Running {
+        if stage == JobStage::Running {
             job.started = self.stamp;
         }
         self.leave_stage(id, &before);
@@ -204,16 +230,16 @@ impl Backlog {
     pub(super) fn enter_stage(&mut self, id: JobId, job: &Record) {
         let line = self.line_of(job);
         match job.stage {
-            Stage::Delayed(until) => self.delayed.insert((until, id), ()),
-            Stage::Dated(until) => self.dated.insert((until, id), ()),
-            Stage::Ready(since) => {
+            JobStage::Delayed(until) => self.delayed.insert((until, id), ()),
+            JobStage::Dated(until) => self.dated.insert((until, id), ()),
+            JobStage::Ready(since) => {
                 self.ready.add(since);
                 if job.order != Order::Behind {
                     self.lines.seat(line, job.priority, id);
                 }
             }
-            Stage::Running => self.lines.start(self.now, line, job.priority),
-            Stage::Dead => {
+            JobStage::Running => self.lines.start(self.now, line, job.priority),
+            JobStage::Dead => {
                 self.dead.insert(id, ());
                 self.leave_order(id, job);
             }
@@ -223,26 +249,26 @@ impl Backlog {
     fn leave_stage(&mut self, id: JobId, job: &Record) {
         let line = self.line_of(job);
         match job.stage {
-            Stage::Delayed(until) => drop(self.delayed.remove(&(until, id))),
-            Stage::Dated(until) => drop(self.dated.remove(&(until, id))),
-            Stage::Ready(since) => {
+            JobStage::Delayed(until) => drop(self.delayed.remove(&(until, id))),
+            JobStage::Dated(until) => drop(self.dated.remove(&(until, id))),
+            JobStage::Ready(since) => {
                 self.ready.remove(since);
                 if job.order != Order::Behind {
                     self.lines.unseat(line, job.priority, id);
                 }
             }
-            Stage::Running => self.lines.stop(self.now, line),
-            Stage::Dead => drop(self.dead.remove(&id)),
+            JobStage::Running => self.lines.stop(self.now, line),
+            JobStage::Dead => drop(self.dead.remove(&id)),
         }
     }
 
-    /// Lets the next ordered job of the key follow a job that is dead or deleted.
+    /// An ordered job is dead or deleted, so the next ordered job of its key may start.
     fn leave_order(&mut self, id: JobId, job: &Record) {
         let line = self.line_of(job);
         let Some(next) = self.lines.leave_order(line, id, job.order) else { return };
         let Some(job) = self.jobs.get_mut(&next) else { return };
         job.order = Order::First;
-        if let Stage::Ready(_) = job.stage {
+        if let JobStage::Ready(_) = job.stage {
             self.lines.seat(line, job.priority, next);
         }
     }
@@ -250,7 +276,7 @@ impl Backlog {
     pub(super) fn delete(&mut self, id: JobId) -> Option<()> {
         let job = self.jobs.remove(&id)?;
         self.leave_stage(id, &job);
-        if job.stage != Stage::Dead {
+        if job.stage != JobStage::Dead {
             self.leave_order(id, &job);
         }
         self.lines.leave(self.now, self.line_of(&job));
@@ -260,24 +286,25 @@ impl Backlog {
         Some(())
     }
 
-    /// Gives a dead job all its attempts again.
+    /// Makes a dead job ready, with all its attempts.
     fn revive(&mut self, id: JobId) -> Option<()> {
-        let job = self.jobs.get_mut(&id).filter(|job| job.stage == Stage::Dead)?;
+        let job = self.jobs.get_mut(&id).filter(|job| job.stage == JobStage::Dead)?;
         job.attempt = 0;
         job.refusals = 0;
         job.was_lost = false;
         if job.order != Order::Any {
             job.order = self.lines.enter_order(self.lines.of(job.content.key_bytes()), id);
         }
-        self.move_to(id, Stage::Ready(self.wall))
+        self.move_to(id, JobStage::Ready(self.wall))
     }
 
-    /// A full queue cannot refuse an error. So errors are cut when they take much room beside the jobs.
+    /// Replaces or removes the last error of a job. Even a full queue must accept it, so errors are shortened once they
+    /// take too much room.
     pub(super) fn set_error(&mut self, id: JobId, error: Option<&str>) {
         self.error_bytes -= self.errors.remove(&id).map_or(0, |before| before.len() as u64);
         if let Some(error) = error {
-            let has_room = self.error_bytes < ERRORS_ALWAYS_FIT + self.bytes / 4;
-            let error = if has_room { error } else { beginning(error, SHORT_ERROR_BYTES) };
+            let has_room = self.error_bytes < ERROR_BYTES_ALLOWANCE + self.bytes / 4;
+            let error = if has_room { error } else { truncated(error, SHORT_ERROR_BYTES) };
             self.error_bytes += error.len() as u64;
             self.errors.insert(id, error.into());
         }

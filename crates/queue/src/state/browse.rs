@@ -1,4 +1,7 @@
-//! Lists the jobs of one state from the index of that state. So a list costs the same in a queue of any size.
+//! Lists jobs and workers for the dashboard.
+//!
+//! The jobs of one state are read from the index of that state, with a cursor. So a page costs the same in a queue of
+//! any size. Unlike `filter.rs`, this cannot select by job key, and the order depends on the state.
 
 use serde::{Deserialize, Serialize};
 use slimcluster::{LogTime, WallTime};
@@ -11,7 +14,8 @@ use super::views::JobState;
 /// One list looks at no more jobs or claims than this.
 const LOOKED_AT_MAX: usize = 1_024;
 
-/// The keys at which a list continues. Only the delayed jobs have a second index.
+/// The position at which a listing continues: for each index, the next key as two numbers. The second position is used
+/// only for delayed jobs, which are in the two indexes `delayed` and `dated`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor([(u64, u64); 2]);
 
@@ -19,18 +23,21 @@ pub(crate) struct Cursor([(u64, u64); 2]);
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct WorkerView {
     name: String,
-    /// A client has none.
+    /// An HTTP client has no slots.
     slots: Option<u32>,
     running: usize,
+    /// The worker's node takes no jobs, for example because it is drained.
     drained: bool,
 }
 
-/// A job, the number of its index, and its key there.
+/// A job, the position in the [`Cursor`] that belongs to its index, and its key in that index.
 type Item = (JobId, usize, (u64, u64));
 
 impl Backlog {
-    /// Delayed jobs come by their due times, ready ones by key and priority, and the others by their ids. The newest
-    /// dead job comes first.
+    /// Returns one page of jobs, and the cursor for the next page if there is one.
+    ///
+    /// Delayed jobs are sorted by due time, ready ones by line and priority, and running ones by id. Dead jobs are
+    /// sorted by id, the newest first.
     pub fn browse(&self, state: JobState, mut cursor: Cursor, limit: usize) -> (Vec<JobId>, Option<Cursor>) {
         let from = JobId(cursor.0[0].1);
         let items: &mut dyn Iterator<Item = Item> = match state {
@@ -39,6 +46,8 @@ impl Backlog {
             JobState::Ready => &mut self.lines.seats_from(cursor.0[0]).map(|(id, seat)| (id, 0, seat)),
             JobState::Running => &mut self.claims.iter_from(&from).map(|(id, _)| (*id, 0, (0, id.0))),
             JobState::Dead => {
+                // This listing runs backwards. Its cursor has the inverted id, so that it starts at 0 and rises like
+                // the others.
                 let end = JobId((!from.0).saturating_add(1));
                 &mut self.dead.iter_below(end).map(|(id, ())| (*id, 0, (0, !id.0)))
             }
@@ -48,8 +57,10 @@ impl Backlog {
             if found.len() == limit || looked_at == LOOKED_AT_MAX {
                 return (found, Some(cursor));
             }
-            // An ordered job has its seat also while it is delayed.
-            found.extend(self.jobs.get(&id).filter(|job| job.state() == state).map(|_| id));
+            // The lanes also have ordered jobs that wait behind another one and are still delayed. Skip those.
+            if self.jobs.get(&id).is_some_and(|job| job.state() == state) {
+                found.push(id);
+            }
             cursor.0[index] = (high, low.saturating_add(1));
         }
         (found, None)
@@ -69,6 +80,7 @@ impl Backlog {
         workers.chain(clients.into_iter().map(|(name, running)| view(name, None, running, false))).collect()
     }
 
+    /// Merges the indexes `delayed` (in log time) and `dated` (in wall-clock time) by due time.
     fn by_due_time(&self, Cursor([delayed, dated]): Cursor) -> impl Iterator<Item = Item> {
         let mut delayed = self.delayed.iter_from(&(LogTime(delayed.0), JobId(delayed.1))).peekable();
         let mut dated = self.dated.iter_from(&(WallTime(dated.0), JobId(dated.1))).peekable();

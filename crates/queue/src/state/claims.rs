@@ -1,8 +1,15 @@
-//! Running jobs: who gets them, and what follows the end of an attempt.
+//! Running jobs: their assignment to workers and HTTP clients, and the result of each attempt.
 //!
-//! An attempt counts at the claim, so a job that kills its process ends as dead. But a process takes other jobs down
-//! with it, and a dead worker is given jobs until its lock ends. So a job dies of a lost claim only if it was *alone*.
-//! The last attempt of a job that was lost before is a *trial*, in which it runs alone. `suspects` adds earlier trials.
+//! A running job has a [`Claim`], which names its *holder* and has a claim token. A claim ends in one of two ways. The
+//! holder reports an [`Ending`], or the claim is *lost*: the worker has died, or the client's time to live has expired.
+//!
+//! An attempt is counted when the job is claimed, so even a poison job, which crashes its process, runs out of
+//! attempts. But a lost claim does not prove that the job is at fault: a crash also interrupts the other jobs of the
+//! process, and a dead worker is assigned jobs until its lock expires.
+//!
+//! So a lost claim makes a job dead only if the claim is *witnessed*: the log shows that the job has begun, alone.
+//! Otherwise the last attempt is given back, and is repeated as a *trial*, in which the job runs alone. `suspects.rs`
+//! adds trials before the last attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +19,15 @@ use slimcluster::{ApplyContext, LogTime};
 
 use super::backlog::Backlog;
 use super::command::{BackOff, Command, Ended, Ending};
-use super::record::{JobId, Stage};
+use super::record::{JobId, JobStage};
 use super::workers::{Gone, WorkerId};
-use crate::limits::{ANSWER_BYTES_MAX, AT_ONCE};
+use crate::limits::{ANSWER_BYTES_MAX, BATCH_MAX};
 
-/// The pauses for a payload that a worker cannot read. After `u8::MAX` of them, more than a day has passed, and no
-/// deployment explains it any more.
-const UNREADABLE: BackOff = BackOff { first: Duration::from_secs(1), longest: Duration::from_secs(600) };
+/// The backoff for a payload that a worker cannot deserialize, as in a rolling upgrade. After `u8::MAX` tries, more
+/// than a day has passed, so no deployment explains it any more, and the job is dead.
+const UNREADABLE_BACKOFF: BackOff = BackOff { first: Duration::from_secs(1), longest: Duration::from_secs(600) };
 
-/// These texts are in the stored errors, so they must not change.
+/// Do not change these two texts: they are part of stored errors, which `suspects.rs` parses.
 pub(super) const CLAIM_HAS_ENDED: &str = "the claim has ended, because ";
 pub(super) const WORKER_HAS_DIED: &str = "has died or was cut off";
 
@@ -29,7 +36,8 @@ pub(super) const WORKER_HAS_DIED: &str = "has died or was cut off";
 pub(super) struct Claim {
     pub token: u64,
     pub holder: Holder,
-    /// A worker has begun this job, which was lost before, or a client has got it alone. So a loss counts against it.
+    /// A loss of this claim counts against the job, even in its last attempt. It is set when a worker begins a job that
+    /// was lost before (`Command::Begin`), and when a client gets a job as the only one of its response.
     #[serde(rename = "is_alone")]
     pub is_witnessed: bool,
     /// The job is deleted when this claim ends. Until then, it may still run.
@@ -39,32 +47,38 @@ pub(super) struct Claim {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Holder {
     Worker(WorkerId),
-    Client { owner: Arc<str>, ttl: Duration, until: LogTime },
+    /// An HTTP worker. Its claim expires at `until`, and an extension adds `ttl` to the current time.
+    Client {
+        owner: Arc<str>,
+        ttl: Duration,
+        until: LogTime,
+    },
 }
 
 impl Backlog {
-    /// Fills free slots of the workers.
-    pub(super) fn hand_out(&mut self) {
-        for _ in 0..AT_ONCE {
+    /// Assigns ready jobs to the free slots of workers, up to one batch.
+    pub(super) fn assign_jobs(&mut self) {
+        for _ in 0..BATCH_MAX {
             if !self.can_start() || !self.workers.has_free_slot() {
                 return;
             }
             let Some(id) = self.lines.next() else { return };
-            let comes_again = self.jobs.get(&id).is_some_and(|job| job.attempt > 0 || job.refusals > 0 || job.was_lost);
-            let Some(worker) = self.workers.next_free(comes_again) else { return };
+            let is_retry = self.jobs.get(&id).is_some_and(|job| job.attempt > 0 || job.refusals > 0 || job.was_lost);
+            let Some(worker) = self.workers.next_free(is_retry) else { return };
             let token = self.start(id, Holder::Worker(worker));
             self.workers.give(worker, token, id);
         }
     }
 
-    /// Gives jobs to an HTTP client. A job on trial is the only one of its answer.
+    /// Gives jobs to an HTTP client, and returns their ids and claim tokens. A job that needs a trial is the only one
+    /// of its response: it ends the batch, and waits for the next claim unless it comes first.
     pub(super) fn claim(&mut self, owner: &str, ttl: Duration, max: usize) -> Vec<(JobId, u64)> {
         let owner = Arc::<str>::from(owner);
         let until = self.now + ttl;
         let mut claimed = Vec::new();
         let mut bytes = 0;
         let mut runs_alone = false;
-        while claimed.len() < max.min(AT_ONCE) && bytes < ANSWER_BYTES_MAX && !runs_alone && !self.is_paused {
+        while claimed.len() < max.min(BATCH_MAX) && bytes < ANSWER_BYTES_MAX && !runs_alone && !self.is_paused {
             let Some((id, job)) = self.lines.next().and_then(|id| Some((id, self.jobs.get(&id)?))) else { break };
             runs_alone = job.must_run_alone(job.attempt.saturating_add(1));
             bytes += job.content.payload().len();
@@ -74,13 +88,14 @@ impl Backlog {
             }
         }
         if let [(id, token)] = claimed[..] {
-            self.witness(id, token);
+            self.mark_witnessed(id, token);
         }
         claimed
     }
 
+    /// Makes a job running, counts its attempt, and returns the new claim token.
     fn start(&mut self, id: JobId, holder: Holder) -> u64 {
-        self.move_to(id, Stage::Running);
+        self.move_to(id, JobStage::Running);
         self.count_attempt(id, 1);
         self.duplicates.free_name(id);
         self.last_token += 1;
@@ -88,21 +103,24 @@ impl Backlog {
         self.last_token
     }
 
-    pub(super) fn witness(&mut self, id: JobId, token: u64) -> Option<()> {
+    pub(super) fn mark_witnessed(&mut self, id: JobId, token: u64) -> Option<()> {
         self.claims.get_mut(&id).filter(|claim| claim.token == token)?.is_witnessed = true;
         Some(())
     }
 
-    pub(super) fn extend(&mut self, id: JobId, token: u64, longer: Option<Duration>) -> Option<()> {
+    /// Restarts the time to live of a client's claim. `new_ttl` replaces its length.
+    pub(super) fn extend(&mut self, id: JobId, token: u64, new_ttl: Option<Duration>) -> Option<()> {
         let claim = self.claims.get_mut(&id).filter(|claim| claim.token == token && !claim.is_cancelled)?;
         let Holder::Client { ttl, until, .. } = &mut claim.holder else { return None };
         self.expiries.remove(&(*until, id));
-        *ttl = longer.unwrap_or(*ttl);
+        *ttl = new_ttl.unwrap_or(*ttl);
         *until = self.now + *ttl;
         self.expiries.insert((*until, id), ());
         Some(())
     }
 
+    /// Marks a running job for deletion. It stays until its claim ends, so that the limits of its key hold while the
+    /// handler may still run.
     pub(super) fn cancel_claim(&mut self, id: JobId) -> Option<()> {
         let claim = self.claims.get_mut(&id)?;
         claim.is_cancelled = true;
@@ -112,6 +130,7 @@ impl Backlog {
         Some(())
     }
 
+    /// Tells a worker to cancel the handler of a job. Unlike after `cancel_claim`, the job stays in the queue.
     pub(super) fn recall(&mut self, id: JobId, token: u64) -> Option<()> {
         let Holder::Worker(worker) = *self.holder(id, token)? else { return None };
         self.workers.cancel(worker, token);
@@ -126,36 +145,38 @@ impl Backlog {
         })
     }
 
-    pub(super) fn end_of_worker(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) {
+    /// Applies a worker's report. A report with an outdated token is ignored, so a worker can repeat it safely.
+    pub(super) fn end_worker_claim(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) {
         if matches!(self.holder(id, token), Some(Holder::Worker(_))) {
             self.end(cx, id, ending);
         }
     }
 
-    pub(super) fn end_of_client(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) -> Option<()> {
+    pub(super) fn end_client_claim(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) -> Option<()> {
         matches!(self.holder(id, token)?, Holder::Client { .. }).then(|| self.end(cx, id, ending))?
     }
 
-    /// Takes some jobs from the workers that are gone.
+    /// Takes back one batch of jobs from workers that have left or died.
     pub(super) fn free_orphans(&mut self, cx: &ApplyContext) {
-        for _ in 0..AT_ONCE {
+        for _ in 0..BATCH_MAX {
             match self.workers.next_orphan() {
                 Some((id, Gone::Left)) => self.end(cx, id, Ending::Returned),
-                Some((id, Gone::Died)) => self.lose(cx, id),
+                Some((id, Gone::Died)) => self.lose_claim(cx, id),
                 None => return,
             };
         }
     }
 
-    /// The holder of a job has died, or its claim has expired.
-    pub(super) fn lose(&mut self, cx: &ApplyContext, id: JobId) -> Option<()> {
+    /// Ends a claim whose worker has died, or whose time to live has expired.
+    pub(super) fn lose_claim(&mut self, cx: &ApplyContext, id: JobId) -> Option<()> {
         let claim = self.claims.get(&id)?;
         let job = self.jobs.get(&id)?;
         let cause = if let Holder::Worker(_) = claim.holder { WORKER_HAS_DIED } else { "did not extend it" };
         let error = format!("{CLAIM_HAS_ENDED}{} {cause}", self.name_of(&claim.holder));
-        // The first loss is seldom the fault of the job, so no pause follows it.
-        let pause = (!job.was_lost).then_some(Duration::ZERO);
-        let ending = if claim.is_witnessed || job.attempt < job.attempts {
+        // The first loss is seldom the fault of the job, so it is retried at once. Later ones get the backoff.
+        let pause = if job.was_lost { None } else { Some(Duration::ZERO) };
+        let uses_attempt = claim.is_witnessed || job.attempt < job.attempts;
+        let ending = if uses_attempt {
             Ending::Failed(error, pause)
         } else {
             self.set_error(id, Some(&error));
@@ -165,6 +186,7 @@ impl Backlog {
         self.end(cx, id, ending)
     }
 
+    /// Removes the claim. Then deletes the job, makes it ready or delayed for another attempt, or makes it dead.
     fn end(&mut self, cx: &ApplyContext, id: JobId, ending: Ending) -> Option<()> {
         let Claim { token, holder, is_cancelled, .. } = self.claims.remove(&id)?;
         let mut back_off = BackOff::DEFAULT;
@@ -180,7 +202,7 @@ impl Backlog {
             return self.delete(id);
         }
         let job = self.jobs.get_mut(&id)?;
-        // No pause means that the job is dead.
+        // `pause` is the time until the next attempt, or `None` if the job is dead.
         let (pause, error) = match &ending {
             Ending::Failed(error, pause) => {
                 let pause = || pause.unwrap_or_else(|| back_off.after(cx, job.attempt.into()));
@@ -189,22 +211,23 @@ impl Backlog {
             Ending::GaveUp(error) => (None, Some(error)),
             Ending::Unreadable(error) => {
                 job.refusals = job.refusals.saturating_add(1);
-                ((job.refusals < u8::MAX).then(|| UNREADABLE.after(cx, job.refusals.into())), Some(error))
+                ((job.refusals < u8::MAX).then(|| UNREADABLE_BACKOFF.after(cx, job.refusals.into())), Some(error))
             }
             Ending::Snoozed(pause) => (Some(*pause), None),
             Ending::Returned | Ending::Finished => (Some(Duration::ZERO), None),
         };
         match ending {
             Ending::Failed(..) | Ending::GaveUp(_) => self.failed += 1,
+            // The other endings give back the attempt that `start` has counted.
             _ => self.count_attempt(id, -1),
         }
         if let Some(error) = error {
             self.set_error(id, Some(error));
         }
         let stage = match pause {
-            Some(Duration::ZERO) => Stage::Ready(self.wall),
-            Some(pause) => Stage::Delayed(self.now + pause),
-            None => Stage::Dead,
+            Some(Duration::ZERO) => JobStage::Ready(self.wall),
+            Some(pause) => JobStage::Delayed(self.now + pause),
+            None => JobStage::Dead,
         };
         self.move_to(id, stage)
     }
@@ -215,6 +238,7 @@ impl Backlog {
         }
     }
 
+    /// The holder of a job, if `token` is that of its current claim.
     fn holder(&self, id: JobId, token: u64) -> Option<&Holder> {
         self.claims.get(&id).filter(|claim| claim.token == token).map(|claim| &claim.holder)
     }

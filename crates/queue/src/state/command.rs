@@ -1,7 +1,10 @@
-//! The commands of one queue, and their replies. Their names are part of the stored format.
+//! The commands of one queue, and their replies.
 //!
-//! Nodes do not announce these variants, because they are nested. So a new one needs a new `VERSION` and `since`, a
-//! new codec, or a new format of the log.
+//! Do not rename variants or fields: logs and snapshots store them by name.
+//!
+//! Take care with a new variant, too. Nodes tell each other which commands they can read, but only for a plain enum,
+//! and this one is nested in a tuple or in the user's command. So a new variant needs a guard that keeps it from older
+//! nodes: a new `VERSION` and `since` of the state machine, a new codec, or a new format of the log.
 
 use std::time::Duration;
 
@@ -20,12 +23,14 @@ pub(crate) enum Command {
     // A worker repeats these commands until it has their outcome, so a second copy must change nothing.
     /// Adds a worker, or changes its slots.
     Offer(WorkerId, Offer),
-    /// The job of this token was lost before, and now runs. In its last attempt, it must run alone.
+    /// A worker now begins the job with this claim token, which was lost before. A crash from now on counts against the
+    /// job. See `claims.rs`.
     Begin(JobId, u64),
+    /// The results of attempts.
     Report(Vec<Ended>),
-    /// The worker runs no job any more. Those that it has not reported have not begun.
+    /// The worker has stopped cleanly. The jobs that it has not reported have not begun, so they lose no attempt.
     Leave(WorkerId),
-    /// The lock of the worker was free, so it runs no job any more. Its jobs may have begun.
+    /// The rescuer has found the worker's lock free, so the worker is dead. Its jobs may have begun.
     Retire(WorkerId),
 
     // These are the commands of HTTP clients.
@@ -40,19 +45,23 @@ pub(crate) enum Command {
         ttl: Option<Duration>,
     },
     End(Ended),
-    /// The ids and the tokens.
+    /// Finishes many jobs, given as ids and claim tokens.
     Finish(Vec<(JobId, u64)>),
 
+    // These are the commands of operators.
     Pause,
     Resume,
     Cancel(JobId),
+    /// Makes a dead job ready.
     Retry(JobId),
+    /// Deletes a dead job.
     Delete(JobId),
     /// Forgets a queue that has neither jobs nor workers.
     Remove,
 
     // Send these only with the codec `WithReceipts`.
-    /// A push whose idempotency key is the user's, and so cannot be the receipt.
+    /// A push from an outbox, with its receipt (see `intake.rs`). It is needed if the user has set the idempotency key
+    /// of the push, which otherwise carries the receipt.
     PushWithReceipt(String, Push),
     /// Forgets these receipts.
     Forget(Vec<String>),
@@ -60,8 +69,9 @@ pub(crate) enum Command {
     // Send these only from format 6 on.
     /// Makes a delayed job ready.
     Hasten(JobId),
-    /// Lets a worker drop the handler with this token. Its report then ends the claim.
+    /// Tells a worker to cancel the handler with this claim token. The worker's report then ends the claim.
     Recall(JobId, u64),
+    /// One step of `Queue::clear`: deletes matching jobs among the next ones with ids below `before`.
     Clear {
         state: Option<JobState>,
         key: Option<String>,
@@ -95,9 +105,9 @@ pub(crate) enum Reply {
     TooManyQueues,
     /// The date of a job is too far ahead.
     TooLate,
-    /// The ids and the tokens.
+    /// The ids and the claim tokens of the claimed jobs.
     Claimed(Vec<(JobId, u64)>),
-    /// All other jobs have finished.
+    /// The reply to `Finish`: the jobs whose claims were not valid. All other jobs have finished.
     NotClaimed(Vec<JobId>),
     /// `next` is the `before` of the next step, if there is one.
     Cleared {
@@ -106,6 +116,7 @@ pub(crate) enum Reply {
     },
 }
 
+/// A validated job with its options, which `NewJob` documents.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Push {
     pub content: Content,
@@ -133,6 +144,7 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// When a new job becomes ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Due {
     #[default]
@@ -141,13 +153,15 @@ pub(crate) enum Due {
     At(WallTime),
 }
 
+/// A worker's registration: how many jobs it can run, and its backoff for failed ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Offer {
     /// The name of the worker's node, for people.
     pub node: String,
     pub slots: u32,
-    /// The node is drained, so the worker gets jobs only if all other workers are such reserves, too.
+    /// The node should take no jobs, for example because it is drained. The worker then gets jobs only if no ordinary
+    /// worker has slots.
     pub is_reserve: bool,
     pub back_off: BackOff,
 }
@@ -156,28 +170,33 @@ pub(crate) struct Offer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Ended(pub JobId, pub u64, pub Ending);
 
+/// The result of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ending {
     Finished,
     /// With the error, and a pause that replaces the back-off.
     Failed(String, Option<Duration>),
+    /// The job is dead at once, with this error.
     GaveUp(String),
 
     // These cost no attempt.
+    /// The job runs again after this time.
     Snoozed(Duration),
-    /// Also for a job that becomes a suspect.
+    /// The worker cannot deserialize the payload. `suspects.rs` also uses this variant to mark a job as a suspect.
     Unreadable(String),
+    /// The job is ready again at once.
     Returned,
 }
 
 impl Ending {
-    /// Cuts a long error, so that a report of many jobs fits into one command. A traceback has its cause at either end.
+    /// Cuts the middle out of a long error, so that a report of many jobs fits into one command. Both ends stay,
+    /// because a stack trace may have its cause at either one.
     pub fn shortened(mut self) -> Self {
         const GAP: &str = "\n[...]\n";
         if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = &mut self
             && error.len() > ERROR_BYTES_MAX
         {
-            let head = beginning(error, ERROR_BYTES_MAX / 3);
+            let head = truncated(error, ERROR_BYTES_MAX / 3);
             let end = (error.len() + head.len() + GAP.len() - ERROR_BYTES_MAX..).find_map(|start| error.get(start..));
             *error = [head, GAP, end.unwrap_or_default()].concat();
         }
@@ -185,11 +204,12 @@ impl Ending {
     }
 }
 
-pub(super) fn beginning(text: &str, bytes_max: usize) -> &str {
+/// The first `bytes_max` bytes at most, cut at a character boundary.
+pub(super) fn truncated(text: &str, bytes_max: usize) -> &str {
     (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
-/// The pause after a failure. It doubles with each one.
+/// Exponential backoff: the pause after a failure doubles from `first` up to `longest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BackOff {
@@ -200,7 +220,8 @@ pub(crate) struct BackOff {
 impl BackOff {
     pub const DEFAULT: BackOff = BackOff { first: Duration::from_secs(1), longest: Duration::from_secs(3_600) };
 
-    /// Up to a quarter is left out at random, so that jobs that have failed together do not return together.
+    /// The pause after this many failures. Up to a quarter is subtracted at random (jitter), so that jobs that have
+    /// failed together are not retried together.
     pub(super) fn after(self, cx: &ApplyContext, failures: u32) -> Duration {
         let whole = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.longest);
         cx.rng().duration(whole - whole / 4, whole)

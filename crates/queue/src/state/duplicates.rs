@@ -1,4 +1,8 @@
-//! The two checks for duplicates: a name that is unique while its job waits, and an idempotency key for a time.
+//! Deduplicates pushes, in two ways:
+//!
+//! * A *unique name* blocks pushes with the same name until its job starts.
+//! * An *idempotency key* blocks pushes with the same key for a given time. A *receipt* is such a key of an outbox
+//!   (`intake.rs`): it never expires, and the outbox deletes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +15,19 @@ use super::record::JobId;
 use super::sorted::Sorted;
 use crate::limits::ITEM_BYTES;
 
-/// The end of a key needs an entry of the log. Keys end at whole seconds, so that many share that entry.
+/// Each expiry of a key needs a log entry. Expiries are rounded up to whole seconds, so that many keys share one.
 const SECOND_MICROS: u64 = 1_000_000;
-/// The time of a receipt. The sum with any time of the log is `NEVER`.
+/// The lifetime of a receipt. Adding it to any log time saturates at `NEVER`.
 pub(crate) const FOREVER: Duration = Duration::MAX;
 const NEVER: LogTime = LogTime(u64::MAX);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Duplicates {
+    /// The unique names, each with its waiting job. `name_of` is the reverse map.
     waiting: Sorted<Arc<str>, JobId>,
     name_of: Sorted<JobId, Arc<str>>,
+    /// The idempotency keys, each with its job. `seen_until` sorts them by expiry.
     seen: Sorted<Arc<str>, JobId>,
     seen_until: Sorted<(LogTime, Arc<str>)>,
     bytes: u64,
@@ -41,6 +47,7 @@ impl Duplicates {
         self.seen.get(key).copied()
     }
 
+    /// The receipts that begin with `prefix`.
     pub fn receipts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let keys = self.seen_until.iter_from(&(NEVER, prefix.into())).map(|((_, key), ())| &**key);
         keys.take_while(move |key| key.starts_with(prefix))
@@ -84,7 +91,7 @@ impl Duplicates {
         self.seen_until.first().map(|((until, _), ())| *until)
     }
 
-    /// Forgets the first idempotency key. Returns false if its time is not over yet.
+    /// Removes the idempotency key that expires first. Returns false if none has expired.
     pub fn forget_one(&mut self, now: LogTime) -> bool {
         let Some((end, ())) = self.seen_until.first().filter(|((until, _), ())| *until <= now).cloned() else {
             return false;
@@ -95,6 +102,7 @@ impl Duplicates {
         true
     }
 
+    /// Adds the size of a new name or key to `bytes`, and returns a shared copy.
     fn counted(&mut self, name: &str) -> Arc<str> {
         self.bytes += bytes_of(name);
         name.into()

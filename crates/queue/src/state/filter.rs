@@ -1,4 +1,7 @@
-//! Finds and clears jobs by their state and key, in bounded steps. No index has the keys, because it would cost memory.
+//! Lists and clears the jobs that match a [`JobFilter`], by state and job key.
+//!
+//! Both scan the jobs, because an index of job keys would cost memory. They work in bounded steps, so that a large
+//! queue does not block other commands.
 
 use super::backlog::Backlog;
 use super::command::Reply;
@@ -42,6 +45,7 @@ impl JobFilter {
             && self.key.as_ref().is_none_or(|key| key.as_bytes() == job.content.key_bytes())
     }
 
+    /// `clear` never deletes a running job, and a dead one only if the filter asks for dead jobs.
     fn clears(&self, job: &Record) -> bool {
         match job.state() {
             JobState::Running => false,
@@ -58,7 +62,7 @@ impl<J> Page<J> {
 }
 
 impl Backlog {
-    /// Continues a page, and returns whether it is complete.
+    /// Scans the next jobs for a page. Returns true if the page is full or the scan has reached the end.
     pub fn fill<J>(&self, page: &mut Page<J>, filter: &JobFilter) -> bool {
         let from = JobId::after(page.after);
         let with_record = |id: &JobId| Some((*id, self.jobs.get(id)?));
@@ -81,12 +85,14 @@ impl Backlog {
         jobs.next().is_none()
     }
 
-    /// Deletes some jobs below `before`, the newest first. So later pushes stay, and no ordered job starts because the
-    /// one in front of it was deleted.
+    /// One step of a clear: examines the next jobs with ids below `before`, and deletes those that match.
+    ///
+    /// It goes from the newest job to the oldest. So later pushes stay, and no ordered job starts because the one in
+    /// front of it was deleted first.
     pub(super) fn clear(&mut self, filter: &JobFilter, before: JobId) -> Reply {
-        let some: Vec<_> = self.jobs.iter_below(before).take(CLEARED_AT_ONCE).collect();
-        let next = some.get(CLEARED_AT_ONCE - 1).map(|(id, _)| *id);
-        let ids: Vec<JobId> = some.into_iter().filter(|(_, job)| filter.clears(job)).map(|(id, _)| *id).collect();
+        let batch: Vec<_> = self.jobs.iter_below(before).take(CLEARED_AT_ONCE).collect();
+        let next = batch.get(CLEARED_AT_ONCE - 1).map(|(id, _)| *id);
+        let ids: Vec<JobId> = batch.into_iter().filter(|(_, job)| filter.clears(job)).map(|(id, _)| *id).collect();
         Reply::Cleared { count: ids.into_iter().filter_map(|id| self.delete(id)).count() as u64, next }
     }
 }

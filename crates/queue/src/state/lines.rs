@@ -1,8 +1,16 @@
-//! Decides which job starts next. One structure gives order, a limit of running jobs, a rate and fairness.
+//! The scheduler of a queue: it decides which ready job starts next. It gives each job key its order, its concurrency
+//! limit and its rate limit, and is fair between the keys.
 //!
-//! Each key has a line, and so do all jobs without a key. A line has a lane for each priority, and one for ordered jobs
-//! that wait behind another. A line is *open* while its limit and its rate allow a start. The lanes of open lines take
-//! turns. Every operation takes O(log n).
+//! * A *line* is the sub-queue of one job key. The jobs without a key share one line.
+//! * A line has four *lanes*, each sorted by job id: one for each priority, and `BEHIND` for the ordered jobs that wait
+//!   for an earlier ordered job.
+//! * A *seat* is the entry of one job in a lane. One sorted set has the seats of all lines.
+//! * A line is *open* while its concurrency limit and its rate limit allow a start.
+//! * A *turn* is a position in the round-robin of one priority. The open line with the lowest turn starts a job, and
+//!   then gets a new, highest turn.
+//!
+//! Higher priorities start first. To prevent starvation, a lower priority gets a start after it was passed over
+//! `PASSED_MAX` times. Every operation takes O(log n). Snapshots store the field names in this file.
 
 use std::time::Duration;
 
@@ -14,14 +22,14 @@ use super::rate::Rate;
 use super::record::{JobId, Order, Priority};
 use super::sorted::Sorted;
 
-/// A priority gets the next start when it was passed over this often.
+/// For high, normal and low: the priority gets the next start once it was passed over this often.
 const PASSED_MAX: [u8; 3] = [u8::MAX, 4, 16];
 /// The number of the lane after those of the priorities.
 const BEHIND: usize = 3;
 /// The highest two bits of a seat are its lane.
 const ID_BITS: u32 = 62;
 
-/// A digest of the key. It is smaller than the key, and two keys with the same digest only share their limits.
+/// A hash of the job key, which is smaller than the key. A collision only makes two keys share one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct LineId(u64);
@@ -29,15 +37,15 @@ pub(super) struct LineId(u64);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Lines {
-    /// It is random, so that nobody outside can choose a key with the digest of another.
+    /// The seed of the hash. It is random, so that a client cannot choose a key that collides with another one.
     seed: u64,
     lines: Sorted<LineId, Line>,
     seats: Sorted<Seat>,
-    /// For each priority, the open lines that have a job in its lane.
+    /// The round-robin of each priority: the open lines that have a job in that lane, by their turns.
     turns: [Sorted<u64, LineId>; 3],
     last_turn: u64,
     passed: Passed,
-    /// When the rate of a line allows the next start, or no longer matters.
+    /// The timers of rate-limited lines: when the next start is allowed, or when a line without jobs can be deleted.
     wakes: Sorted<(LogTime, LineId)>,
 }
 
@@ -47,15 +55,16 @@ struct Line {
     /// The jobs in all states. Dead ones count, so that the limits still hold when they are retried.
     jobs: u32,
     running: u32,
-    /// 0 stands for no limit.
+    /// The concurrency limit, or 0 for none.
     running_max: u16,
     rate: Option<Box<Rate>>,
     /// The turn of each priority's lane, or 0 if it is empty. A line keeps its turns while it is closed.
     turns: [u64; 3],
-    /// The count of all lines is not enough: other lines reset it while this one is closed.
+    /// Prevents starvation within this line. The counts in [`Lines`] are not enough, because other lines reset them
+    /// while this one is closed.
     passed: Passed,
     is_open: bool,
-    /// Some job has [`Order::First`].
+    /// An ordered job of this line has [`Order::First`], so further ordered jobs must wait behind it.
     has_first: bool,
 }
 
@@ -65,11 +74,12 @@ struct Line {
 struct Passed([u8; 3]);
 
 impl Passed {
-    /// The lowest lane with a job that has waited long enough.
+    /// The lowest priority that has a job and was passed over often enough.
     fn overdue(self, has_job: impl Fn(usize) -> bool) -> Option<usize> {
         (0..BEHIND).rfind(|lane| has_job(*lane) && self.0[*lane] >= PASSED_MAX[*lane])
     }
 
+    /// Records a start in `lane`, which passes over each lower priority that has a job.
     fn note_start(&mut self, lane: usize, has_job: impl Fn(usize) -> bool) {
         self.0[lane] = 0;
         (lane + 1..BEHIND)
@@ -78,7 +88,8 @@ impl Passed {
     }
 }
 
-/// A job in a lane of a line. Each lane is sorted by the ids.
+/// A job in a lane of a line. The number has the lane in its two highest bits, and the job id in the others. So the set
+/// of seats is sorted by line, then by lane, then by id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Seat(LineId, u64);
 
@@ -93,7 +104,7 @@ impl Lines {
         self.lines.len()
     }
 
-    /// Takes effect only while there is no line.
+    /// Sets the hash seed before the first line is created. A later change would move keys to other lines.
     pub fn seed(&mut self, seed: impl FnOnce() -> u64) {
         if self.seed == 0 && self.lines.is_empty() {
             self.seed = seed();
@@ -104,7 +115,7 @@ impl Lines {
         LineId(xxh3_64_with_seed(key, self.seed))
     }
 
-    /// Counts a new job. Limits that it names replace those of the line.
+    /// Counts a new job, and creates its line if necessary. Limits that the job names replace those of the line.
     pub fn join(&mut self, now: LogTime, id: LineId, running_max: Option<u16>, rate: Option<(u32, Duration)>) {
         if self.lines.get(&id).is_none() {
             self.lines.insert(id, Line::default());
@@ -118,12 +129,12 @@ impl Lines {
         });
     }
 
-    /// A job is deleted.
+    /// Stops counting a job that is deleted.
     pub fn leave(&mut self, now: LogTime, id: LineId) {
         self.change(now, id, |line| line.jobs -= 1);
     }
 
-    /// Gives an ordered job its place.
+    /// Adds an ordered job: it is the first one of its line, or waits in the lane `BEHIND`.
     pub fn enter_order(&mut self, id: LineId, job: JobId) -> Order {
         let Some(line) = self.lines.get_mut(&id) else { return Order::Any };
         if !std::mem::replace(&mut line.has_first, true) {
@@ -133,8 +144,9 @@ impl Lines {
         Order::Behind
     }
 
-    /// A job is dead or deleted. Returns the job that is the first one now, if that has changed.
+    /// Removes an ordered job that is dead or deleted. If it was the first one, this returns its successor.
     pub fn leave_order(&mut self, id: LineId, job: JobId, order: Order) -> Option<JobId> {
+        // The job that leaves the lane `BEHIND`: this one, or the successor that becomes the first.
         let leaving = match order {
             Order::Any => return None,
             Order::Behind => Some(job),
@@ -144,10 +156,10 @@ impl Lines {
             Some(leaving) => drop(self.seats.remove(&Seat::new(id, BEHIND, leaving))),
             None => self.lines.get_mut(&id)?.has_first = false,
         }
-        leaving.filter(|_| order == Order::First)
+        if order == Order::First { leaving } else { None }
     }
 
-    /// Adds a job that may start when its line has the turn.
+    /// Adds a ready job to the lane of its priority. A lane that was empty joins the end of the round-robin.
     pub fn seat(&mut self, id: LineId, priority: Priority, job: JobId) {
         let lane = priority as usize;
         self.seats.insert(Seat::new(id, lane, job), ());
@@ -156,6 +168,7 @@ impl Lines {
         }
     }
 
+    /// Removes a job from the lane of its priority. A lane that becomes empty leaves the round-robin.
     pub fn unseat(&mut self, id: LineId, priority: Priority, job: JobId) {
         let lane = priority as usize;
         self.seats.remove(&Seat::new(id, lane, job));
@@ -168,16 +181,18 @@ impl Lines {
         self.turns.iter().any(|turns| !turns.is_empty())
     }
 
-    /// The job that starts next.
+    /// The job that starts next. This chooses the priority, then the line whose turn it is, then the lane's oldest job.
     pub fn next(&self) -> Option<JobId> {
         let has_job = |lane: usize| !self.turns[lane].is_empty();
         let lane = self.passed.overdue(has_job).or_else(|| (0..BEHIND).find(|lane| has_job(*lane)))?;
         let id = self.turns[lane].first()?.1;
         let line = self.lines.get(&id)?;
+        // A lower priority that is overdue within this line goes first.
         self.head(id, line.passed.overdue(|lower| lower > lane && line.turns[lower] != 0).unwrap_or(lane))
     }
 
-    /// The job of [`Lines::next`] starts, and has left its seat. Its lane goes to the end of the turns.
+    /// Records that the job from [`Lines::next`] has started. The caller has removed its seat. Its lane moves to the
+    /// end of the round-robin.
     pub fn start(&mut self, now: LogTime, id: LineId, priority: Priority) {
         let lane = priority as usize;
         if self.lines.get(&id).is_some_and(|line| line.turns[lane] != 0) {
@@ -200,7 +215,7 @@ impl Lines {
         self.wakes.first().map(|((at, _), ())| *at)
     }
 
-    /// Passes the first deadline. Returns false if it has not come yet.
+    /// Handles the earliest timer. Returns false if none is due.
     pub fn wake_one(&mut self, now: LogTime) -> bool {
         let Some(&((_, id), ())) = self.wakes.first().filter(|((at, _), ())| *at <= now) else { return false };
         self.change(now, id, |_| ());
@@ -214,16 +229,20 @@ impl Lines {
         seats.map(|(Seat(line, seat), ())| (JobId(seat & ((1 << ID_BITS) - 1)), (line.0, *seat)))
     }
 
+    /// The oldest job in a lane.
     fn head(&self, id: LineId, lane: usize) -> Option<JobId> {
         let (Seat(line, seat), ()) = self.seats.iter_from(&Seat::new(id, lane, JobId(0))).next()?;
-        (*line == id && seat >> ID_BITS == lane as u64).then_some(JobId(seat & ((1 << ID_BITS) - 1)))
+        let is_in_lane = *line == id && seat >> ID_BITS == lane as u64;
+        if is_in_lane { Some(JobId(seat & ((1 << ID_BITS) - 1))) } else { None }
     }
 
+    /// Moves a lane to the end of its round-robin.
     fn renew_turn(&mut self, id: LineId, lane: usize) {
         self.last_turn += 1;
         self.set_turn(id, lane, self.last_turn);
     }
 
+    /// Sets the turn of a lane, or removes it with 0. Only open lines are in the round-robin.
     fn set_turn(&mut self, id: LineId, lane: usize, turn: u64) {
         let Some(line) = self.lines.get_mut(&id) else { return };
         let before = std::mem::replace(&mut line.turns[lane], turn);
@@ -242,7 +261,9 @@ impl Lines {
         let mut is_open = line.running_max == 0 || line.running < line.running_max.into();
         let mut is_needed = line.jobs > 0;
         if let Some(rate) = &mut line.rate {
-            let wake = Some(if is_needed { rate.next_start() } else { rate.rested_at() }).filter(|at| *at > now);
+            // A line without jobs stays until its last start no longer matters. Otherwise a new push would get a fresh
+            // line, and could exceed the rate.
+            let wake = Some(if is_needed { rate.next_start() } else { rate.idle_at() }).filter(|at| *at > now);
             if wake != rate.wake {
                 rate.wake.and_then(|before| self.wakes.remove(&(before, id)));
                 wake.into_iter().for_each(|wake| self.wakes.insert((wake, id), ()));

@@ -1,4 +1,6 @@
-//! The state machine that has queues by name. A queue begins to exist with the first push, or when it is paused.
+//! [`Machine`], this crate's state machine: a map from names to queues, with their common size limit and timers.
+//!
+//! A queue is created by its first push, or when it is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +11,13 @@ use super::backlog::Backlog;
 use super::command::{Command, Reply};
 use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
 
-/// Some queues by name: those of [`Machine`], or one in the user's own state.
+/// Read access to queues by name: to all queues of [`Machine`], or to the one that is embedded in a user's state.
 pub(crate) trait Backlogs {
     fn get(&self, name: &str) -> Option<&Backlog>;
     fn all(&self) -> Vec<(&str, &Backlog)>;
 }
 
+/// An embedded queue with its name. It is the only one, so `get` ignores the name.
 impl Backlogs for (&str, &Backlog) {
     fn get(&self, _: &str) -> Option<&Backlog> {
         Some(self.1)
@@ -29,7 +32,9 @@ impl Backlogs for (&str, &Backlog) {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Machine {
     queues: BTreeMap<String, Backlog>,
+    /// The next deadline of each queue that has one.
     deadlines: BTreeSet<(LogTime, String)>,
+    /// The size of all queues.
     bytes: u64,
     /// The highest id or token of all removed queues. A new queue of the same name must not repeat them.
     last_number: u64,
@@ -68,7 +73,9 @@ impl StateMachine for Machine {
         let is_removal = matches!(command, Command::Remove);
         let room = ALL_BYTES_MAX.saturating_sub(self.bytes);
         let reply = self.change(&name, |queue| queue.apply(cx, command, room)).unwrap_or(Reply::Conflict);
-        if is_removal && reply == Reply::Done || is_new && !matches!(reply, Reply::Added(_) | Reply::Done) {
+        // A refused push must not leave an empty queue behind.
+        let is_failed_creation = is_new && !matches!(reply, Reply::Added(_) | Reply::Done);
+        if is_removal && reply == Reply::Done || is_failed_creation {
             self.remove(name);
         }
         reply
@@ -93,6 +100,7 @@ impl Machine {
         !self.queues.is_empty() || self.last_number > 0
     }
 
+    /// Runs `change` on a queue, and keeps `bytes` and `deadlines` up to date.
     fn change<R>(&mut self, name: &str, change: impl FnOnce(&mut Backlog) -> R) -> Option<R> {
         let queue = self.queues.get_mut(name)?;
         let deadline = due(queue);
@@ -115,7 +123,8 @@ impl Machine {
     }
 }
 
-/// A queue with work left over goes behind those that are due already, so a busy one does not delay the others.
+/// The deadline of a queue, but not earlier than its last change. So a queue with work left over goes behind those that
+/// are due already, and a busy queue does not starve the others.
 fn due(queue: &Backlog) -> Option<LogTime> {
     queue.deadline().map(|deadline| deadline.max(queue.now))
 }

@@ -8,17 +8,17 @@
 //!                      └──── retry ──── dead ◄─────────┘ no attempt is left
 //! ```
 //!
-//! **Lines.** The jobs of one key form a line. Lines that may start a job take turns.
+//! **Lines.** The jobs of one job key form a sub-queue, its *line*. Lines that may start a job are served round-robin.
 //!
 //! **Claims.** A running job has a claim with a claim token. The claim of a worker lasts as long as that worker's lock.
 //! The claim of an HTTP client has a time to live.
 //!
-//! **Bounded steps.** No call moves more than some dozen jobs, or deletes more than 1,024. If work is left, the
+//! **Bounded steps.** A call moves jobs in batches of 128, and deletes at most 1,024. If work is left, the
 //! deadline is in the past, and the next entry of the log continues it.
 //!
 //! Reading order: `command` (also the backoff), `record`, `backlog` (also the deadlines) with `push`, `claims`,
-//! `suspects`, `views` and `filter`; their parts `lines`, `rate`, `workers`, `duplicates` and `census`; `machine`,
-//! which has queues by name; `sorted`, the map behind all of them.
+//! `suspects`, `views` and `filter`; their parts `lines`, `rate`, `workers`, `duplicates` and `ready_counts`;
+//! `machine`, which has queues by name; `sorted`, the map behind all of them.
 //!
 //! # The path of a job
 //!
@@ -36,7 +36,6 @@
 mod backlog;
 #[cfg(feature = "http")]
 mod browse;
-mod census;
 mod claims;
 mod command;
 mod duplicates;
@@ -45,6 +44,7 @@ mod lines;
 mod machine;
 mod push;
 mod rate;
+mod ready_counts;
 mod record;
 mod sorted;
 mod suspects;

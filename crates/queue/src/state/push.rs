@@ -1,14 +1,17 @@
-//! Adds a job to a queue, unless it is a duplicate or the queue is full.
+//! Applies a push: adds the job to a queue, unless it is a duplicate or the queue is full.
+//!
+//! A *receipt* is the idempotency key that never expires, with which an outbox pushes each row exactly once
+//! (`intake.rs`).
 
 use slimcluster::ApplyContext;
 
 use super::backlog::Backlog;
 use super::command::{Due, Push, Reply};
 use super::duplicates::{FOREVER, bytes_of};
-use super::record::{JobId, Order, Record, Stage, Stamp};
+use super::record::{JobId, JobStage, Order, Record, Stamp};
 use crate::limits::{ATTEMPTS_DEFAULT, DELAY_MAX, ITEM_BYTES, QUEUE_BYTES_DEFAULT};
 
-/// A receipt has the name of its database and a token.
+/// An estimate for the size of a receipt, which has the name of its database and the token of a row.
 const RECEIPT_BYTES: u64 = 100 + ITEM_BYTES;
 
 impl Push {
@@ -20,14 +23,16 @@ impl Push {
 }
 
 impl Backlog {
+    /// `room` is the number of bytes that are left within the limit for all queues.
     pub(super) fn push(&mut self, cx: &ApplyContext, mut push: Push, room: u64) -> Reply {
-        // This comes before the limits: a full queue must still tell a caller that its job is there.
+        // Check this before the limits: a retried push must learn that its job exists, even if the queue is full now.
         if let Some(id) = self.duplicates.seen(&push) {
             return Reply::Duplicate(id);
         }
         if matches!(push.due, Due::At(date) if date.since(self.wall) > DELAY_MAX) {
             return Reply::TooLate;
         }
+        // A push whose unique name is taken adds no job. Its idempotency key is still stored, for the waiting job.
         let waiting = self.duplicates.waiting(&push);
         let idempotency = push.idempotency.take();
         let job_bytes = push.content.bytes() + push.unique.as_deref().map_or(0, bytes_of);
@@ -46,7 +51,8 @@ impl Backlog {
         waiting.map_or(Reply::Added(id), Reply::Duplicate)
     }
 
-    /// A duplicate gets a receipt too: its repetition may come after the user's key has expired.
+    /// A push that is a duplicate gets a receipt, too. Otherwise the outbox could repeat it after the user's
+    /// idempotency key has expired, and would then add a job.
     pub(super) fn push_with_receipt(&mut self, cx: &ApplyContext, receipt: &str, push: Push, room: u64) -> Reply {
         if let Some(id) = self.duplicates.job_of(receipt) {
             return Reply::Duplicate(id);
@@ -76,9 +82,9 @@ impl Backlog {
         self.lines.join(self.now, line, concurrency, rate);
         let order = if ordered { self.lines.enter_order(line, id) } else { Order::Any };
         let stage = match due {
-            Due::After(delay) if !delay.is_zero() => Stage::Delayed(self.now + delay),
-            Due::At(date) if date > self.wall => Stage::Dated(date),
-            _ => Stage::Ready(self.wall),
+            Due::After(delay) if !delay.is_zero() => JobStage::Delayed(self.now + delay),
+            Due::At(date) if date > self.wall => JobStage::Dated(date),
+            _ => JobStage::Ready(self.wall),
         };
         if let Some(name) = unique {
             self.duplicates.add_name(&name, id);

@@ -1,16 +1,17 @@
-//! The rate of one key: at most `starts` jobs start in any time of the length `per`.
+//! The rate limiter of one job key: at most `starts` jobs start in any period of the length `per`.
 //!
-//! Starts are spaced evenly, as in the generic cell rate algorithm. A start may come a little early, so that a late
-//! deadline does not lower the rate. The spacing is wider by as much, so the limit stays strict.
+//! It spaces the starts evenly, as in the generic cell rate algorithm (GCRA). Timers fire a little late, which would
+//! lower the rate. So a start may come early by a small *tolerance*. The spacing is computed for a period that is
+//! longer by that tolerance, so the limit is never exceeded.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use slimcluster::LogTime;
 
-/// A start may be early by this part of the period, so a key reaches 98 % of its rate.
-const TOLERANCE: u64 = 50;
-/// A deadline is seldom later than this. More tolerance would only allow bursts.
+/// The tolerance is the period divided by this number, so a key reaches 98 % of its rate.
+const TOLERANCE_DIVISOR: u64 = 50;
+/// A timer is seldom later than this. More tolerance would only allow bursts.
 const TOLERANCE_MICROS_MAX: u64 = 20_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -18,28 +19,32 @@ const TOLERANCE_MICROS_MAX: u64 = 20_000;
 pub(super) struct Rate {
     spacing_micros: u64,
     tolerance_micros: u64,
-    /// The time of the next start, if none was early.
+    /// The time of the next start without the tolerance (GCRA's theoretical arrival time), or 0 before the first start.
     planned: LogTime,
-    /// The timer of the line, if it has one.
+    /// The line's entry in `Lines::wakes`, if it has one.
     pub wake: Option<LogTime>,
 }
 
 impl Rate {
+    /// Sets or changes the rate.
     pub fn set(&mut self, starts: u32, per: Duration) {
         let per = (LogTime(0) + per).0;
-        let last = self.planned.0.checked_sub(self.spacing_micros).filter(|_| self.planned > LogTime(0));
-        self.tolerance_micros = (per / TOLERANCE).min(TOLERANCE_MICROS_MAX);
+        let has_started = self.planned > LogTime(0);
+        let last = if has_started { self.planned.0.checked_sub(self.spacing_micros) } else { None };
+        self.tolerance_micros = (per / TOLERANCE_DIVISOR).min(TOLERANCE_MICROS_MAX);
         self.spacing_micros = per.saturating_add(self.tolerance_micros).div_ceil(starts.max(1).into());
-        // Otherwise a key that had one start in a month would feel a higher rate only next month.
+        // The new spacing counts from the last start. Otherwise a key with one start a month would get a higher rate
+        // only next month.
         self.planned = LogTime(last.map_or(0, |last| last.saturating_add(self.spacing_micros)));
     }
 
+    /// The earliest time at which the next job may start.
     pub fn next_start(&self) -> LogTime {
         LogTime(self.planned.0.saturating_sub(self.tolerance_micros))
     }
 
-    /// From this time on, the earlier starts do not matter.
-    pub fn rested_at(&self) -> LogTime {
+    /// From this time on, the earlier starts limit nothing, so the limiter can be deleted.
+    pub fn idle_at(&self) -> LogTime {
         self.planned
     }
 

@@ -1,4 +1,5 @@
-//! Counts the ready jobs by the second in which they became ready. That gives their oldest age without a search.
+//! Counts the ready jobs, grouped by the second in which they became ready. That gives the age of the oldest one, for
+//! the metrics, without a scan of all jobs.
 
 use serde::{Deserialize, Serialize};
 use slimcluster::WallTime;
@@ -8,13 +9,14 @@ use super::sorted::Sorted;
 const SECOND_MICROS: u64 = 1_000_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Census {
+#[serde(rename = "Census", deny_unknown_fields)]
+pub(super) struct ReadyCounts {
+    /// For each second since 1970, the number of jobs that became ready in it and still are.
     by_second: Sorted<u64, u64>,
     count: u64,
 }
 
-impl Census {
+impl ReadyCounts {
     pub fn count(&self) -> u64 {
         self.count
     }

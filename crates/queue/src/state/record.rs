@@ -1,4 +1,6 @@
-//! One job, as the state keeps it.
+//! [`Record`], one job as the replicated state stores it, and the types of its fields.
+//!
+//! Do not rename fields or variants: snapshots store them by name.
 
 use std::fmt;
 use std::sync::Arc;
@@ -54,20 +56,21 @@ pub enum Priority {
     Low,
 }
 
-// The fields take 48 bytes, and a million jobs may wait.
+/// Keep it small: the fields take 48 bytes, and a million jobs may wait.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Record {
     pub content: Content,
-    pub stage: Stage,
+    pub stage: JobStage,
     pub order: Order,
     pub priority: Priority,
     /// The attempts that have counted so far, and how many the job may have.
     pub attempt: u16,
     pub attempts: u16,
-    /// How often a worker could not read the payload, and one more for a suspect.
+    /// How often a worker could not deserialize the payload. `suspects.rs` also adds one to mark a lost job as a
+    /// suspect.
     pub refusals: u8,
-    /// A holder of this job has died. The job may have been the cause.
+    /// A claim of this job was lost: its worker has died, or its time to live has expired. The job may be the cause.
     pub was_lost: bool,
     #[serde(default, skip_serializing_if = "Stamp::is_unsaved")]
     pub pushed: Stamp,
@@ -76,9 +79,11 @@ pub(super) struct Record {
     pub started: Stamp,
 }
 
-/// Seconds since 2020, or 0 if they are unknown. No decision may depend on them.
+/// A timestamp for display only: seconds since 2020, or 0 if the time is unknown. No decision may depend on it, because
+/// a node that has loaded a snapshot may lack it.
 ///
-/// Before format 6 the number is negative, and snapshots leave it out: release 0.1.2 refuses unknown fields.
+/// Release 0.1.2 refuses snapshots with unknown fields. So until the cluster has format 6, the number is negated, and
+/// snapshots leave negative stamps out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Stamp(i32);
@@ -100,9 +105,13 @@ impl Stamp {
     }
 }
 
+/// Where a job is in its life. The public `JobState` shows both `Delayed` and `Dated` as delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Stage {
+#[serde(rename = "Stage")]
+pub(super) enum JobStage {
+    /// The job waits for a delay or a retry, until this log time.
     Delayed(LogTime),
+    /// The job waits for this date.
     Dated(WallTime),
     /// With the time at which it became ready.
     Ready(WallTime),
@@ -110,16 +119,20 @@ pub(super) enum Stage {
     Dead,
 }
 
+/// The position of a job among the ordered jobs of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Order {
+    /// The job is not ordered.
     Any,
     /// The job is ordered, and no other ordered job of its key may start until it has ended.
     First,
+    /// The job is ordered, and waits for the one that is `First`.
     Behind,
 }
 
 impl Record {
-    /// Whether the next start must show that this job, and no other, kills its process.
+    /// Whether the attempt with this number is a trial: the last attempt of a job that was lost before. It runs alone,
+    /// so that another crash can be blamed on it.
     pub fn must_run_alone(&self, attempt: u16) -> bool {
         self.was_lost && attempt >= self.attempts
     }
@@ -147,7 +160,7 @@ impl Content {
         self.parts().unwrap_or_default().1
     }
 
-    /// The size with which the job counts.
+    /// The size with which the job counts towards the queue's limit.
     pub(super) fn bytes(&self) -> u64 {
         (self.key_bytes().len() + self.payload().len()) as u64 + ITEM_BYTES
     }
@@ -166,13 +179,13 @@ impl Serialize for Content {
 
 impl<'de> Deserialize<'de> for Content {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(ContentBytes)
+        deserializer.deserialize_bytes(ContentVisitor)
     }
 }
 
-struct ContentBytes;
+struct ContentVisitor;
 
-impl<'de> Visitor<'de> for ContentBytes {
+impl<'de> Visitor<'de> for ContentVisitor {
     type Value = Content;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

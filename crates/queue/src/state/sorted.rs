@@ -1,7 +1,8 @@
-//! A sorted map that is small in memory and cheap to copy.
+//! A sorted map that is small in memory and cheap to clone.
 //!
-//! A node copies its state before it saves it, so that commands go on meanwhile. The persistent trees of `rpds` allow
-//! that, but take about 100 bytes for each entry, and a job has several entries. This map shares whole pages instead.
+//! A node clones its state for a snapshot, so that commands continue while it is saved. The persistent trees of the
+//! crate `rpds` allow that, but take about 100 bytes for each entry, and a job has several entries. This map keeps its
+//! entries in *pages*: sorted vectors that clones share, and that are copied on the first write.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -14,12 +15,14 @@ use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A change moves up to this many entries.
+/// The most entries in a page. An insertion shifts or copies up to this many.
 const PAGE_MAX: usize = 96;
 /// A page grows by this many entries, because doubling would waste a quarter of the memory.
 const GROWTH: usize = 16;
 
-// Invariant: no page is empty. The key of a page is at most its first entry, and above all entries of earlier pages.
+/// With the default `V`, it is a set.
+///
+/// Invariant: no page is empty. The key of a page is at most its first entry, and above all entries of earlier pages.
 #[derive(Clone, Debug)]
 pub(super) struct Sorted<K, V = ()> {
     pages: BTreeMap<K, Arc<Vec<(K, V)>>>,
@@ -78,13 +81,15 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
     }
 
     pub fn insert(&mut self, key: K, value: V) {
-        // Ids and turns only grow. Their pages are filled completely, and allocated once.
+        // Many keys, such as job ids, only rise. Start a new page for them instead of splitting the full last one,
+        // which would leave every page half empty.
         if let Some((_, last)) = self.pages.last_key_value()
             && last.len() == PAGE_MAX
             && last[PAGE_MAX - 1].0 < key
         {
             self.pages.insert(key.clone(), Arc::new(Vec::with_capacity(PAGE_MAX)));
         }
+        // A new smallest key lowers the key of the first page, or creates that page.
         if self.pages.first_key_value().is_none_or(|(first, _)| key < *first) {
             let page = self.pages.pop_first().map(|(_, page)| page).unwrap_or_default();
             self.pages.insert(key.clone(), page);
@@ -139,13 +144,13 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> Serialize for Sorted<K, V
 
 impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de> for Sorted<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(Pairs(PhantomData))
+        deserializer.deserialize_seq(PairsVisitor(PhantomData))
     }
 }
 
-struct Pairs<K, V>(PhantomData<(K, V)>);
+struct PairsVisitor<K, V>(PhantomData<(K, V)>);
 
-impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Visitor<'de> for Pairs<K, V> {
+impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Visitor<'de> for PairsVisitor<K, V> {
     type Value = Sorted<K, V>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

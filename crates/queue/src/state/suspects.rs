@@ -1,22 +1,29 @@
-//! Finds the job that kills its process, within three crashes.
+//! Finds a poison job, which crashes the process that runs it, within three crashes.
 //!
-//! | Losses | The next run |
+//! A job is *lost* if its worker dies, or its claim expires, while it runs. A crash loses all jobs of the process, so
+//! one loss proves nothing. After a second loss, the job is a *suspect*, and each further run is a *trial*: it runs
+//! apart from other jobs.
+//!
+//! | The job was lost | Its next run |
 //! |---|---|
-//! | 1 | is beside other jobs, because most crashes have another cause |
-//! | 2, or 1 before the last attempt | is a *trial*, apart from other jobs |
-//! | the trial | does not come: the job is dead |
+//! | once | is beside other jobs, because most crashes have another cause |
+//! | twice, or once if the last attempt comes next | is a trial |
+//! | during a trial | does not happen: the job is dead |
 //!
-//! Release 0.1.2 applies the same log, and knows only the trial of the last attempt. So these functions change
-//! nothing: they choose endings that their callers submit. `Unreadable` notes the second loss. It costs no attempt, and
-//! its count in `refusals` stays until the job is dead.
+//! Nodes of release 0.1.2 apply the same log, and know only the trial of the last attempt. So `apply` must not change,
+//! and these functions only read. They return *verdicts*: ordinary endings, which their callers submit as commands.
+//!
+//! The verdict for the second loss is `Ending::Unreadable`, although the payload is readable. It uses no attempt, and
+//! it raises `Record::refusals`, which marks the job as a suspect until it is dead.
 
 use super::backlog::Backlog;
 use super::claims::WORKER_HAS_DIED;
 use super::command::{Command, Ended, Ending, Offer};
 use super::record::{JobId, Record};
 use super::workers::WorkerId;
-use crate::limits::AT_ONCE;
+use crate::limits::BATCH_MAX;
 
+/// The number of expired claims after which a job of HTTP clients is dead.
 #[cfg(feature = "http")]
 const CRASHES_MAX: u16 = 3;
 
@@ -28,33 +35,46 @@ impl Record {
 }
 
 impl Backlog {
-    /// The commands that must come before the `Retire` of a dead worker.
+    /// The commands to submit before the `Retire` of a dead worker. They have a verdict for each job that was lost
+    /// before and that the worker had begun. A job in its last attempt gets none, because `apply` handles that case.
     pub fn verdicts_after_death(&self, id: WorkerId) -> Vec<Command> {
         let Some(worker) = self.workers.get(id) else { return Vec::new() };
         let verdict = |&(token, id): &(u64, JobId)| {
             let job = self.jobs.get(&id).filter(|job| job.attempt < job.attempts)?;
-            let node = self.claims.get(&id)?.is_witnessed.then_some(&worker.offer.node)?;
+            if !self.claims.get(&id)?.is_witnessed {
+                return None;
+            }
+            let node = &worker.offer.node;
             Some(Ended(id, token, ending_of(job, &format!("{node} {WORKER_HAS_DIED}"))))
         };
         let verdicts: Vec<Ended> = worker.holds.iter().filter_map(verdict).collect();
-        // Otherwise the dead worker would get new jobs for the free slots.
+        // The verdicts free slots. Withdraw these first, or the dead worker would be assigned new jobs.
         let no_slots = verdicts.first().map(|_| Command::Offer(id, Offer { slots: 0, ..worker.offer.clone() }));
-        no_slots.into_iter().chain(verdicts.chunks(AT_ONCE).map(|some| Command::Report(some.to_vec()))).collect()
+        no_slots.into_iter().chain(verdicts.chunks(BATCH_MAX).map(|some| Command::Report(some.to_vec()))).collect()
     }
 
-    /// The claim of a client expires within `apply`. So the next claim that asks for trials gives the verdict.
+    /// The verdict for a job that a client has just claimed, if its previous claim has expired.
+    ///
+    /// No task sees an expiry, because it happens within `apply`. So the verdict comes at the next claim with `trials`,
+    /// and the job's stored error tells whether the last attempt ended by an expiry.
     #[cfg(feature = "http")]
     pub fn verdict_after_expiry(&self, id: JobId) -> Option<Ending> {
         let job = self.jobs.get(&id)?;
+        // `attempt` includes the claim that was just made.
         let is_due = match job.is_suspect() {
             true => job.attempt > CRASHES_MAX,
             false => job.was_lost && (CRASHES_MAX..job.attempts).contains(&job.attempt),
         };
-        let cause = is_due.then(|| self.errors.get(&id))??.strip_prefix(super::claims::CLAIM_HAS_ENDED)?;
-        (!cause.ends_with(WORKER_HAS_DIED)).then(|| ending_of(job, cause))
+        if !is_due {
+            return None;
+        }
+        let cause = self.errors.get(&id)?.strip_prefix(super::claims::CLAIM_HAS_ENDED)?;
+        // The death of a Rust worker is judged by `verdicts_after_death`.
+        if cause.ends_with(WORKER_HAS_DIED) { None } else { Some(ending_of(job, cause)) }
     }
 
-    /// For each lost job that a client has claimed before this token, whether it is a suspect.
+    /// Goes through the jobs that were lost before and now run at HTTP clients, under a claim older than `token`.
+    /// Yields for each whether it is a suspect.
     #[cfg(feature = "http")]
     pub fn lost_at_clients(&self, token: u64) -> impl Iterator<Item = bool> {
         let earlier = self.expiries.iter().map(|((_, id), ())| id);
@@ -63,6 +83,7 @@ impl Backlog {
     }
 }
 
+/// The verdict for another loss: a suspect is dead, and any other job becomes a suspect.
 fn ending_of(job: &Record, cause: &str) -> Ending {
     match job.is_suspect() {
         true => Ending::GaveUp(format!("the job seems to kill its process: its trial has ended, because {cause}")),

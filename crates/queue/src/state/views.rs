@@ -1,4 +1,5 @@
-//! The views of a queue for workers, callers and operators.
+//! Read-only views of a queue's state: its [`Counts`], a [`StoredJob`] for operators, and a [`Claimed`] job for the
+//! worker that runs it.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,7 +11,7 @@ use slimcluster::{LogTime, WallTime};
 
 use super::backlog::Backlog;
 use super::claims::Holder;
-use super::record::{Content, JobId, Record, Stage};
+use super::record::{Content, JobId, JobStage, Record};
 use super::workers::WorkerId;
 use crate::QueueError;
 
@@ -58,10 +59,10 @@ pub enum JobState {
 impl Record {
     pub(super) fn state(&self) -> JobState {
         match self.stage {
-            Stage::Delayed(_) | Stage::Dated(_) => JobState::Delayed,
-            Stage::Ready(_) => JobState::Ready,
-            Stage::Running => JobState::Running,
-            Stage::Dead => JobState::Dead,
+            JobStage::Delayed(_) | JobStage::Dated(_) => JobState::Delayed,
+            JobStage::Ready(_) => JobState::Ready,
+            JobStage::Running => JobState::Running,
+            JobStage::Dead => JobState::Dead,
         }
     }
 }
@@ -130,11 +131,14 @@ pub(crate) struct Claimed {
     pub attempt: u32,
     pub attempts: u32,
     pub content: Content,
+    /// An earlier claim of this job was lost, perhaps by a crash that the job has caused.
     pub was_lost: bool,
+    /// The job is suspected of crashing its process. See `suspects.rs`.
     pub is_suspect: bool,
 }
 
 impl Claimed {
+    /// Whether this attempt is a trial, which runs apart from other jobs.
     pub fn must_run_alone(&self) -> bool {
         self.is_suspect || self.was_lost && self.attempt >= self.attempts
     }
@@ -145,7 +149,8 @@ impl Backlog {
         self.counts(self.wall)
     }
 
-    /// `now` is earlier than the last change if the clocks were corrected since then.
+    /// `now` gives the age of the oldest ready job. It may be earlier than the last change if the clocks were
+    /// corrected.
     pub fn counts(&self, now: WallTime) -> Counts {
         Counts {
             delayed: (self.delayed.len() + self.dated.len()) as u64,
@@ -165,6 +170,7 @@ impl Backlog {
         let job = self.jobs.get(&id)?;
         let claim = self.claims.get(&id);
         let date = |time: WallTime| UNIX_EPOCH.checked_add(time.since(WallTime(0)));
+        // Converts a log time into the date at which it is expected.
         let expected = |time: LogTime| date(self.wall + time.since(self.now));
         Some(StoredJob {
             id,
@@ -176,9 +182,9 @@ impl Backlog {
             is_cancelled: claim.is_some_and(|claim| claim.is_cancelled),
             pushed_at: job.pushed.date(),
             ready_at: match job.stage {
-                Stage::Delayed(until) => expected(until),
-                Stage::Dated(time) | Stage::Ready(time) => date(time),
-                Stage::Running | Stage::Dead => None,
+                JobStage::Delayed(until) => expected(until),
+                JobStage::Dated(time) | JobStage::Ready(time) => date(time),
+                JobStage::Running | JobStage::Dead => None,
             },
             started_at: job.started.date(),
             expires_at: claim.and_then(|claim| match claim.holder {
@@ -190,8 +196,13 @@ impl Backlog {
         })
     }
 
+    /// The running job, if `token` is that of its current claim.
     pub fn claimed(&self, id: JobId, token: u64) -> Option<Claimed> {
-        let job = self.jobs.get(&id).filter(|_| self.claims.get(&id).is_some_and(|claim| claim.token == token))?;
+        let is_current_claim = self.claims.get(&id).is_some_and(|claim| claim.token == token);
+        if !is_current_claim {
+            return None;
+        }
+        let job = self.jobs.get(&id)?;
         Some(Claimed {
             id,
             token,
@@ -203,13 +214,14 @@ impl Backlog {
         })
     }
 
-    /// The jobs of a worker whose tokens are above `seen`.
+    /// The jobs that are assigned to a worker with claim tokens above `seen`. Tokens only rise, so these are the new
+    /// ones.
     pub fn given_to(&self, worker: WorkerId, seen: u64) -> impl Iterator<Item = Claimed> {
         let holds = self.workers.get(worker).into_iter().flat_map(move |worker| worker.holds.iter_from(&(seen + 1)));
         holds.filter_map(|(token, id)| self.claimed(*id, *token))
     }
 
-    /// The tokens of the jobs that a worker must end.
+    /// The claim tokens of the jobs whose handlers this worker must cancel.
     pub fn cancelled_at(&self, worker: WorkerId) -> impl Iterator<Item = u64> {
         self.workers.get(worker).into_iter().flat_map(|worker| worker.cancelled.iter().map(|(token, ())| *token))
     }

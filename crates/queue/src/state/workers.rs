@@ -1,4 +1,7 @@
-//! The workers of one queue, and the jobs that each of them holds.
+//! The replicated registry of a queue's Rust workers: their slots, and the jobs that are assigned to each. It also
+//! chooses the worker for the next job. HTTP clients are not registered here.
+//!
+//! Snapshots store the field names in this file.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +25,8 @@ impl WorkerId {
     }
 }
 
-/// A worker has come or gone.
+/// The event that a worker has come or gone, which wakes the rescuer. Events are identified by their type's name, so do
+/// not rename it.
 #[derive(Serialize)]
 pub(crate) struct WorkersChanged;
 
@@ -36,12 +40,14 @@ pub(super) struct Workers(BTreeMap<WorkerId, Worker>);
 #[serde(deny_unknown_fields)]
 pub(super) struct Worker {
     pub offer: Offer,
-    /// The jobs, by their tokens.
+    /// The assigned jobs, by their claim tokens.
     pub holds: Sorted<u64, JobId>,
-    /// The tokens of those that the worker must end, because they were cancelled or released.
+    /// The claim tokens of the jobs whose handlers the worker must cancel, because an operator has cancelled or
+    /// released them.
     pub cancelled: Sorted<u64>,
+    /// The claim token of the latest assignment. The worker with the lowest one has waited longest for a job.
     last_token: u64,
-    /// The worker stays until all its jobs are taken from it.
+    /// Set once the worker has left or died. Its entry stays until all its jobs are taken back, in batches.
     pub gone: Option<Gone>,
 }
 
@@ -60,11 +66,12 @@ impl Workers {
         self.0.get(&id)
     }
 
+    /// The workers that have neither left nor died.
     pub fn present(&self) -> impl Iterator<Item = (WorkerId, &Worker)> {
         self.0.iter().filter(|(_, worker)| worker.gone.is_none()).map(|(id, worker)| (*id, worker))
     }
 
-    /// Returns whether the worker is new, or `None` if there are too many.
+    /// Registers or updates a worker. Returns whether it is new, or `None` if the queue has too many workers.
     pub fn offer(&mut self, id: WorkerId, offer: Offer) -> Option<bool> {
         if let Some(known) = self.0.get_mut(&id) {
             known.offer = offer;
@@ -80,7 +87,7 @@ impl Workers {
         Some(true)
     }
 
-    pub fn dismiss(&mut self, id: WorkerId, how: Gone) {
+    pub fn mark_gone(&mut self, id: WorkerId, how: Gone) {
         if let Some(worker) = self.0.get_mut(&id) {
             worker.gone.get_or_insert(how);
         }
@@ -90,7 +97,7 @@ impl Workers {
         self.0.values().any(|worker| worker.gone.is_some())
     }
 
-    /// A job of a worker that is gone. Forgets those that have none any more.
+    /// A job that is still assigned to a worker that is gone. Also removes such workers once they have no jobs.
     pub fn next_orphan(&mut self) -> Option<(JobId, Gone)> {
         self.0.retain(|_, worker| worker.gone.is_none() || !worker.holds.is_empty());
         self.0.values().find_map(|worker| worker.holds.first().map(|(_, job)| *job).zip(worker.gone))
@@ -100,17 +107,19 @@ impl Workers {
         self.next_free(false).is_some()
     }
 
-    /// The worker for the next job: one with a free slot and the fewest jobs. Equal ones take turns.
+    /// The worker for the next job: one with a free slot and the fewest jobs. Among equals, the one that has waited
+    /// longest.
     ///
-    /// A worker that fails at once always has the fewest jobs. So for a job that comes again, all workers are equal.
-    pub fn next_free(&self, comes_again: bool) -> Option<WorkerId> {
+    /// A broken worker that fails every job at once always has the fewest jobs, and would get all retries. So for a
+    /// retry, the number of jobs is ignored.
+    pub fn next_free(&self, is_retry: bool) -> Option<WorkerId> {
         let wants_jobs = |worker: &Worker| worker.offer.slots > 0 && !worker.offer.is_reserve;
         let needs_reserves = !self.present().any(|(_, worker)| wants_jobs(worker));
         let is_free = |worker: &Worker| {
             worker.holds.len() < worker.offer.slots as usize && (needs_reserves || !worker.offer.is_reserve)
         };
         let free = self.present().filter(|(_, worker)| is_free(worker));
-        free.min_by_key(|(_, worker)| (if comes_again { 0 } else { worker.holds.len() }, worker.last_token))
+        free.min_by_key(|(_, worker)| (if is_retry { 0 } else { worker.holds.len() }, worker.last_token))
             .map(|(id, _)| id)
     }
 

@@ -1,4 +1,7 @@
-//! Runs the handler for one attempt of a job, in a task of its own.
+//! Runs the handler for one attempt of a job, in a task of its own, with its time limit.
+//!
+//! A job that was *lost* before, because its worker died, may be a poison job. It first needs a [`Permit`] from
+//! `isolation.rs`.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -6,37 +9,47 @@ use std::sync::Arc;
 use slimcluster::Hold;
 use tokio::task::JoinError;
 
-use super::handle::Setup;
+use super::handle::WorkerContext;
 use super::isolation::Permit;
 use super::reports::submit_until_done;
 use crate::state::{Claimed, Command, Ending, Reply, WorkerId};
 
-/// Keep the permit until the log knows the end. Otherwise another job could kill the process before that.
-pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold: Hold) -> (Ending, Option<Permit>) {
+/// Returns the result of the attempt, and the permit if the job needed one.
+///
+/// The caller must keep the permit until the result is in the log. Otherwise another job could start and crash the
+/// process, and this job would be blamed.
+pub(super) async fn run(
+    context: Arc<WorkerContext>,
+    worker: WorkerId,
+    job: Claimed,
+    hold: Hold,
+) -> (Ending, Option<Permit>) {
     let mut permit = None;
     let attempt = async {
         if job.was_lost {
             // The box keeps this rare wait out of the task of every job.
-            match Box::pin(hold.run(admit(&setup, worker, &job))).await.unwrap_or(Err(Ending::Returned)) {
+            match Box::pin(hold.run(admit(&context, worker, &job))).await.unwrap_or(Err(Ending::Returned)) {
                 Ok(given) => permit = Some(given),
                 Err(ending) => return ending,
             }
         }
-        let long_run = async {
+        // A trial that takes too long lets other jobs start again. This future never completes.
+        let end_long_isolation = async {
             if let Some(Permit::Alone(run)) = &mut permit {
-                Box::pin(run.open_in_time(&hold)).await;
+                Box::pin(run.reopen_after_timeout(&hold)).await;
             }
             pending().await
         };
         tokio::select! {
             biased;
-            never = long_run => never,
-            ending = (setup.handler)(job, hold.clone()) => ending,
-            ending = time_is_up(&setup, &hold) => ending,
+            never = end_long_isolation => never,
+            ending = (context.handler)(job, hold.clone()) => ending,
+            ending = time_limit_exceeded(&context, &hold) => ending,
         }
     };
     let ending = match hold.run_to_the_end(attempt).await {
-        // A handler that notices the stop of its node usually passes that on as an error.
+        // The hold is lost, for example because the node stops. A handler that notices this usually returns an error,
+        // which must not use an attempt.
         Ok(Ending::Failed(_, None)) if !hold.is_held() => Ending::Returned,
         Ok(ending) => ending,
         Err(_) => Ending::Returned,
@@ -44,15 +57,17 @@ pub(super) async fn run(setup: Arc<Setup>, worker: WorkerId, job: Claimed, hold:
     (ending, permit)
 }
 
-/// Lets a job begin that was lost before. The log must know of that before the job can kill the process.
-async fn admit(setup: &Setup, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
-    let permit = setup.isolation.permit(worker, job.must_run_alone()).await?;
-    let reply = submit_until_done(setup, Command::Begin(job.id, job.token), None).await;
+/// Waits until a job that was lost before may run. It records the start in the log first, so that a crash can be blamed
+/// on the job.
+async fn admit(context: &WorkerContext, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
+    let permit = context.isolation.permit(worker, job.must_run_alone()).await?;
+    let reply = submit_until_done(context, Command::Begin(job.id, job.token), None).await;
     if reply == Some(Reply::Done) { Ok(permit) } else { Err(Ending::Returned) }
 }
 
-async fn time_is_up(setup: &Setup, hold: &Hold) -> Ending {
-    match setup.work.time_limit {
+/// Completes with a failure when the handler's time limit is over. Without a limit, it never completes.
+async fn time_limit_exceeded(context: &WorkerContext, hold: &Hold) -> Ending {
+    match context.work.time_limit {
         Some(time) if Box::pin(hold.sleep(time)).await.is_ok() => {
             Ending::Failed(format!("the handler has exceeded its time limit of {time:?}"), None)
         }
@@ -60,8 +75,8 @@ async fn time_is_up(setup: &Setup, hold: &Hold) -> Ending {
     }
 }
 
-/// The end of an attempt whose task has not returned.
-pub(super) fn broken(error: JoinError) -> Ending {
+/// The result of an attempt whose task has panicked or was aborted.
+pub(super) fn ending_of_failed_task(error: JoinError) -> Ending {
     let Ok(panic) = error.try_into_panic() else { return Ending::Returned };
     let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     Ending::Failed(format!("the handler has panicked: {}", text.unwrap_or("without a message")), None)

@@ -1,4 +1,4 @@
-//! The settings of a worker, its start and its stop.
+//! The public API of workers: [`Work`] has the settings, [`Queue::work`] starts a worker, and [`Worker`] stops it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use crate::error::{QueueError, check_range};
 use crate::limits::{DELAY_MAX, SLOTS};
 use crate::service::QueueService;
 use crate::state::{BackOff, Claimed, Ending};
-use crate::store::Boxed;
+use crate::store::BoxFuture;
 
 /// The settings of a worker. A number of slots converts into them.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "WorkerOptions")]
 #[must_use]
 pub struct Work {
     pub(super) slots: u32,
@@ -36,8 +37,8 @@ pub struct Worker {
     task: JoinHandle<()>,
 }
 
-/// The runners and attempts of one worker share these values.
-pub(super) struct Setup {
+/// The values that all tasks of one worker share.
+pub(super) struct WorkerContext {
     pub service: Arc<QueueService>,
     pub queue: Arc<str>,
     pub work: Work,
@@ -46,7 +47,7 @@ pub(super) struct Setup {
     pub stop: watch::Receiver<Option<Duration>>,
 }
 
-type Handler = Box<dyn Fn(Claimed, Hold) -> Boxed<'static, Ending> + Send + Sync>;
+type Handler = Box<dyn Fn(Claimed, Hold) -> BoxFuture<'static, Ending> + Send + Sync>;
 
 impl Work {
     /// The worker runs up to this many jobs at a time: 1 to 65,536.
@@ -54,8 +55,8 @@ impl Work {
         Work { slots, time_limit: None, back_off: BackOff::DEFAULT }
     }
 
-    /// A handler that takes longer is dropped where it waits, and its attempt has failed. By default, a handler may run
-    /// as long as its process lives.
+    /// A handler that takes longer is cancelled at its next `.await`, and its attempt has failed. By default, a handler
+    /// may run as long as its process lives.
     pub fn time_limit(self, time: Duration) -> Self {
         Work { time_limit: Some(time), ..self }
     }
@@ -88,9 +89,9 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
     ///
     /// `Ok(())` finishes the job. An error or a panic is a failed attempt, and [`JobError`] has further answers. A job
     /// may run again after a crash, so the handler must be safe to repeat. It must not block its thread, because it is
-    /// cancelled only where it waits.
+    /// cancelled only at an `.await`.
     ///
-    /// When the node stops in order, the worker takes no more jobs. Its handlers get 2 s after [`Hold::lost`] has
+    /// At a graceful shutdown, the worker takes no more jobs. Its handlers get 2 s after [`Hold::lost`] has
     /// returned. A job that has not finished by then goes to another node, and loses no attempt.
     ///
     /// # Errors
@@ -103,7 +104,7 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
         F: Fn(Job<J>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let handler = move |Claimed { id, attempt, attempts, content, .. }, hold| -> Boxed<'static, Ending> {
+        let handler = move |Claimed { id, attempt, attempts, content, .. }, hold| -> BoxFuture<'static, Ending> {
             let handling = serde_json::from_slice(content.payload())
                 .map(|payload| handler(Job { payload, id, key: content.key(), attempt, attempts, hold }));
             Box::pin(async move {
@@ -121,8 +122,8 @@ impl Worker {
     fn start(service: Arc<QueueService>, queue: Arc<str>, work: Work, handler: Handler) -> Worker {
         let (stop, is_stopped) = watch::channel(None);
         let isolation = Isolation::of(service.store.cluster().node_id());
-        let setup = Setup { service, queue: Arc::clone(&queue), work, isolation, handler, stop: is_stopped };
-        Worker { queue, stop, task: tokio::spawn(runner::run_all(Arc::new(setup))) }
+        let context = WorkerContext { service, queue: Arc::clone(&queue), work, isolation, handler, stop: is_stopped };
+        Worker { queue, stop, task: tokio::spawn(runner::run_all(Arc::new(context))) }
     }
 
     /// Takes no more jobs, and waits until the running ones have ended. After `time`, the remaining handlers are

@@ -1,8 +1,13 @@
-//! Runs a job that may crash its process apart from the other jobs of its node, so that a crash has one suspect. The
-//! HTTP API calls such a run a *trial*.
+//! Runs a suspected poison job apart from the other jobs of its node, so that a crash can be blamed on it. Such a run
+//! is a *trial*. `state/suspects.rs` decides which jobs get one.
 //!
-//! Jobs that were lost before stay away for the whole trial. For all others, the trial *closes* the node: its workers
-//! offer no slots, and their jobs end. That has a time limit, because jobs may run for hours.
+//! A trial keeps two kinds of jobs away, with one read-write lock for each. It takes the write side of both, in this
+//! order:
+//!
+//! 1. `lost` excludes the other jobs that were *lost* (interrupted by a crash) before. They could be the real cause, so
+//!    they stay away for the whole trial.
+//! 2. `open` excludes all other jobs. The trial *closes* the node: its workers withdraw their slots, and let their
+//!    running jobs finish. Jobs may run for hours, so both that wait and the closed time are limited by `CLOSED_MAX`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -14,23 +19,25 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::state::{Ending, WorkerId};
 
-/// A trial waits this long for the running jobs, and then has its node for this time.
+/// A trial waits at most this long for the running jobs, and then has the node to itself for at most this long.
 pub(super) const CLOSED_MAX: Duration = Duration::from_secs(30);
-/// A job that waits counts as running. So it soon goes back, and perhaps to an idle worker.
+/// The longest wait for the lock `lost`. A waiting job occupies a slot, so it soon goes back to the queue, where an
+/// idle worker may get it.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-/// The pause leaves the slot to the jobs behind this one.
-const LATER: Ending = Ending::Snoozed(Duration::from_secs(1));
+/// Gives a job back for a second, so that the jobs behind it can use the slot.
+const POSTPONE: Ending = Ending::Snoozed(Duration::from_secs(1));
 
-/// A test has several nodes in one process.
+/// The isolation is per node, not per process, because a test runs several nodes in one process.
 static BY_NODE: Mutex<BTreeMap<NodeId, Weak<Isolation>>> = Mutex::new(BTreeMap::new());
 
 /// The workers of all queues of one node share this value.
 pub(super) struct Isolation {
-    /// A trial writes, and other lost jobs read. The value is the earliest start of the next trial.
+    /// A trial has the write lock, and other jobs that were lost before have read locks. The value is the earliest
+    /// start of the next trial.
     lost: Arc<RwLock<Instant>>,
-    /// A trial writes, and workers with slots or jobs read.
+    /// A trial has the write lock, and each worker that offers slots has a read lock.
     open: Arc<RwLock<()>>,
-    /// The worker whose trial closes the node.
+    /// The worker whose trial is closing the node, if there is one. It tells all workers to give up their read locks.
     closer: watch::Sender<Option<WorkerId>>,
 }
 
@@ -42,8 +49,10 @@ pub(super) enum Permit {
 
 pub(super) struct IsolatedRun {
     isolation: Arc<Isolation>,
+    /// The write lock on `Isolation::lost`.
     next_at: OwnedRwLockWriteGuard<Instant>,
     closed_since: Option<Instant>,
+    /// The write lock on `Isolation::open`, until the node is reopened.
     closed: Option<OwnedRwLockWriteGuard<()>>,
 }
 
@@ -64,12 +73,13 @@ impl Isolation {
         self.open.read().await
     }
 
-    /// Waits until the worker that closes the node is another one than `known`.
+    /// Waits until `closer` differs from `known`, and returns its new value.
     pub async fn next_closer(&self, known: Option<WorkerId>) -> Option<WorkerId> {
         *self.closer.subscribe().wait_for(|closer| *closer != known).await.ok()?
     }
 
-    /// The error is the ending of a job that cannot run now.
+    /// Waits until a job that was lost before may run. If it cannot run now, the error is the ending that gives it
+    /// back.
     pub async fn permit(self: &Arc<Self>, worker: WorkerId, must_run_alone: bool) -> Result<Permit, Ending> {
         let lost = Arc::clone(&self.lost);
         if !must_run_alone {
@@ -77,9 +87,10 @@ impl Isolation {
         }
         let next_at = self.wait_for(lost.write_owned()).await?;
         if *next_at > Instant::now() + WAIT_MAX {
-            return Err(LATER);
+            return Err(POSTPONE);
         }
         sleep_until(*next_at).await;
+        // Create the guard first: if this future is dropped during the wait below, its `Drop` reopens the node.
         let mut run =
             IsolatedRun { isolation: Arc::clone(self), next_at, closed_since: Some(Instant::now()), closed: None };
         self.closer.send_replace(Some(worker));
@@ -87,23 +98,26 @@ impl Isolation {
         Ok(Permit::Alone(Box::new(run)))
     }
 
+    /// Waits briefly for a lock. Gives up at once if a trial closes the node, because that trial waits for this job.
     async fn wait_for<G>(&self, guard: impl Future<Output = G>) -> Result<G, Ending> {
         tokio::select! {
             biased;
-            guard = timeout(WAIT_MAX, guard) => guard.map_err(|_| LATER),
+            guard = timeout(WAIT_MAX, guard) => guard.map_err(|_| POSTPONE),
             _ = self.next_closer(None) => Err(Ending::Returned),
         }
     }
 }
 
 impl IsolatedRun {
-    pub async fn open_in_time(&mut self, hold: &Hold) {
+    /// Reopens the node after `CLOSED_MAX`, while the trial continues.
+    pub async fn reopen_after_timeout(&mut self, hold: &Hold) {
         if hold.sleep(CLOSED_MAX).await.is_ok() {
             self.open();
         }
     }
 
-    /// The node stays open as long as it was closed, so many trials take at most half of its time.
+    /// Reopens the node. The next trial must wait as long as the node was closed, so trials take at most half of its
+    /// time.
     fn open(&mut self) {
         if let Some(since) = self.closed_since.take() {
             *self.next_at = Instant::now() + since.elapsed();

@@ -1,4 +1,4 @@
-//! The argument and the error of a handler.
+//! The types of a job handler: it gets a [`Job`], and returns a [`JobError`] to fail, postpone or give up the job.
 
 use std::fmt;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub struct JobError(pub(super) Ending);
 impl JobError {
     /// The attempt has failed, and the next one comes after `pause` instead of the back-off.
     pub fn retry_after(pause: Duration, error: impl Into<BoxError>) -> Self {
-        JobError(Ending::Failed(text(&*error.into()), Some(pause.min(DELAY_MAX))))
+        JobError(Ending::Failed(error_chain_text(&*error.into()), Some(pause.min(DELAY_MAX))))
     }
 
     /// The job cannot be done yet, and comes again after `pause`. This costs no attempt.
@@ -46,13 +46,13 @@ impl JobError {
 
     /// Another attempt would not help, so the job is dead at once.
     pub fn give_up(error: impl Into<BoxError>) -> Self {
-        JobError(Ending::GaveUp(text(&*error.into())))
+        JobError(Ending::GaveUp(error_chain_text(&*error.into())))
     }
 }
 
 impl<E: Into<BoxError>> From<E> for JobError {
     fn from(error: E) -> Self {
-        JobError(Ending::Failed(text(&*error.into()), None))
+        JobError(Ending::Failed(error_chain_text(&*error.into()), None))
     }
 }
 
@@ -62,8 +62,8 @@ impl fmt::Debug for JobError {
     }
 }
 
-/// Many errors name their reason only in their source.
-fn text(error: &(dyn std::error::Error + 'static)) -> String {
+/// The text of an error with those of its sources, because many errors name their cause only there.
+fn error_chain_text(error: &(dyn std::error::Error + 'static)) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source()).take(SOURCES_MAX);
     sources.map(ToString::to_string).fold(error.to_string(), |text, source| match text.contains(&source) {
         true => text,

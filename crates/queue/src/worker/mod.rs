@@ -1,10 +1,14 @@
-//! Workers: they offer slots, run the jobs that the state gives them, and report how each one has ended.
+//! The Rust workers of a queue: they offer slots, run the jobs that are assigned to them, and report each result.
 //!
-//! A worker does not choose its jobs. It has one `JobRunner` at a time, which has a new id and lasts as long as one
-//! lock. One renewal of the process covers that lock, and so all its jobs.
+//! A worker does not poll for jobs. The state machine assigns them, and the worker sees that in its node's copy of the
+//! state.
 //!
-//! Reading order: `job` is what a handler sees, `handle` starts and stops a worker, `runner` takes its jobs, `attempt`
-//! runs one of them, `isolation` keeps suspects apart, and `reports` talks to the log.
+//! A worker holds a cluster lock while it runs jobs, and the rescuer takes its jobs back if it loses that lock. So jobs
+//! need no heartbeats of their own. One `JobRunner` lasts as long as one lock. After a loss, the worker starts a new
+//! runner, with a new id and a new lock.
+//!
+//! Reading order: `job` is what a handler sees, `handle` starts and stops a worker, `runner` is its main loop,
+//! `attempt` runs one job, `isolation` runs suspected poison jobs alone, and `reports` submits the results.
 
 mod attempt;
 mod handle;

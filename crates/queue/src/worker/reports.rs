@@ -1,4 +1,6 @@
-//! The commands of a worker. Each one is repeated until the log has it.
+//! Submits the commands of a worker, such as the results of its jobs, and retries each until it is committed.
+//!
+//! A retry after an unknown outcome is safe, because these commands are idempotent.
 
 use std::time::Duration;
 
@@ -6,29 +8,35 @@ use slimcluster::{Hold, Refused, SubmitError, log};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
-use super::handle::Setup;
+use super::handle::WorkerContext;
 use super::isolation::Permit;
 use crate::QueueError;
-use crate::limits::AT_ONCE;
+use crate::limits::BATCH_MAX;
 use crate::state::{Command, Ended, Reply};
 
+/// The pause after a temporary error, such as an election.
 const PAUSE: Duration = Duration::from_millis(50);
-/// After errors that an operator must cure.
+/// The pause after an error that an operator must fix.
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
-/// Sends the ends of jobs until the channel is closed. Those that come during one command go together in the next.
-pub(super) async fn send_all(setup: &Setup, mut ended: UnboundedReceiver<(Ended, Option<Permit>)>) {
+/// Reports results until the channel is closed. Those that arrive while one command runs make up the next command.
+pub(super) async fn send_all(context: &WorkerContext, mut ended: UnboundedReceiver<(Ended, Option<Permit>)>) {
     let mut batch = Vec::new();
-    while ended.recv_many(&mut batch, AT_ONCE).await > 0 {
+    while ended.recv_many(&mut batch, BATCH_MAX).await > 0 {
+        // The permits are dropped only after the report is committed. See `attempt::run`.
         let (report, _permits): (Vec<Ended>, Vec<Option<Permit>>) = batch.drain(..).unzip();
-        submit_until_done(setup, Command::Report(report), None).await;
+        submit_until_done(context, Command::Report(report), None).await;
     }
 }
 
-/// Returns `None` if the node stops, or the fence is lost.
-pub(super) async fn submit_until_done(setup: &Setup, command: Command, fence: Option<&Hold>) -> Option<Reply> {
-    let store = &setup.service.store;
-    let queue = &*setup.queue;
+/// Returns `None` if the node stops, or if the hold `fence` is lost.
+pub(super) async fn submit_until_done(
+    context: &WorkerContext,
+    command: Command,
+    fence: Option<&Hold>,
+) -> Option<Reply> {
+    let store = &context.service.store;
+    let queue = &*context.queue;
     loop {
         match store.submit(queue, command.clone(), fence).await {
             Ok(reply) => return Some(reply),
@@ -39,7 +47,12 @@ pub(super) async fn submit_until_done(setup: &Setup, command: Command, fence: Op
                 SubmitError::Unknown { .. } | SubmitError::NotCommitted(Refused::NoLeader { .. } | Refused::Overloaded),
             )) => sleep(PAUSE).await,
             Err(error) => {
-                log!(WARN, node = store.cluster().node_name(), queue, "a worker waits: {error}");
+                log!(
+                    WARN,
+                    node = store.cluster().node_name(),
+                    queue,
+                    "a worker cannot update its queue, and tries again in {LONG_PAUSE:?}: {error}"
+                );
                 sleep(LONG_PAUSE).await;
             }
         }

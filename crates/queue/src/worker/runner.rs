@@ -1,4 +1,12 @@
-//! The life of a worker under one lock: it offers its slots, runs jobs, lets them end, and leaves.
+//! The main loop of a worker. A [`JobRunner`] lasts as long as the worker holds one lock, and has four phases:
+//!
+//! 1. It offers its slots to the queue, and starts each job that is assigned to it.
+//! 2. When the worker is stopped or loses its lock, it withdraws the slots, and gives new assignments back.
+//! 3. The running jobs get a grace period. After it, their handlers are cancelled.
+//! 4. It reports the last results, and leaves the queue. Only then is the lock released.
+//!
+//! The runner also withdraws its slots while a trial *closes* the node, so that a suspected poison job runs alone
+//! (`isolation.rs`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
@@ -13,7 +21,7 @@ use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::attempt;
-use super::handle::Setup;
+use super::handle::WorkerContext;
 use super::isolation::{CLOSED_MAX, Permit};
 use super::reports::{self, submit_until_done};
 use crate::JobId;
@@ -21,32 +29,34 @@ use crate::limits::WORKERS_MAX;
 use crate::state::{Backlogs, Claimed, Command, Ended, Ending, Offer, Reply, WorkerId};
 
 /// The pause after a request that the cluster has refused.
-const PAUSE: Duration = Duration::from_millis(250);
-/// A stopping node waits 3 s for its locks. The rest of that time is for the last reports.
-const JOBS_END_WITHIN: Duration = Duration::from_secs(2);
-/// A worker that is cut off cannot leave in order. The rescuer then frees its jobs.
-const LEAVES_WITHIN: Duration = Duration::from_secs(5);
-/// The pause of a worker for which the queue has no room.
-const NO_ROOM: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The grace period for running jobs after the hold is lost. A stopping node waits 3 s for its locks, and the rest of
+/// that time is for the last reports.
+const JOB_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// The time for the last reports. A worker without a majority cannot send them, and the rescuer then frees its jobs.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause of a worker whose offer the queue has refused.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
-/// Works until the worker or its node is stopped.
-pub(super) async fn run_all(setup: Arc<Setup>) {
+/// Runs one [`JobRunner`] after another, until the worker or its node is stopped.
+pub(super) async fn run_all(context: Arc<WorkerContext>) {
     loop {
         let (id, guard) = tokio::select! {
             biased;
-            () = setup.stop_begins() => return,
-            begun = setup.take_lock() => begun,
+            () = context.stop_begins() => return,
+            begun = context.take_lock() => begun,
         };
-        JobRunner { setup: &setup, id, hold: &guard }.run().await;
+        JobRunner { context: &context, id, hold: &guard }.run().await;
     }
 }
 
-impl Setup {
+impl WorkerContext {
     fn cluster(&self) -> &Cluster {
         self.service.store.cluster()
     }
 
-    /// A worker writes nothing before its queue exists, so that a deployment can still go back.
+    /// Chooses a new worker id, and acquires its lock. It first waits until the queue exists: an earlier command would
+    /// prevent a rollback to a build without queues.
     async fn take_lock(&self) -> (WorkerId, Guard) {
         loop {
             let id = WorkerId(RandomState::new().hash_one(self.cluster().node_id()));
@@ -55,19 +65,20 @@ impl Setup {
             {
                 return (id, guard);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
+    /// Completes when the worker or its node is told to stop.
     async fn stop_begins(&self) {
         tokio::select! {
-            _ = self.stop_is_wanted() => {}
+            _ = self.stop_requested() => {}
             () = self.cluster().stopping() => {}
         }
     }
 
-    /// Waits for `Worker::stop`, and returns its time.
-    async fn stop_is_wanted(&self) -> Duration {
+    /// Waits for `Worker::stop`, and returns its grace period. If the handle was dropped, it never completes.
+    async fn stop_requested(&self) -> Duration {
         let time = self.stop.clone().wait_for(Option::is_some).await.ok().and_then(|time| *time);
         match time {
             Some(time) => time,
@@ -77,22 +88,25 @@ impl Setup {
 }
 
 struct JobRunner<'a> {
-    setup: &'a Arc<Setup>,
+    context: &'a Arc<WorkerContext>,
     id: WorkerId,
     hold: &'a Hold,
 }
 
+/// A change that the state machine has made to this worker's jobs.
 enum Assignment {
     Given(Claimed),
+    /// The handler with this claim token must be cancelled.
     Cancelled(u64),
 }
 
-/// The attempts that run. The slots bound them, and so all channels of a runner.
+/// The running attempts. The number of slots bounds them, and so bounds the runner's unbounded channels, too.
 #[derive(Default)]
 struct Running {
     tasks: JoinSet<(Ending, Option<Permit>)>,
+    /// The job id and the claim token of each task.
     jobs: HashMap<task::Id, (JobId, u64)>,
-    /// The holds by their tokens. Dropping one ends its handler.
+    /// The hold of each attempt, by claim token. Dropping one cancels its handler.
     holds: HashMap<u64, HoldPart>,
 }
 
@@ -101,32 +115,34 @@ impl JobRunner<'_> {
     async fn run(self) {
         let (report, ended) = unbounded_channel();
         let mut leaving = pin!(async {
-            reports::send_all(self.setup, ended).await;
-            submit_until_done(self.setup, Command::Leave(self.id), None).await;
+            reports::send_all(self.context, ended).await;
+            submit_until_done(self.context, Command::Leave(self.id), None).await;
         });
         // `leaving` cannot end first, because `run_jobs` has the sender.
         tokio::select! {
             biased;
-            () = self.run_jobs(report) => drop(timeout(LEAVES_WITHIN, leaving).await),
+            () = self.run_jobs(report) => drop(timeout(LEAVE_TIMEOUT, leaving).await),
             () = &mut leaving => {}
         }
     }
 
+    /// Runs jobs until the runner takes no more, and all handlers have ended.
     async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) {
-        let (tell, mut assignments) = unbounded_channel();
+        let (assignment_sender, mut assignments) = unbounded_channel();
         let mut running = Running::default();
-        let mut watching = pin!(self.watch(tell));
+        let mut watching = pin!(self.watch(assignment_sender));
         let mut offering = pin!(self.offer_while_open());
-        let mut taking = pin!(self.end_begins());
-        let mut cut_off = pin!(self.time_is_over());
+        let mut ending_begins = pin!(self.end_begins());
+        let mut grace_ends = pin!(self.grace_period_ends());
         let mut takes_jobs = true;
         let mut is_refused = false;
-        let mut is_cut_off = false;
+        let mut is_grace_over = false;
         while takes_jobs || !running.tasks.is_empty() {
             tokio::select! {
                 biased;
                 Some(ended) = running.tasks.join_next_with_id() => {
-                    let (task, (ending, permit)) = ended.unwrap_or_else(|error| (error.id(), (attempt::broken(error), None)));
+                    let (task, (ending, permit)) =
+                        ended.unwrap_or_else(|error| (error.id(), (attempt::ending_of_failed_task(error), None)));
                     if let Some((id, token)) = running.jobs.remove(&task) {
                         running.holds.remove(&token);
                         self.log(id, &ending);
@@ -136,15 +152,15 @@ impl JobRunner<'_> {
                 }
                 Some(assignment) = assignments.recv() => match assignment {
                     Assignment::Given(job) if takes_jobs => self.start(&mut running, job),
-                    // A stop may take long, and this job should not wait for it.
+                    // The runner is ending, which may take long. Give the job back at once.
                     Assignment::Given(job) => drop(report.send((Ended(job.id, job.token, Ending::Returned), None))),
                     Assignment::Cancelled(token) => drop(running.holds.remove(&token)),
                 },
                 () = &mut watching => {}
-                () = &mut taking, if takes_jobs => takes_jobs = false,
+                () = &mut ending_begins, if takes_jobs => takes_jobs = false,
                 () = &mut offering, if !is_refused => (takes_jobs, is_refused) = (false, true),
-                () = &mut cut_off, if !takes_jobs && !is_cut_off => {
-                    is_cut_off = true;
+                () = &mut grace_ends, if !takes_jobs && !is_grace_over => {
+                    is_grace_over = true;
                     running.holds.clear();
                 }
             }
@@ -155,41 +171,44 @@ impl JobRunner<'_> {
         let id = job.id;
         let token = job.token;
         let hold = self.hold.part(job.token);
-        let task = running.tasks.spawn(attempt::run(Arc::clone(self.setup), self.id, job, hold.clone()));
+        let task = running.tasks.spawn(attempt::run(Arc::clone(self.context), self.id, job, hold.clone()));
         running.jobs.insert(task.id(), (id, token));
         running.holds.insert(token, hold);
     }
 
-    /// Passes on each job that the state gives to this worker or cancels, once. Never returns.
-    async fn watch(&self, tell: UnboundedSender<Assignment>) {
+    /// Watches the state, and sends each new assignment and cancellation once. Never returns.
+    async fn watch(&self, assignment_sender: UnboundedSender<Assignment>) {
         let mut seen = 0;
         let mut cancelled = BTreeSet::new();
-        let mut look = |queues: &dyn Backlogs| {
-            let Some(queue) = queues.get(&self.setup.queue) else { return false };
+        // The closure returns false, so `wait_for` calls it again after each change of the state.
+        let mut visit = |queues: &dyn Backlogs| {
+            let Some(queue) = queues.get(&self.context.queue) else { return false };
             for job in queue.given_to(self.id, seen) {
                 seen = job.token;
-                let _ = tell.send(Assignment::Given(job));
+                let _ = assignment_sender.send(Assignment::Given(job));
             }
             let before = std::mem::replace(&mut cancelled, queue.cancelled_at(self.id).collect());
-            cancelled.difference(&before).for_each(|token| drop(tell.send(Assignment::Cancelled(*token))));
+            cancelled.difference(&before).for_each(|token| drop(assignment_sender.send(Assignment::Cancelled(*token))));
             false
         };
         loop {
-            let _ = self.setup.service.store.wait_for(&mut look).await;
-            sleep(PAUSE).await;
+            let _ = self.context.service.store.wait_for(&mut visit).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
+    /// Completes when this runner must stop taking jobs.
     async fn end_begins(&self) {
         tokio::select! {
-            () = self.setup.stop_begins() => {}
+            () = self.context.stop_begins() => {}
             () = self.hold.lost() => {}
         }
     }
 
-    /// Offers slots while the node is open and the runner does not end. Returns if the queue does not take this worker.
+    /// Offers the slots, and withdraws them during each trial and when the runner ends. Returns only if the queue
+    /// refuses this worker.
     async fn offer_while_open(&self) {
-        let isolation = &self.setup.isolation;
+        let isolation = &self.context.isolation;
         loop {
             let _open = isolation.keep_open().await;
             let offering = async {
@@ -205,6 +224,8 @@ impl JobRunner<'_> {
                 () = offering => return,
                 closer = isolation.next_closer(None) => closer,
             };
+            // A trial waits for the guard `_open`. Keep it until our jobs have ended, the trial is given up, or the
+            // time is over. If the trial is our own, its job stays.
             tokio::select! {
                 _ = self.hold.sleep(CLOSED_MAX) => {}
                 _ = isolation.next_closer(closer) => {}
@@ -213,28 +234,38 @@ impl JobRunner<'_> {
         }
     }
 
-    /// Waits until the log gives this worker no more jobs, and knows the ends of all but `left`.
+    /// Withdraws the slots, and waits until the state shows at most `left` jobs for this worker.
     async fn let_jobs_end(&self, left: usize) {
         self.offer(0, false).await;
         let mut have_ended = |queues: &dyn Backlogs| {
-            queues.get(&self.setup.queue).is_none_or(|queue| queue.given_to(self.id, 0).nth(left).is_none())
+            queues.get(&self.context.queue).is_none_or(|queue| queue.given_to(self.id, 0).nth(left).is_none())
         };
-        while self.setup.service.store.wait_for(&mut have_ended).await.is_err() {
-            sleep(PAUSE).await;
+        while self.context.service.store.wait_for(&mut have_ended).await.is_err() {
+            sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Returns if the queue does not take this worker.
+    /// Offers the slots, and repeats that when the node's health changes. Returns only if the queue refuses this
+    /// worker.
     async fn offer_slots(&self) {
-        let cluster = self.setup.cluster();
-        let slots = self.setup.work.slots;
+        let cluster = self.context.cluster();
+        let slots = self.context.work.slots;
         let mut status = cluster.watch_status();
-        // A node that takes no jobs stays as a reserve, in case the queue has no other worker.
+        // On a node that should take no jobs, such as a drained one, the worker stays as a reserve. It then gets jobs
+        // only if the queue has no other worker.
         let mut takes_jobs = status.current().condition.takes_jobs();
         if self.offer(slots, !takes_jobs).await == Some(Reply::Conflict) {
-            let reason = format!("the queue has {WORKERS_MAX} workers already, or was just removed");
-            log!(WARN, node = cluster.node_name(), queue = &*self.setup.queue, "a worker waits: {reason}");
-            return sleep(NO_ROOM).await;
+            let reason = format!(
+                "the queue was just removed, or has {WORKERS_MAX} workers already; in that case, run fewer workers \
+                 with more slots"
+            );
+            log!(
+                WARN,
+                node = cluster.node_name(),
+                queue = &*self.context.queue,
+                "a worker cannot join its queue, and tries again in {REFUSED_PAUSE:?}: {reason}"
+            );
+            return sleep(REFUSED_PAUSE).await;
         }
         while status.wait_for(|status| status.condition.takes_jobs() != takes_jobs).await.is_some() {
             takes_jobs = !takes_jobs;
@@ -243,29 +274,30 @@ impl JobRunner<'_> {
         pending().await
     }
 
-    /// The fence keeps a late offer from bringing back a worker that was retired.
+    /// The command is fenced by the worker's lock. Otherwise a delayed offer could bring back a retired worker.
     async fn offer(&self, slots: u32, is_reserve: bool) -> Option<Reply> {
-        let node = self.setup.cluster().node_name().to_owned();
-        let back_off = self.setup.work.back_off;
+        let node = self.context.cluster().node_name().to_owned();
+        let back_off = self.context.work.back_off;
         submit_until_done(
-            self.setup,
+            self.context,
             Command::Offer(self.id, Offer { node, slots, is_reserve, back_off }),
             Some(self.hold),
         )
         .await
     }
 
-    async fn time_is_over(&self) {
+    /// Completes when the grace period for the running jobs is over.
+    async fn grace_period_ends(&self) {
         tokio::select! {
-            () = async { sleep(self.setup.stop_is_wanted().await).await } => {}
-            () = async { self.hold.lost().await; sleep(JOBS_END_WITHIN).await } => {}
+            () = async { sleep(self.context.stop_requested().await).await } => {}
+            () = async { self.hold.lost().await; sleep(JOB_GRACE_PERIOD).await } => {}
         }
     }
 
     fn log(&self, id: JobId, ending: &Ending) {
         if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = ending {
-            let node = self.setup.cluster().node_name();
-            let queue = &*self.setup.queue;
+            let node = self.context.cluster().node_name();
+            let queue = &*self.context.queue;
             log!(WARN, node, queue, "job {id} has not finished: {error:?}");
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use slimcluster::{ApplyContext, LogTime};
 
 use crate::state::claims::Holder;
-use crate::state::record::Stage;
+use crate::state::record::JobStage;
 use crate::state::{Backlog, Command, Due, Ended, Ending, JobId, Push, Reply, WorkerId};
 
 /// The limits of the keys with these names.
@@ -132,7 +132,7 @@ impl Model {
                 broken.extend((!job.is_cancelled).then(|| format!("job {id} is lost")));
                 return false;
             };
-            job.is_dead = stored.stage == Stage::Dead;
+            job.is_dead = stored.stage == JobStage::Dead;
             if job.is_dead && !job.has_given_up && job.starts < job.attempts {
                 broken.push(format!("job {id} is dead too early"));
             }
