@@ -18,7 +18,7 @@ use crate::driver::{Attached, Request, Shared, StopPhase, Traced, View, Wakers};
 use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
 use crate::events::Events;
 #[cfg(feature = "http")]
-use crate::http::{Cancellations, Proofs, Tokens};
+use crate::http::{Cancellations, Probes, Tokens};
 use crate::replicated::{Attachment, CommandCodec, Replicated};
 use crate::services::Services;
 use crate::settings::builder::check_http;
@@ -81,7 +81,7 @@ struct Handle {
     #[cfg(feature = "http")]
     tokens: Arc<Tokens>,
     #[cfg(feature = "http")]
-    proofs: Arc<Proofs>,
+    proofs: Arc<Probes>,
     #[cfg(feature = "http")]
     cancellations: Arc<Cancellations>,
     /// Whether the node runs as long as this handle.
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     #[cfg(feature = "http")]
-    pub(crate) fn proofs(&self) -> &Proofs {
+    pub(crate) fn proofs(&self) -> &Probes {
         &self.handle.proofs
     }
 

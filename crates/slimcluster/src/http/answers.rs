@@ -1,4 +1,7 @@
-//! The responses that this crate gives instead of the application.
+//! Builds the HTTP error responses that the library sends in place of the application's response.
+//!
+//! Most of them have the header `slimcluster-outcome`, which tells a client whether a retry is safe. With
+//! `not-applied`, the request certainly had no effect. With `unknown`, it may have had one.
 
 use std::fmt::Display;
 
@@ -10,10 +13,10 @@ use slimcluster_core::CommandId;
 
 use super::headers::{COMMAND, OUTCOME};
 
-/// In seconds. An election takes less time.
+/// The value of `Retry-After`, in seconds. An election takes less time.
 static RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
-/// The characters at each end of a long answer.
-const ENDS_KEPT: usize = 400;
+/// A long error text is shortened to this many characters at each end.
+const END_CHARS_KEPT: usize = 400;
 
 /// 503: the request was certainly not applied. `sentence` must say so.
 pub(super) fn not_applied(sentence: impl Display) -> Response {
@@ -47,39 +50,45 @@ pub(super) fn unknown_command(id: CommandId, reason: impl Display) -> Response {
     response
 }
 
-/// 502: the answer is not from the layer that was asked.
-pub(super) fn from_a_stranger(reason: String) -> Response {
+/// 502: a forwarded request got a response, but not from the forwarding layer on the target node.
+pub(super) fn from_wrong_server(reason: String) -> Response {
     with_outcome(text(StatusCode::BAD_GATEWAY, reason), "unknown")
 }
 
 /// 421: the request names another cluster, node or term, or a shard that is not held here. No handler has seen it.
 pub(super) fn misdirected(role: &str) -> Response {
-    refused(StatusCode::MISDIRECTED_REQUEST, format_args!("not applied: this node is not the {role} that was asked"))
+    refused(
+        StatusCode::MISDIRECTED_REQUEST,
+        format_args!("not applied: this node is not the {role} to which the request was forwarded"),
+    )
 }
 
-pub(super) fn not_delegable(role: &str) -> Response {
+/// 501: this kind of request cannot be forwarded. `role` is `leader` or `owner`.
+pub(super) fn not_forwardable(role: &str) -> Response {
     let reason = "CONNECT is not forwarded, and a WebSocket only with HTTP/1.1 on a server that allows upgrades";
     refused(StatusCode::NOT_IMPLEMENTED, format_args!("not applied: {reason}; connect to the {role} itself"))
 }
 
-pub(super) fn broken_request(reason: impl Display) -> Response {
+/// 400: reading the request body failed before any handler saw it.
+pub(super) fn unreadable_body(reason: impl Display) -> Response {
     refused(StatusCode::BAD_REQUEST, format_args!("not applied: the body cannot be read: {reason}"))
 }
 
-pub(super) fn slow_request() -> Response {
+/// 408: the request body timed out before any handler saw it.
+pub(super) fn body_timed_out() -> Response {
     refused(StatusCode::REQUEST_TIMEOUT, "not applied: the body did not arrive in time")
 }
 
-/// Like [`broken_request`] and [`slow_request`], after a handler may have read the beginning of the body.
-pub(super) fn cut_upload(status: StatusCode, reason: impl Display) -> Response {
+/// Like [`unreadable_body`] and [`body_timed_out`], after a handler may have read the beginning of the body.
+pub(super) fn incomplete_upload(status: StatusCode, reason: impl Display) -> Response {
     with_outcome(text(status, format_args!("the outcome is unknown: the body is incomplete: {reason}")), "unknown")
 }
 
-/// Leaves out the middle of a long text, because the errors of parsers repeat their input.
+/// A plain-text response. Leaves out the middle of a long text, because the errors of parsers repeat their input.
 pub(super) fn text(status: StatusCode, text: impl Display) -> Response {
     let mut text = format!("{text}\n");
     let mut starts = text.char_indices().map(|(at, _)| at);
-    if let (Some(from), Some(to)) = (starts.nth(ENDS_KEPT), starts.nth_back(ENDS_KEPT)) {
+    if let (Some(from), Some(to)) = (starts.nth(END_CHARS_KEPT), starts.nth_back(END_CHARS_KEPT)) {
         text.replace_range(from..to, &format!("... ({} bytes) ...", to - from));
     }
     (status, text).into_response()

@@ -1,4 +1,8 @@
-//! Bodies that pass through this node piece by piece, and the time limits for the client and the other node.
+//! Wrappers for streamed HTTP bodies, and the timeout of a forwarded request.
+//!
+//! * [`AnswerTimer`] times a forwarded request. It tells a slow client from a slow target node.
+//! * [`ObservedBody`] reports each poll of a body, so that the server knows which side it is waiting for.
+//! * [`DrainOnDrop`] drains a request body that the handler has not read.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,19 +21,22 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::spawn::boxed;
 
-/// The time limit of a delegated request. It is `answer_timeout`, and starts again with each piece of a streamed body.
-/// While the next piece must come from the client, `CLIENT_TIMEOUT` applies instead. As soon as the request waits for
-/// its client, it no longer counts towards `DELEGATED_MAX`.
+/// The timeout of a forwarded request. It is `answer_timeout`, and restarts with each frame of a streamed request body.
+/// While the next frame must come from the client, `CLIENT_TIMEOUT` applies instead.
 pub(super) struct AnswerTimer {
     answer_timeout: Duration,
     client_timeout: Duration,
-    state: Mutex<Wait>,
+    state: Mutex<TimerState>,
+    /// Notified when the wait for the client ends, because the other timeout applies from then on.
     resumed: Notify,
 }
 
-struct Wait {
+struct TimerState {
+    /// When the running timeout began.
     since: Instant,
     for_client: bool,
+    /// The request's permit in the limit `DELEGATED_MAX`. It is released at the first wait for the client, so that slow
+    /// uploads cannot use up that limit.
     slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -37,27 +44,28 @@ impl AnswerTimer {
     /// If `client_may_idle`, there is no limit while the request waits for its client.
     pub fn new(answer_timeout: Duration, client_may_idle: bool, slot: OwnedSemaphorePermit) -> Self {
         let client_timeout = if client_may_idle { Duration::MAX } else { CLIENT_TIMEOUT };
-        let wait = Wait { since: Instant::now(), for_client: false, slot: Some(slot) };
+        let wait = TimerState { since: Instant::now(), for_client: false, slot: Some(slot) };
         AnswerTimer { answer_timeout, client_timeout, state: Mutex::new(wait), resumed: Notify::new() }
     }
 
-    pub async fn ends(&self) {
-        while !self.is_over() {
+    /// Waits until the timeout has expired.
+    pub async fn expired(&self) {
+        while !self.has_expired() {
             tokio::select! {
-                () = sleep(self.left()) => {}
-                // The end may be earlier now.
+                () = sleep(self.remaining()) => {}
+                // The timeout for the target node applies again, and may expire earlier.
                 () = self.resumed.notified() => {}
             }
         }
     }
 
-    pub fn is_over(&self) -> bool {
-        self.left().is_zero()
+    pub fn has_expired(&self) -> bool {
+        self.remaining().is_zero()
     }
 
-    /// Whether the time is over because the next piece has not come from the client.
+    /// Whether the timeout has expired while the request was waiting for the client's next frame.
     pub fn is_client_late(&self) -> bool {
-        self.is_over() && self.state.lock().unwrap_or_else(PoisonError::into_inner).for_client
+        self.has_expired() && self.state.lock().unwrap_or_else(PoisonError::into_inner).for_client
     }
 
     /// Lets the request count towards another limit from now on.
@@ -65,20 +73,21 @@ impl AnswerTimer {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).slot = Some(slot);
     }
 
-    /// Gives an attempt the whole time, however long the request has waited for a node.
+    /// Gives a new attempt the full timeout, however long the request has waited for a node.
     pub fn restart(&self) {
-        self.note(false);
+        self.note_poll(false);
     }
 
-    fn left(&self) -> Duration {
+    fn remaining(&self) -> Duration {
         let wait = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let limit = if wait.for_client { self.client_timeout } else { self.answer_timeout };
         limit.saturating_sub(wait.since.elapsed())
     }
 
-    /// Notes progress, or that the request now waits for its client.
-    pub fn note(&self, for_client: bool) {
+    /// Restarts the timeout after progress, or when the request begins to wait for its client.
+    pub fn note_poll(&self, for_client: bool) {
         let mut wait = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        // A repeated poll without data is no progress. A restart here would let a silent client wait forever.
         if for_client && wait.for_client {
             return;
         }
@@ -95,13 +104,13 @@ impl AnswerTimer {
     }
 }
 
-/// A body that calls `tell` at each poll, with `true` if the next piece is not there yet.
-pub(super) struct Observed<B, F> {
+/// A body that calls `on_poll` at each poll, with `true` if the next frame has not arrived yet.
+pub(super) struct ObservedBody<B, F> {
     pub body: B,
-    pub tell: F,
+    pub on_poll: F,
 }
 
-impl<B, F> http_body::Body for Observed<B, F>
+impl<B, F> http_body::Body for ObservedBody<B, F>
 where
     B: http_body::Body + Unpin,
     F: FnMut(&B, bool) + Unpin,
@@ -112,7 +121,7 @@ where
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         let observed = &mut *self;
         let polled = Pin::new(&mut observed.body).poll_frame(cx);
-        (observed.tell)(&observed.body, polled.is_pending());
+        (observed.on_poll)(&observed.body, polled.is_pending());
         polled
     }
 
@@ -127,35 +136,41 @@ where
 
 /// The body of a request to this server. If the application answers before it has read everything, the rest is read and
 /// thrown away. Otherwise the connection would close with unread bytes, and the client could lose the answer.
-pub(super) struct Upload {
+pub(super) struct DrainOnDrop {
     incoming: Option<Incoming>,
-    /// A client with `Expect: 100-continue` sends the body only if the application reads it.
-    is_coming: bool,
-    /// HTTP/2 can end the rest of one request, and keep the connection.
+    /// Whether the client sends the body. With `Expect: 100-continue`, it does so only after the application's first
+    /// read.
+    client_sends: bool,
+    /// HTTP/2 can reset one stream and keep the connection, so it needs no draining.
     is_http2: bool,
-    is_cut: bool,
+    has_failed: bool,
 }
 
-impl Upload {
+impl DrainOnDrop {
     pub fn new(incoming: Incoming, head: &Parts) -> Self {
-        let is_coming = !head.headers.contains_key(header::EXPECT);
-        Upload { incoming: Some(incoming), is_coming, is_http2: head.version == Version::HTTP_2, is_cut: false }
+        let client_sends = !head.headers.contains_key(header::EXPECT);
+        DrainOnDrop {
+            incoming: Some(incoming),
+            client_sends,
+            is_http2: head.version == Version::HTTP_2,
+            has_failed: false,
+        }
     }
 
-    /// Whether the body has broken off.
-    pub fn is_cut(&self) -> bool {
-        self.is_cut
+    /// Whether reading the body has failed, for example because the client disconnected.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
     }
 }
 
-impl http_body::Body for Upload {
+impl http_body::Body for DrainOnDrop {
     type Data = Bytes;
     type Error = hyper::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.is_coming = true;
+        self.client_sends = true;
         let polled = self.incoming.as_mut().map_or(Poll::Ready(None), |incoming| Pin::new(incoming).poll_frame(cx));
-        self.is_cut |= matches!(polled, Poll::Ready(Some(Err(_))));
+        self.has_failed |= matches!(polled, Poll::Ready(Some(Err(_))));
         polled
     }
 
@@ -168,17 +183,18 @@ impl http_body::Body for Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for DrainOnDrop {
     fn drop(&mut self) {
-        let rest = self.incoming.take().filter(|rest| self.is_coming && !self.is_http2 && !rest.is_end_stream());
+        let must_drain = self.client_sends && !self.is_http2;
+        let rest = self.incoming.take().filter(|rest| must_drain && !rest.is_end_stream());
         if let (Some(mut rest), Ok(runtime)) = (rest, Handle::try_current()) {
             let all = async move { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut rest).poll_frame(cx)).await {} };
-            runtime.spawn(boxed(async { drop(timeout(REST_TIMEOUT, all).await) }));
+            runtime.spawn(boxed(async { drop(timeout(DRAIN_TIMEOUT, all).await) }));
         }
     }
 }
 
 /// Most clients send the rest of a refused body within this time.
-const REST_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A client may pause this long. Network problems are usually shorter.
 pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Connections to the HTTP servers of other nodes. A node keeps them for its next requests.
+//! The HTTP client with which this node calls the HTTP servers of other nodes, and its connection pool.
 //!
 //! A connection carries one request at a time, also with HTTP/2. So a stream that stalls never uses up the window of
 //! another client, and the other server's limit of streams does not matter.
@@ -25,18 +25,18 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::http2;
-use super::sealed::{Sealed, agree_on};
+use super::sealed::{EncryptedStream, confirm_server_id};
 use crate::driver::{Carrier, SideStream};
 use crate::spawn::boxed;
 use crate::transport::Stream;
 use crate::{Cluster, NodeId, descriptors};
 
-/// The way to a server.
+/// How this node reaches the HTTP server of another node.
 #[derive(Clone)]
 pub(super) enum Route {
     /// To `HOST:PORT`, unencrypted.
     Plain(String),
-    /// From this node through the node port of another one.
+    /// Encrypted with the cluster key, through the node port (the port of Raft and gossip) of the node `to`.
     Sealed { from: Cluster, to: NodeId, address: SocketAddr },
 }
 
@@ -50,25 +50,26 @@ pub(super) struct Client {
 struct Pool {
     /// The connections to all addresses, the longest idle first.
     idle: Mutex<VecDeque<Connection>>,
-    has_grown: Notify,
+    /// Notified when a connection returns to the pool.
+    connection_returned: Notify,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
     Http1,
     Http2,
-    /// HTTP/1.1 serves too, if the other server has nothing else.
-    Http2IfSpoken,
+    /// HTTP/2, with a fallback to HTTP/1.1 if the server does not support it.
+    PreferHttp2,
 }
 
 /// Dropping this value closes the connection.
 pub(super) struct Connection {
     sender: Sender,
-    /// The text of its [`Route`].
+    /// The [`Route`] as text. It is the key in the pool.
     authority: Box<str>,
     /// Whether the server has refused HTTP/2. This holds as long as the connection, because the server is the same.
     is_fallback: bool,
-    /// How often the link to that host had been replaced when this connection began.
+    /// How often the node's own link to that host had died and been replaced when this connection was opened.
     replacements: u64,
     idle_since: Option<Instant>,
     pool: Weak<Pool>,
@@ -80,32 +81,37 @@ enum Sender {
 }
 
 pub(super) enum SendError {
+    /// The server certainly did not get the request, so a retry is safe.
     NotSent { reason: String },
+    /// The server may have handled the request.
     Unknown { reason: String },
 }
 
 impl Client {
     /// Returns an idle connection or a new one. The error is a sentence with the reason.
     ///
-    /// `replacements` counts the dead links to that host. Connections from before the last one are probably dead, too.
+    /// `replacements` counts how often the node's own link to that host has died. Pooled connections from before the
+    /// last failure are probably dead too, so they are not used.
     pub async fn connection(&self, route: &Route, protocol: Protocol, replacements: u64) -> Result<Connection, String> {
         let authority = &*route.to_string();
         if let Some(idle) = self.take_idle(authority, protocol, replacements) {
             return Ok(idle);
         }
+        let is_sealed = matches!(route, Route::Sealed { .. });
         let mut new = Box::pin(self.clone().open(route.clone(), protocol, replacements));
-        // Sealed connections open a few at a time. So in a burst, an earlier request often ends first.
+        // Only a few encrypted connections can be opened at a time. In a burst, an earlier request often returns its
+        // connection to the pool first, so take the connection that is ready first.
         loop {
             tokio::select! {
                 biased;
                 new = &mut new => return new,
-                _ = timeout(LOOK_EVERY, self.pool.has_grown.notified()), if matches!(route, Route::Sealed { .. }) => {}
+                _ = timeout(POOL_POLL_INTERVAL, self.pool.connection_returned.notified()), if is_sealed => {}
             }
             if let Some(idle) = self.take_idle(authority, protocol, replacements) {
-                // The pool must still grow with the load.
+                // Finish opening the new connection for later requests, so that the pool still grows with the load.
                 tokio::spawn(boxed(async move {
                     if let Ok(Ok(new)) = timeout(CONNECT_TIMEOUT, new).await {
-                        new.give_back();
+                        new.return_to_pool();
                     }
                 }));
                 return Ok(idle);
@@ -117,26 +123,26 @@ impl Client {
         let authority = &*route.to_string();
         let http2 = match protocol {
             Protocol::Http1 => None,
-            Protocol::Http2 | Protocol::Http2IfSpoken => http2::greet(route.connect().await?).await,
+            Protocol::Http2 | Protocol::PreferHttp2 => http2::handshake(route.connect().await?).await,
         };
         let sender = match (http2, protocol) {
             (Some(sender), _) => Sender::Http2(sender),
             (None, Protocol::Http2) => return Err(format!("{authority} does not answer in HTTP/2, which gRPC needs")),
             (None, _) => {
                 let handshake = http1::handshake(TokioIo::new(route.connect().await?)).await;
-                let (sender, connection) = handshake.map_err(|error| describe(authority, error))?;
+                let (sender, connection) = handshake.map_err(|error| describe_error(authority, error))?;
                 // The task that waits for the answer also gets the error.
                 tokio::spawn(boxed(async move { drop(connection.with_upgrades().await) }));
                 Sender::Http1(sender)
             }
         };
-        let is_fallback = protocol == Protocol::Http2IfSpoken && matches!(sender, Sender::Http1(_));
+        let is_fallback = protocol == Protocol::PreferHttp2 && matches!(sender, Sender::Http1(_));
         let pool = Arc::downgrade(&self.pool);
         Ok(Connection { sender, authority: authority.into(), is_fallback, replacements, idle_since: None, pool })
     }
 
     fn take_idle(&self, authority: &str, protocol: Protocol, replacements: u64) -> Option<Connection> {
-        let mut pool = without_stale(&self.pool);
+        let mut pool = lock_and_prune(&self.pool);
         let position = pool.iter().rposition(|idle| {
             *idle.authority == *authority && idle.replacements == replacements && idle.is_ready_for(protocol)
         })?;
@@ -153,7 +159,7 @@ impl Connection {
         };
         sent.map_err(|mut error| {
             let is_returned = error.take_message().is_some();
-            let reason = describe(&self.authority, error.into_error());
+            let reason = describe_error(&self.authority, error.into_error());
             if is_returned { SendError::NotSent { reason } } else { SendError::Unknown { reason } }
         })
     }
@@ -170,24 +176,28 @@ impl Connection {
         self.idle_since.is_some()
     }
 
-    /// Keeps the connection for the next request, after the whole answer has arrived.
-    pub fn give_back(mut self) {
-        let Some(pool) = self.pool.upgrade().filter(|_| !self.is_closed()) else { return };
-        let mut idle = without_stale(&pool);
+    /// Returns the connection to the pool, after the whole response has arrived.
+    pub fn return_to_pool(mut self) {
+        let Some(pool) = self.pool.upgrade() else { return };
+        if self.is_closed() {
+            return;
+        }
+        let mut idle = lock_and_prune(&pool);
         if idle.len() >= IDLE_MAX {
             idle.pop_front();
         }
         self.idle_since = Some(Instant::now());
         idle.push_back(self);
-        pool.has_grown.notify_one();
+        pool.connection_returned.notify_one();
     }
 
-    /// Waiting for a connection that is not ready yet could take longer than opening a new one.
+    /// Whether the connection can take a request of this protocol now. Waiting for a busy one could take longer than
+    /// opening a new one.
     fn is_ready_for(&self, protocol: Protocol) -> bool {
         match (&self.sender, protocol) {
             (Sender::Http1(sender), Protocol::Http1) => sender.is_ready(),
-            (Sender::Http1(sender), Protocol::Http2IfSpoken) => sender.is_ready() && self.is_fallback,
-            (Sender::Http2(sender), Protocol::Http2 | Protocol::Http2IfSpoken) => sender.requests.is_ready(),
+            (Sender::Http1(sender), Protocol::PreferHttp2) => sender.is_ready() && self.is_fallback,
+            (Sender::Http2(sender), Protocol::Http2 | Protocol::PreferHttp2) => sender.requests.is_ready(),
             (Sender::Http1(_), Protocol::Http2) | (Sender::Http2(_), Protocol::Http1) => false,
         }
     }
@@ -200,7 +210,8 @@ impl Connection {
     }
 }
 
-fn without_stale(pool: &Pool) -> MutexGuard<'_, VecDeque<Connection>> {
+/// Locks the pool, and closes the connections that have been idle for `IDLE_TIMEOUT`.
+fn lock_and_prune(pool: &Pool) -> MutexGuard<'_, VecDeque<Connection>> {
     let mut pool = pool.idle.lock().unwrap_or_else(PoisonError::into_inner);
     while pool.front().and_then(|idle| idle.idle_since).is_some_and(|since| since.elapsed() >= IDLE_TIMEOUT) {
         pool.pop_front();
@@ -212,11 +223,13 @@ impl Route {
     async fn connect(&self) -> Result<Box<dyn Stream>, String> {
         let connected = match self {
             Route::Plain(authority) => {
-                timeout(CONNECT_TIMEOUT, async { adopt(TcpStream::connect(authority).await?) }).await
+                timeout(CONNECT_TIMEOUT, async { prepare_stream(TcpStream::connect(authority).await?) }).await
             }
             Route::Sealed { from, to, address } => timeout(SEALED_TIMEOUT, connect_sealed(from, *to, *address)).await,
         };
-        connected.map_err(|_| format!("{self} cannot be reached"))?.map_err(|error| describe(&self.to_string(), error))
+        connected
+            .map_err(|_| format!("{self} cannot be reached"))?
+            .map_err(|error| describe_error(&self.to_string(), error))
     }
 }
 
@@ -224,7 +237,7 @@ impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Route::Plain(authority) => f.write_str(authority),
-            Route::Sealed { address, .. } => write!(f, "the server behind {address}"),
+            Route::Sealed { address, .. } => write!(f, "the HTTP server behind the node port {address}"),
         }
     }
 }
@@ -232,25 +245,26 @@ impl fmt::Display for Route {
 async fn connect_sealed(from: &Cluster, to: NodeId, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
     let SideStream { carrier, session, .. } = from.shared().side_door.dial(address).await?;
     let mut stream = match carrier {
-        Carrier::Tcp(stream) => Sealed::new(adopt(TcpStream::from_std(stream)?)?, session, None),
+        Carrier::Tcp(stream) => EncryptedStream::new(prepare_stream(TcpStream::from_std(stream)?)?, session, None),
         Carrier::Other(stream, room) => {
-            Sealed::new(stream.into_inner().unwrap_or_else(PoisonError::into_inner), session, Some(room))
+            EncryptedStream::new(stream.into_inner().unwrap_or_else(PoisonError::into_inner), session, Some(room))
         }
     };
-    agree_on(to, &mut stream).await?;
+    confirm_server_id(to, &mut stream).await?;
     Ok(Box::new(stream))
 }
 
-fn adopt(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+/// Sets the socket options. Refuses a connection whose file descriptor the node needs for its own work.
+fn prepare_stream(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     if !descriptors::nodes_may_keep(&stream) {
         return Err(io::Error::other("no file descriptor is left for a connection"));
     }
-    tune(&stream, KEEPALIVE_TIME);
+    set_socket_options(&stream, KEEPALIVE_TIME);
     Ok(Box::new(stream))
 }
 
-/// Sends small writes at once, and asks for the other host after it was silent for `silence`.
-pub(super) fn tune(stream: &TcpStream, silence: Duration) {
+/// Sets `TCP_NODELAY`, and starts TCP keepalive probes after the connection was idle for `silence`.
+pub(super) fn set_socket_options(stream: &TcpStream, silence: Duration) {
     // Without these options, requests are slower and a dead host is noticed later, but everything works.
     let _ = stream.set_nodelay(true);
     let probes = TcpKeepalive::new().with_time(silence).with_interval(KEEPALIVE_INTERVAL);
@@ -258,7 +272,7 @@ pub(super) fn tune(stream: &TcpStream, silence: Duration) {
 }
 
 /// Sends a request once, on a connection of its own, and reads the whole answer.
-pub(super) async fn ask(
+pub(super) async fn request_once(
     authority: &str,
     request: Request<Body>,
     within: Duration,
@@ -271,27 +285,28 @@ pub(super) async fn ask(
     let answer = async {
         let (head, body) = connection.send(request).await?.into_parts();
         let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await;
-        let body = body.map_err(|error| SendError::Unknown { reason: describe(authority, error) })?;
+        let body = body.map_err(|error| SendError::Unknown { reason: describe_error(authority, error) })?;
         Ok(Response::from_parts(head, body))
     };
     timeout_at(deadline, answer).await.unwrap_or_else(|_| Err(SendError::Unknown { reason: late() }))
 }
 
-fn describe(authority: &str, error: impl std::error::Error) -> String {
+fn describe_error(authority: &str, error: impl std::error::Error) -> String {
     match error.source() {
         Some(source) => format!("{authority}: {error}: {source}"),
         None => format!("{authority}: {error}"),
     }
 }
 
-/// A node of a large cluster tells less about itself.
+/// The largest response that `request_once` reads. `GET /cluster` returns less, even in a large cluster.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// A live node accepts within a millisecond. A dead one is about to be replaced.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// This includes the wait for other handshakes, and for a busy application. A failed probe ends it earlier.
 const SEALED_TIMEOUT: Duration = Duration::from_secs(30);
-/// The news of an idle connection may have reached a request for another node.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// A waiting request also polls the pool, because `connection_returned` may have woken a request for another node
+/// instead.
+const POOL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A busy node delegates about this many requests at the same time.
 const IDLE_MAX: usize = 256;
 /// Shorter than the idle timeout of servers, because a request that meets a closing connection has an unknown outcome.

@@ -1,5 +1,6 @@
-//! The errors of this crate as HTTP responses. A 503 with `slimcluster-outcome: not-applied` means that nothing was
-//! applied.
+//! Converts the errors of this crate into HTTP responses, so that a handler can return them with `?`.
+//!
+//! A 503 with `slimcluster-outcome: not-applied` means that nothing was applied, and a 504 that the outcome is unknown.
 
 use std::fmt::Display;
 
@@ -30,7 +31,7 @@ impl IntoResponse for SubmitError {
     }
 }
 
-/// A reason has the same status within every error.
+/// Chooses the status for a [`Refused`], so that it is the same in each error type that wraps one.
 fn refusal(reason: &Refused, sentence: impl Display) -> Response {
     match reason {
         Refused::TooLarge { .. } => answers::refused(StatusCode::PAYLOAD_TOO_LARGE, sentence),

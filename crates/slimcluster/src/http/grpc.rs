@@ -1,5 +1,7 @@
-//! Recognises gRPC, and gives its clients errors in their own form. They ignore the body of an HTTP error, and turn 502
-//! and 504 into `UNAVAILABLE`, which invites them to repeat a call that may have been applied.
+//! Recognizes gRPC calls, and translates the library's HTTP errors into gRPC statuses.
+//!
+//! gRPC clients ignore the body of an HTTP error. They also turn 502 and 504 into `UNAVAILABLE`, which invites them to
+//! retry a call that may have been applied.
 
 use std::fmt::Write as _;
 
@@ -20,8 +22,8 @@ pub(super) fn has_messages(headers: &HeaderMap) -> bool {
     matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
-/// Turns a response of `answers` into a gRPC status without messages.
-pub(super) async fn instead_of(response: Response) -> Response {
+/// Turns an HTTP error of the module `answers` into a gRPC response that has only a status.
+pub(super) async fn from_http_error(response: Response) -> Response {
     let (head, body) = response.into_parts();
     let sentence = to_bytes(body, usize::MAX).await.unwrap_or_default();
     let code = if head.status == StatusCode::SERVICE_UNAVAILABLE { UNAVAILABLE } else { UNKNOWN };
@@ -31,12 +33,13 @@ pub(super) async fn instead_of(response: Response) -> Response {
     response
 }
 
-/// The trailers of an answer that has begun. A client gets the same code if its own connection breaks.
-pub(super) fn broken_off(reason: &str) -> HeaderMap {
+/// The trailers that abort a response which has begun. A client gets the same code if its own connection breaks.
+pub(super) fn abort_trailers(reason: &str) -> HeaderMap {
     let sentence = format!("the answer has broken off: {reason}");
     status(UNAVAILABLE, sentence.as_bytes(), Some(HeaderValue::from_static("unknown")))
 }
 
+/// The headers of a gRPC status. gRPC requires the message to be percent-encoded.
 fn status(code: u16, sentence: &[u8], outcome: Option<HeaderValue>) -> HeaderMap {
     let mut message = String::new();
     for &byte in sentence {

@@ -1,4 +1,5 @@
-//! Selects the headers that are forwarded with a delegated request or its answer, and adds others.
+//! The library's own HTTP headers, and the header rules of a reverse proxy: which headers of a forwarded request or its
+//! response are removed, and which are added.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -20,9 +21,9 @@ pub(super) const FROM: HeaderName = HeaderName::from_static("slimcluster-from");
 pub(super) static CLIENT: HeaderName = HeaderName::from_static("slimcluster-client");
 /// On a delegated request: a number by which its node can cancel it.
 pub(super) static REQUEST: HeaderName = HeaderName::from_static("slimcluster-request");
-/// On a request that only asks who serves here. On its answer: the id of that node.
+/// On a request: it is a health probe of a forwarding node. On its response: the id of the node that serves here.
 pub(super) static PROBE: HeaderName = HeaderName::from_static("slimcluster-probe");
-/// On the answer to a probe: this server takes sealed streams.
+/// On the response to a probe: this server accepts encrypted connections through the node port.
 pub(super) static SEALED: HeaderName = HeaderName::from_static("slimcluster-sealed");
 /// On an answer: the id of a command whose outcome is unknown.
 pub(super) static COMMAND: HeaderName = HeaderName::from_static("slimcluster-command");
@@ -39,38 +40,43 @@ pub(super) const COUNT_MAX: usize = 100;
 pub(super) const ADDED_MAX: usize = 8;
 
 /// Makes this response the answer of `node` to a probe.
-pub(super) fn note_node(headers: &mut HeaderMap, node: NodeId) {
-    headers.insert(&PROBE, plain(node.to_string()));
+pub(super) fn add_probe_response(headers: &mut HeaderMap, node: NodeId) {
+    headers.insert(&PROBE, ascii_value(node.to_string()));
 }
 
 pub(super) fn expects_continue(parts: &Parts) -> bool {
-    parts.version == Version::HTTP_11 && lists(&parts.headers, &header::EXPECT, "100-continue")
+    parts.version == Version::HTTP_11 && header_contains(&parts.headers, &header::EXPECT, "100-continue")
 }
 
+/// The value of [`TO`] for a leader.
 pub(super) fn addressee(cluster: ClusterUuid, node: NodeId, term: Term) -> HeaderValue {
-    plain(format!("{cluster}/{node}/{term}"))
+    ascii_value(format!("{cluster}/{node}/{term}"))
 }
 
+/// The value of [`FROM`] for a leader.
 pub(super) fn echo(node: NodeId, term: Term) -> HeaderValue {
-    plain(format!("{node}/{term}"))
+    ascii_value(format!("{node}/{term}"))
 }
 
-/// The addressee and the echo for an owner. The name of the shards is hashed, because a header cannot hold every text.
+/// The values of [`TO`] and [`FROM`] for a shard owner. The name of the shards is hashed, because a header cannot hold
+/// every text.
 pub(super) fn of_owner(cluster: ClusterUuid, node: NodeId, shards: &str) -> (HeaderValue, HeaderValue) {
     let echo = format!("{node}/shards/{:016x}", xxh3_64(shards.as_bytes()));
-    (plain(format!("{cluster}/{echo}")), plain(echo))
+    (ascii_value(format!("{cluster}/{echo}")), ascii_value(echo))
 }
 
 pub(super) fn names_an_owner(addressee: &HeaderValue) -> bool {
     addressee.as_bytes().split(|byte| *byte == b'/').nth(2) == Some(b"shards")
 }
 
+/// Whether the header occurs exactly once, and has this value.
 pub(super) fn is_exactly(headers: &HeaderMap, name: &HeaderName, value: &HeaderValue) -> bool {
     let mut values = headers.get_all(name).iter();
     values.next() == Some(value) && values.next().is_none()
 }
 
-pub(super) fn strip_own(headers: &mut HeaderMap) {
+/// Removes the headers that only nodes exchange when they forward a request.
+pub(super) fn strip_internal(headers: &mut HeaderMap) {
     headers.remove(&TO);
     headers.remove(&FROM);
     headers.remove(&CLIENT);
@@ -96,17 +102,17 @@ pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     for name in proxy {
         headers.remove(name);
     }
-    strip_own(headers);
+    strip_internal(headers);
 }
 
 /// Adds headers with the client's address and the host that the client asked for.
-pub(super) fn note_origin(headers: &mut HeaderMap, client: Option<IpAddr>, asked: Option<&str>) {
+pub(super) fn add_forwarded_headers(headers: &mut HeaderMap, client: Option<IpAddr>, requested_host: Option<&str>) {
     if let Some(ip) = client {
         append_to_list(headers, &X_FORWARDED_FOR, &ip.to_string());
     }
-    if let Some(asked) = asked
+    if let Some(requested_host) = requested_host
         && !headers.contains_key(&X_FORWARDED_HOST)
-        && let Ok(value) = HeaderValue::from_str(asked)
+        && let Ok(value) = HeaderValue::from_str(requested_host)
     {
         headers.insert(&X_FORWARDED_HOST, value);
     }
@@ -117,24 +123,30 @@ pub(super) fn note_origin(headers: &mut HeaderMap, client: Option<IpAddr>, asked
             Some(IpAddr::V6(ip)) => format!("for=\"[{ip}]\""),
             None => "for=unknown".to_owned(),
         };
-        if let Some(asked) = asked.filter(|asked| asked.parse::<Authority>().is_ok()) {
-            let _ = write!(element, ";host=\"{asked}\"");
+        if let Some(requested_host) =
+            requested_host.filter(|requested_host| requested_host.parse::<Authority>().is_ok())
+        {
+            let _ = write!(element, ";host=\"{requested_host}\"");
         }
         append_to_list(headers, &header::FORWARDED, &element);
     }
 }
 
-/// Like [`note_origin`], but the headers of a proxy stay as they came.
-pub(super) fn note_missing_origin(headers: &mut HeaderMap, client: Option<IpAddr>, asked: Option<&str>) {
+/// Like [`add_forwarded_headers`], but the headers of a proxy stay as they came.
+pub(super) fn add_missing_forwarded_headers(
+    headers: &mut HeaderMap,
+    client: Option<IpAddr>,
+    requested_host: Option<&str>,
+) {
     let mut own = HeaderMap::new();
-    note_origin(&mut own, client, asked);
+    add_forwarded_headers(&mut own, client, requested_host);
     for (name, value) in &own {
         headers.entry(name).or_insert_with(|| value.clone());
     }
 }
 
 /// Adds this node to `Via`, with the version in which it has got the request (RFC 9110, 7.6.3).
-pub(super) fn note_hop(headers: &mut HeaderMap, received: Version) {
+pub(super) fn add_via(headers: &mut HeaderMap, received: Version) {
     let version = match received {
         Version::HTTP_10 => "1.0",
         Version::HTTP_2 => "2",
@@ -169,12 +181,13 @@ pub(super) fn join_cookies(headers: &mut HeaderMap) {
 }
 
 /// Adds the headers with which a request asks for a WebSocket, and an answer grants it.
-pub(super) fn note_web_socket(headers: &mut HeaderMap) {
+pub(super) fn add_web_socket_upgrade(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
 }
 
-/// hyper would add a cached date, which it never moves back. It would stay in the future after a clock was corrected.
+/// Adds the header `Date`. hyper would add a cached date, which it never moves back. It would stay in the future after
+/// a clock was corrected.
 pub(super) fn add_date(headers: &mut HeaderMap) {
     // httpdate panics outside of the years 1970 to 9999.
     let now = UNIX_EPOCH + UNIX_EPOCH.elapsed().unwrap_or_default().min(Duration::from_secs(253_402_300_799));
@@ -184,20 +197,21 @@ pub(super) fn add_date(headers: &mut HeaderMap) {
 }
 
 pub(super) fn wants_web_socket(headers: &HeaderMap) -> bool {
-    lists(headers, &header::UPGRADE, "websocket")
+    header_contains(headers, &header::UPGRADE, "websocket")
 }
 
 pub(super) fn takes_trailers(headers: &HeaderMap) -> bool {
-    lists(headers, &header::TE, "trailers")
+    header_contains(headers, &header::TE, "trailers")
 }
 
-fn lists(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
-    let mut lists = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-    lists.any(|list| list.split(',').any(|element| element.trim().eq_ignore_ascii_case(word)))
+/// Whether the comma-separated values of a header include `word`.
+fn header_contains(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
+    let mut header_contains = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    header_contains.any(|list| list.split(',').any(|element| element.trim().eq_ignore_ascii_case(word)))
 }
 
 /// Makes a header value of printable ASCII. Other text becomes `-`, which equals no real value.
-fn plain(text: String) -> HeaderValue {
+fn ascii_value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("-"))
 }
 
@@ -234,19 +248,19 @@ mod tests {
     #[test]
     fn the_origin_is_appended_and_never_replaced() {
         let mut headers = map(&[("x-forwarded-for", "10.0.0.1"), ("x-forwarded-for", "10.0.0.2")]);
-        note_origin(&mut headers, Some("192.0.2.7".parse().unwrap()), Some("shop.example"));
+        add_forwarded_headers(&mut headers, Some("192.0.2.7".parse().unwrap()), Some("shop.example"));
         assert_eq!(
             headers,
             map(&[("x-forwarded-for", "10.0.0.1, 10.0.0.2, 192.0.2.7"), ("x-forwarded-host", "shop.example")])
         );
 
         let mut headers = map(&[("x-forwarded-host", "front.example"), ("forwarded", "for=10.0.0.1")]);
-        note_origin(&mut headers, Some("2001:db8::1".parse().unwrap()), Some("n2:8081"));
+        add_forwarded_headers(&mut headers, Some("2001:db8::1".parse().unwrap()), Some("n2:8081"));
         assert_eq!(headers["x-forwarded-host"], "front.example");
         assert_eq!(headers["forwarded"], "for=10.0.0.1, for=\"[2001:db8::1]\";host=\"n2:8081\"");
 
         let mut headers = HeaderMap::new();
-        note_origin(&mut headers, None, None);
+        add_forwarded_headers(&mut headers, None, None);
         assert!(headers.is_empty(), "what is not known is not invented");
     }
 

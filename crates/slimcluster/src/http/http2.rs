@@ -1,4 +1,5 @@
-//! HTTP/2 with prior knowledge (RFC 9113, 3.3): its limits on both sides, and the test whether a server speaks it.
+//! HTTP/2 without TLS and with prior knowledge (RFC 9113, 3.3): the settings of our server and client, and a client
+//! handshake that detects whether a server supports HTTP/2.
 
 use std::io;
 use std::pin::Pin;
@@ -31,11 +32,11 @@ pub(super) struct Scope {
     _alive: watch::Sender<()>,
 }
 
-/// Starts the tasks of one connection.
+/// The executor that hyper uses for one connection. Its tasks end when the [`Scope`] is dropped.
 #[derive(Clone)]
-pub(super) struct Tasks(watch::Receiver<()>);
+pub(super) struct ScopedExecutor(watch::Receiver<()>);
 
-pub(super) fn server() -> (server::conn::http2::Builder<Tasks>, Scope) {
+pub(super) fn server() -> (server::conn::http2::Builder<ScopedExecutor>, Scope) {
     let (tasks, scope) = scoped();
     let mut builder = server::conn::http2::Builder::new(tasks);
     builder
@@ -47,12 +48,13 @@ pub(super) fn server() -> (server::conn::http2::Builder<Tasks>, Scope) {
     (builder, scope)
 }
 
-/// Returns `None` unless the server answers in HTTP/2. No request is sent before, so another protocol may be tried.
-pub(super) async fn greet(stream: Box<dyn Stream>) -> Option<Sender> {
+/// The client's handshake. Returns `None` unless the server responds in HTTP/2. No request is sent before, so the
+/// caller may fall back to HTTP/1.1.
+pub(super) async fn handshake(stream: Box<dyn Stream>) -> Option<Sender> {
     let (tasks, scope) = scoped();
-    let (tell, verdict) = oneshot::channel();
+    let (report, is_http2) = oneshot::channel();
     let (reader, writer) = tokio::io::split(stream);
-    let stream = tokio::io::join(Greeting { reader, first: Vec::new(), tell: Some(tell) }, writer);
+    let stream = tokio::io::join(SettingsDetector { reader, first_bytes: Vec::new(), report: Some(report) }, writer);
     let mut builder = client::conn::http2::Builder::new(tasks.clone());
     builder
         .timer(TokioTimer::new())
@@ -62,21 +64,21 @@ pub(super) async fn greet(stream: Box<dyn Stream>) -> Option<Sender> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .max_send_buf_size(SEND_BUFFER_BYTES);
-    let greeted = async {
+    let confirmed = async {
         let (requests, connection) = builder.handshake(TokioIo::new(stream)).await.ok()?;
         // The task that waits for an answer also gets the error.
         tasks.execute(async { drop(connection.await) });
-        verdict.await.ok()?.then_some(Sender { requests, _scope: scope })
+        is_http2.await.ok()?.then_some(Sender { requests, _scope: scope })
     };
-    timeout(CONNECT_TIMEOUT, greeted).await.ok()?
+    timeout(CONNECT_TIMEOUT, confirmed).await.ok()?
 }
 
-fn scoped() -> (Tasks, Scope) {
+fn scoped() -> (ScopedExecutor, Scope) {
     let (alive, tasks) = watch::channel(());
-    (Tasks(tasks), Scope { _alive: alive })
+    (ScopedExecutor(tasks), Scope { _alive: alive })
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Tasks {
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ScopedExecutor {
     fn execute(&self, task: F) {
         let mut scope = self.0.clone();
         tokio::spawn(boxed(async move {
@@ -89,23 +91,24 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Tasks {
     }
 }
 
-/// Tells whether a server begins with a SETTINGS frame (RFC 9113, 3.4). Another server sends text, or closes.
-struct Greeting {
+/// A reader that reports whether a server's first frame is SETTINGS (RFC 9113, 3.4). A server without HTTP/2 sends text
+/// instead, or closes the connection.
+struct SettingsDetector {
     reader: ReadHalf<Box<dyn Stream>>,
-    first: Vec<u8>,
-    tell: Option<oneshot::Sender<bool>>,
+    first_bytes: Vec<u8>,
+    report: Option<oneshot::Sender<bool>>,
 }
 
-impl AsyncRead for Greeting {
+impl AsyncRead for SettingsDetector {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.reader).poll_read(cx, buffer))?;
-        if self.tell.is_some() {
-            self.first.extend(buffer.filled()[before..].iter().take(TYPE_AT + 1));
-            if let Some(&kind) = self.first.get(TYPE_AT)
-                && let Some(tell) = self.tell.take()
+        if self.report.is_some() {
+            self.first_bytes.extend(buffer.filled()[before..].iter().take(FRAME_TYPE_OFFSET + 1));
+            if let Some(&kind) = self.first_bytes.get(FRAME_TYPE_OFFSET)
+                && let Some(report) = self.report.take()
             {
-                let _ = tell.send(kind == SETTINGS);
+                let _ = report.send(kind == SETTINGS);
             }
         }
         Poll::Ready(Ok(()))
@@ -113,7 +116,7 @@ impl AsyncRead for Greeting {
 }
 
 /// The type of a frame follows the three bytes of its length.
-const TYPE_AT: usize = 3;
+const FRAME_TYPE_OFFSET: usize = 3;
 const SETTINGS: u8 = 4;
 /// The requests of one connection at a time. A client queues further ones, or opens another connection.
 pub(super) const STREAMS_MAX: u32 = if cfg!(test) { 4 } else { 256 };
@@ -124,6 +127,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
 /// The same limits as for HTTP/1.1.
 const HEAD_BYTES_MAX: u32 = 64 * 1024;
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
-/// A node whose process stands still is noticed after 10 + 15 s, like a host that has disappeared.
+/// A node whose process is frozen is noticed after 10 + 15 s, like a host that has disappeared.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);

@@ -13,13 +13,14 @@ use serde::{Deserialize as _, Deserializer};
 use serde_json::Number;
 
 use super::answers;
-use super::server::streams::{Closing, Slot};
+use super::server::streams::{ShutdownSignal, StreamSlot};
 use crate::Cluster;
 use crate::excerpt::Excerpt;
 use crate::services::keys::VALUES_BYTES_MAX;
 
 /// A sentence for the client of a wrong request. It becomes a 400.
 #[derive(Debug)]
+#[doc(alias = "bad request")]
 pub struct Invalid(pub String);
 
 impl IntoResponse for Invalid {
@@ -74,7 +75,7 @@ impl<S: Send + Sync> FromRequest<S> for Content {
             status @ StatusCode::PAYLOAD_TOO_LARGE => {
                 answers::refused(status, format_args!("the body is too large: give at most {VALUES_BYTES_MAX} bytes"))
             }
-            _ => answers::broken_request(error.body_text()),
+            _ => answers::unreadable_body(error.body_text()),
         })
     }
 }
@@ -91,8 +92,9 @@ impl Content {
     }
 }
 
-/// Lets a handler wait for long, within the limits of the server.
-pub struct LongWait(Closing);
+/// An extractor for long polling: it lets a handler wait for long, within the limits of the server.
+#[doc(alias = "long polling")]
+pub struct LongWait(ShutdownSignal);
 
 impl LongWait {
     /// Takes one of the connections that may wait. The future keeps it, and ends when the handler must answer, because
@@ -102,7 +104,7 @@ impl LongWait {
     /// Too many requests wait already. The sentence names the limit.
     pub fn begin(self, cluster: &Cluster) -> Result<impl Future<Output = ()> + Send + use<>, String> {
         let LongWait(mut closing) = self;
-        let slot = Slot::take()?;
+        let slot = StreamSlot::take()?;
         let stopping = cluster.stopping();
         Ok(async move {
             let _slot = slot;
@@ -118,7 +120,7 @@ impl<S: Sync> FromRequestParts<S> for LongWait {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Infallible> {
-        Closing::from_request_parts(parts, state).await.map(LongWait)
+        ShutdownSignal::from_request_parts(parts, state).await.map(LongWait)
     }
 }
 

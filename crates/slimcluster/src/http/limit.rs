@@ -1,4 +1,4 @@
-//! The layer that limits requests.
+//! The tower layer that rate-limits HTTP requests with a cluster-wide rate limit, and responds 429 beyond it.
 
 use std::fmt;
 use std::future::Future;
@@ -18,7 +18,7 @@ use super::answers;
 use crate::services::rates::{Limit, NAME_BYTES_MAX};
 use crate::{Cluster, RateError, log};
 
-/// A layer logs that it cannot count at most this often.
+/// A layer warns at most this often that it cannot check its limit.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// # HTTP: limit requests
@@ -27,8 +27,8 @@ impl Cluster {
     /// name separately. `name` takes the name from the request, for example from a header with the customer. Requests
     /// without a name are not limited. Layers share a budget if they have the same name and the same numbers.
     ///
-    /// Other requests get 429 with `Retry-After`. If the limit cannot be asked, for example because there is no leader,
-    /// requests pass; see [`LimitRequests::refuse_if_unknown`]. If it can never be asked, for example with a period of
+    /// Other requests get 429 with `Retry-After`. If the limit cannot be checked, for example because there is no
+    /// leader, requests pass; see [`LimitRequests::refuse_if_unknown`]. If it is invalid, for example with a period of
     /// zero, requests get 500 with the reason.
     ///
     /// ```
@@ -54,7 +54,7 @@ impl Cluster {
         // A layer must not keep the node running.
         let cluster = self.unowned();
         let limit = Limit { permits, per, burst: None };
-        LimitRequests { cluster, limit, name: Arc::new(name), passes_if_unknown: true, warned: Arc::default() }
+        LimitRequests { cluster, limit, name: Arc::new(name), fails_open: true, last_warning: Arc::default() }
     }
 }
 
@@ -66,15 +66,15 @@ pub struct LimitRequests {
     cluster: Cluster,
     limit: Limit,
     name: Arc<NameOf>,
-    passes_if_unknown: bool,
-    warned: Arc<Mutex<Option<Instant>>>,
+    fails_open: bool,
+    last_warning: Arc<Mutex<Option<Instant>>>,
 }
 
 impl LimitRequests {
-    /// Answers 503 if the limit cannot be asked, instead of letting requests pass.
+    /// Answers 503 if the limit cannot be checked, instead of letting requests pass.
     #[must_use]
     pub fn refuse_if_unknown(mut self) -> Self {
-        self.passes_if_unknown = false;
+        self.fails_open = false;
         self
     }
 
@@ -87,7 +87,7 @@ impl LimitRequests {
 
     /// Returns the answer to a request that may not pass.
     async fn refusal(&self, name: Option<String>) -> Option<Response> {
-        let name = usable(name?);
+        let name = valid_name(name?);
         let Limit { permits, per, .. } = self.limit;
         if permits == 0 {
             return Some(answers::refused(StatusCode::TOO_MANY_REQUESTS, "too many requests: the limit is 0"));
@@ -107,22 +107,23 @@ impl LimitRequests {
         self.warn(&error);
         match error {
             RateError::Invalid { .. } => Some(answers::refused(StatusCode::INTERNAL_SERVER_ERROR, error)),
-            _ if self.passes_if_unknown => None,
+            _ if self.fails_open => None,
             _ => Some(answers::not_applied(format_args!("not applied: {error}"))),
         }
     }
 
     fn warn(&self, error: &RateError) {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
-        if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
-            *warned = Some(Instant::now());
-            log!(WARN, node = self.cluster.node_name(), "limit_requests cannot count the requests: {error}");
+        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
+            *last_warning = Some(Instant::now());
+            log!(WARN, node = self.cluster.node_name(), "limit_requests cannot enforce its rate limit: {error}");
         }
     }
 }
 
-/// The client chooses the name, so an empty or long one must have a budget like any other.
-fn usable(name: String) -> String {
+/// Replaces an empty or overlong name by its hash. The client chooses the name, and must not escape the limit with an
+/// invalid one.
+fn valid_name(name: String) -> String {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) { name } else { format!("\0{:032x}", xxh3_128(name.as_bytes())) }
 }
 

@@ -1,5 +1,5 @@
-//! HTTP for services on axum and tower: delegation to the leader or to the owner of a key, health checks, serving, and
-//! errors as responses.
+//! HTTP for services on axum and tower: request forwarding (*delegation*) to the leader or to the owner of a shard key,
+//! health checks, serving, and errors as responses.
 //!
 //! # A delegated request
 //!
@@ -16,7 +16,7 @@
 //! Raft says which node leads. That node advertises its HTTP address, and gossip spreads it. There is only one hop: a
 //! node that does not lead refuses the request, and the asking node looks for the leader again.
 //!
-//! With a key, the request travels encrypted through the port of the node, if `Cluster::serve` runs the server there.
+//! With a cluster key, the request travels encrypted through the node port, if `Cluster::serve` runs the server there.
 //!
 //! A request for the owner of a key goes the same way. The asked node accepts it only while it holds the key's shard.
 //!
@@ -62,7 +62,7 @@ mod server;
 mod tests;
 
 pub(crate) use forwarding::cancellation::Cancellations;
-pub(crate) use forwarding::proofs::Proofs;
+pub(crate) use forwarding::probes::Probes;
 pub use forwarding::to_leader::{DelegateToLeader, DelegateToLeaderService};
 pub use forwarding::to_owner::{DelegateToOwner, DelegateToOwnerService, path_param};
 pub use limit::{LimitRequests, LimitRequestsService};

@@ -1,4 +1,5 @@
-//! The built-in state machine that locks, keys and rate limits share.
+//! Access to `Coordination`: the library's built-in state machine, which stores the locks, keys, rate limits and
+//! secrets.
 
 use slimcluster_core::coordination::Coordination;
 use slimcluster_core::machine::{BUILT_IN, CODEC_MESSAGE_PACK, Typed};
@@ -8,9 +9,10 @@ use crate::error::ReplicateError;
 use crate::replicated::{CommandCodec, Replicated};
 
 impl Cluster {
-    /// The node registers this state machine at its start.
+    /// Returns a handle of the built-in state machine, which the node registers at its start. Fails on a node without
+    /// consensus.
     pub(super) fn coordination(&self) -> Result<Replicated<Coordination>, ReplicateError> {
-        // Values are bytes, which JSON would write as numbers.
+        // The codec is MessagePack, because values are bytes, which JSON would write as arrays of numbers.
         self.attach(BUILT_IN.to_owned(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK))
     }
 

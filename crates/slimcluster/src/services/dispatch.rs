@@ -1,4 +1,10 @@
-//! Implements the hooks of the driver, and passes each call on to the service that it concerns.
+//! Connects the services to the driver, which knows them only through its hook traits. Each hook call is passed on to
+//! the service that it concerns.
+//!
+//! * [`ServicesOnLoop`] runs in the event loop. It turns the requests of the application's handles into inputs of the
+//!   core, and the core's outputs into replies.
+//! * [`ServicesOnApply`] runs after each batch of log entries is applied. It wakes the tasks that wait for a change of
+//!   locks or keys.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -62,13 +68,13 @@ impl Hooks for Services {
     }
 }
 
-/// The halves of all services in the event loop.
+/// The parts of all services that run in the event loop.
 pub(crate) struct ServicesOnLoop {
     services: Arc<Services>,
     arrivals: Arrivals,
     locks: LocksOnLoop,
     keys: KeysOnLoop,
-    /// As of the last view, which is at most half a second old.
+    /// The `near_limit` problems as of the last published status, which is at most half a second old.
     near_limits: Vec<Problem>,
     messages: MessagesOnLoop,
 }
@@ -120,7 +126,7 @@ impl LoopHooks for ServicesOnLoop {
 pub(crate) struct ServicesOnApply {
     services: Arc<Services>,
     observer: Observer,
-    /// The latest change of a key before the present slice, and the entry that made it.
+    /// The latest change of a key, and the entry that made it, as of `before_publish`.
     keys_before: (Position, Index),
 }
 
@@ -142,7 +148,8 @@ impl ApplyObserver for ServicesOnApply {
     }
 
     fn after_publish(&mut self, previous: Index) {
-        // A deadline may have changed keys before an entry that had to wait until now.
+        // Wake the watchers for a new change. Also wake them if the last change belongs to an entry that is published
+        // only now: keys may expire just before an entry that then has to wait.
         let (_, changed_by) = self.keys_before;
         if self.observer.keys() != self.keys_before || changed_by > previous {
             self.services.keys.watchers.wake();

@@ -1,4 +1,13 @@
-//! The time for which this process may do something alone. The event loop extends it, and any thread can see its end.
+//! A *grant* is the lease behind a [`Hold`](crate::Hold): a deadline until which this process may act as the holder of
+//! a lock, or as the leader that runs tasks.
+//!
+//! The event loop extends the deadline with each renewal. Any thread can compare it with the clock, so a holder notices
+//! the expiry even if the event loop is stuck.
+//!
+//! Invariant: a grant that any thread has seen expired never becomes valid again. Both the extension and the expiry use
+//! compare-and-swap on the deadline, so only one of them wins a race.
+//!
+//! A grant only moves forward, from `Held` through `Ending` (skipped at an expiry) to `Ended`.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -13,58 +22,62 @@ use tokio::time::timeout;
 
 use crate::driver::Clock;
 
-/// The state behind a [`Hold`](crate::Hold): a lock, or the tenure of a leader. Clones share it.
+/// The lease of a lock, or of a leader's *tenure* (the time in which it may run leader tasks). Clones share it.
 #[derive(Clone)]
 pub(super) struct Grant {
     shared: Arc<SharedGrant>,
     part: Option<Arc<Part>>,
 }
 
-/// A part of a grant has its own token, and may end earlier.
+/// A child lease, such as one job of a worker. It has its own fencing token, and may end before its parent.
 struct Part {
+    /// The fencing token.
     token: Index,
     has_ended: AtomicBool,
     ended: Notify,
-    /// A part of a part also ends with that one.
-    outer: Option<Arc<Part>>,
+    /// The parent, if that is a part too. Its end also ends this part.
+    parent: Option<Arc<Part>>,
 }
 
 impl Part {
     fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::SeqCst) || self.outer.as_deref().is_some_and(Part::has_ended)
+        self.has_ended.load(Ordering::SeqCst) || self.parent.as_deref().is_some_and(Part::has_ended)
     }
 
     async fn ended(&self) {
+        // Subscribe before the check below, so that an end in between is not missed.
         let ended = self.ended.notified();
-        match &self.outer {
+        match &self.parent {
             _ if self.has_ended() => {}
             None => ended.await,
-            Some(outer) => tokio::select! {
+            Some(parent) => tokio::select! {
                 () = ended => {}
-                () = boxed_wait(outer) => {}
+                () = boxed_wait(parent) => {}
             },
         }
     }
 }
 
+/// A recursive `async fn` needs a box.
 fn boxed_wait(part: &Part) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
     Box::pin(part.ended())
 }
 
 struct SharedGrant {
     token: Index,
-    /// How the log can tell whether the hold is lost.
+    /// The condition that a command carries, so that the state machine can reject it if the hold is lost by then.
     fence: Fence,
     clock: Clock,
     /// When the hold ends, in microseconds of `clock`. 0 if it has ended.
     until: AtomicU64,
-    stage: watch::Sender<Stage>,
+    stage: watch::Sender<GrantStage>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum GrantStage {
     Held,
-    /// The hold ends soon, because the node stops, or another one should take over.
+    /// The holder should finish its work, because the node shuts down or another one should take over. The lease is
+    /// still valid.
     Ending,
     Ended,
 }
@@ -72,12 +85,12 @@ enum Stage {
 impl Grant {
     pub fn new(token: Index, fence: Fence, clock: Clock, until: Instant) -> Self {
         let until = AtomicU64::new(until.as_micros());
-        let stage = watch::Sender::new(Stage::Held);
+        let stage = watch::Sender::new(GrantStage::Held);
         Grant { shared: Arc::new(SharedGrant { token, fence, clock, until, stage }), part: None }
     }
 
     pub fn part(&self, token: Index) -> Self {
-        let part = Part { token, has_ended: AtomicBool::new(false), ended: Notify::new(), outer: self.part.clone() };
+        let part = Part { token, has_ended: AtomicBool::new(false), ended: Notify::new(), parent: self.part.clone() };
         Grant { shared: Arc::clone(&self.shared), part: Some(Arc::new(part)) }
     }
 
@@ -89,7 +102,7 @@ impl Grant {
         self.part.as_ref().map_or(self.shared.token, |part| part.token)
     }
 
-    /// Returns false if the hold has ended. That is final.
+    /// Moves the deadline. Returns `false` if the grant has already ended, which is final.
     pub fn extend(&self, until: Instant) -> bool {
         let seen = self.shared.until.load(Ordering::SeqCst);
         // If a holder sees the end at this moment, only one of the two changes succeeds.
@@ -97,9 +110,9 @@ impl Grant {
             && self.shared.until.compare_exchange(seen, until.as_micros(), Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
 
-    /// Tells the holder to end soon.
-    pub fn warn(&self) {
-        self.enter(Stage::Ending);
+    /// Tells the holder to finish: [`Grant::lost`] returns, but the lease stays valid.
+    pub fn ask_to_finish(&self) {
+        self.enter(GrantStage::Ending);
     }
 
     pub fn end(&self) {
@@ -108,28 +121,30 @@ impl Grant {
             return part.ended.notify_waiters();
         }
         self.shared.until.store(0, Ordering::SeqCst);
-        self.enter(Stage::Ended);
+        self.enter(GrantStage::Ended);
     }
 
-    fn enter(&self, next: Stage) {
+    fn enter(&self, next: GrantStage) {
         self.shared.stage.send_if_modified(|stage| std::mem::replace(stage, next.max(*stage)) < next);
     }
 
+    /// Whether the lease is valid, and the holder has not been told to finish.
     pub fn is_held(&self) -> bool {
-        *self.shared.stage.borrow() == Stage::Held && self.is_valid()
+        *self.shared.stage.borrow() == GrantStage::Held && self.is_valid()
     }
 
     /// Whether work may go on. After [`Grant::lost`], a task of a stopping node still has some seconds to end in order.
     pub fn is_valid(&self) -> bool {
-        self.left().is_some() && !self.has_part_ended()
+        self.remaining().is_some() && !self.has_part_ended()
     }
 
     pub fn has_part_ended(&self) -> bool {
         self.part.as_deref().is_some_and(Part::has_ended)
     }
 
-    /// The time until the end. The first one who sees the end makes it final, so that nobody sees the hold come back.
-    fn left(&self) -> Option<Duration> {
+    /// The time until the deadline. The first thread that sees the expiry makes it final, so that a late extension
+    /// cannot revive the grant.
+    fn remaining(&self) -> Option<Duration> {
         let until = &self.shared.until;
         loop {
             let seen = until.load(Ordering::SeqCst);
@@ -148,12 +163,12 @@ impl Grant {
     pub async fn lost(&self) {
         let mut stage = self.shared.stage.subscribe();
         tokio::select! {
-            _ = stage.wait_for(|stage| *stage > Stage::Held) => {}
+            _ = stage.wait_for(|stage| *stage > GrantStage::Held) => {}
             () = self.invalid() => {}
         }
     }
 
-    /// Waits until no work may go on.
+    /// Waits until the lease is no longer valid, so that all work must stop.
     pub async fn invalid(&self) {
         let part_ended = async {
             match &self.part {
@@ -163,15 +178,15 @@ impl Grant {
         };
         tokio::select! {
             () = part_ended => {}
-            () = self.time_is_over() => {}
+            () = self.expired() => {}
         }
     }
 
-    async fn time_is_over(&self) {
+    async fn expired(&self) {
         let mut stage = self.shared.stage.subscribe();
-        while let Some(left) = self.left() {
-            // The end may come earlier than planned.
-            let _ = timeout(left, stage.wait_for(|stage| *stage == Stage::Ended)).await;
+        while let Some(remaining) = self.remaining() {
+            // `end` may come before the deadline, and the deadline may have been extended meanwhile.
+            let _ = timeout(remaining, stage.wait_for(|stage| *stage == GrantStage::Ended)).await;
         }
     }
 }

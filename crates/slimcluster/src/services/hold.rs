@@ -1,4 +1,5 @@
-//! The right to do something that only one process may do at a time.
+//! [`Hold`], the application's handle of a lease on a lock, a task or a shard. It has the fencing token, tells when the
+//! lease is lost, and fences commands. `grant.rs` has the lease's deadline.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -15,14 +16,15 @@ use crate::cluster::Cluster;
 use crate::error::SubmitError;
 use crate::{Replicated, StateMachine};
 
-/// The right to run a task that only one process may run at a time. Clones are cheap.
+/// A lease: the right to do work that only one process may do at a time. Clones are cheap.
 ///
 /// The cluster may give the right to another process, for example because this one was cut off. Then the hold is lost
 /// and never comes back. Check this where it matters: with [`Hold::run`], [`Hold::is_held`] or [`Hold::lost`].
 ///
-/// A process that stands still cannot check anything, and a request that was sent cannot be taken back. So pass
+/// A paused process cannot check anything, and a request that was sent cannot be taken back. So pass
 /// [`Hold::fencing_token`] to systems that can reject outdated fencing tokens.
 #[derive(Clone)]
+#[doc(alias = "lease")]
 pub struct Hold {
     /// This handle does not keep the node running.
     cluster: Cluster,
@@ -37,6 +39,7 @@ pub struct HoldPart(Hold);
 /// The hold was lost before the work was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("another process may continue this work: the hold is lost")]
+#[doc(alias = "lease expired")]
 pub struct Lost;
 
 impl Hold {
@@ -85,11 +88,11 @@ impl Hold {
     /// # Errors
     /// The hold is lost. A part of the work may be done.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
-        self.guard(work, self.lost(), Grant::is_held).await.ok_or(Lost)
+        self.run_while(work, self.lost(), Grant::is_held).await.ok_or(Lost)
     }
 
     /// Submits a command that is applied only if no other process has taken over at its place in the log. So no command
-    /// of this hold comes after one of the next holder, even if this process has stood still.
+    /// of this hold comes after one of the next holder, even if this process was paused.
     ///
     /// # Errors
     /// [`Refused::Lost`](crate::Refused::Lost), or like [`Replicated::submit`].
@@ -110,20 +113,21 @@ impl Hold {
         machine.fenced_by(self.clone())
     }
 
-    /// The fence for the next command, or `None` if the hold has ended. A task that ends in order may still submit.
+    /// The fence for the next command, or `None` if the hold has ended. A task that is finishing gracefully may still
+    /// submit.
     pub(crate) fn fence_in(&self, cluster: &Cluster) -> Option<&Fence> {
-        // The term of a leader could be that of another cluster.
+        // A fence is valid only in its own cluster. In another one, a leader's term could match by accident.
         let [own, other] = [&self.cluster, cluster].map(|cluster| cluster.shared().view.load().status.uuid);
         (own == other && self.grant.is_valid()).then(|| self.grant.fence())
     }
 
-    /// Like [`Hold::run`], but lets `work` end in order: if the node stops, `work` may go on for 3 s after
+    /// Like [`Hold::run`], but lets `work` finish gracefully: if the node stops, `work` may go on for 3 s after
     /// [`Hold::lost`] has returned. No other process takes over meanwhile. Tasks run in this way.
     ///
     /// # Errors
     /// Like [`Hold::run`].
     pub async fn run_to_the_end<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
-        self.guard(work, self.grant.invalid(), Grant::is_valid).await.ok_or(Lost)
+        self.run_while(work, self.grant.invalid(), Grant::is_valid).await.ok_or(Lost)
     }
 
     /// Returns a hold for one of many pieces of work that this hold covers, such as one job of a worker. It has its own
@@ -134,8 +138,8 @@ impl Hold {
         HoldPart(Hold { cluster: self.cluster.clone(), grant: self.grant.part(Index(fencing_token)) })
     }
 
-    /// Checks `may_go_on` before each step, because the process may have stood still since the last one.
-    async fn guard<T>(
+    /// Checks `may_go_on` before each step, because the process may have been paused since the last one.
+    async fn run_while<T>(
         &self,
         work: impl Future<Output = T>,
         end: impl Future<Output = ()>,

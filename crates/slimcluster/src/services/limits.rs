@@ -1,4 +1,4 @@
-//! Warns of a limit before it refuses anything.
+//! The health problem `near_limit`, which warns when 80 % of a limit is in use, before the limit refuses anything.
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
@@ -37,11 +37,12 @@ impl LimitWarning {
 /// The usage of the node's own limits. The event loop reads it here, because it must not wait for a state machine.
 #[derive(Default)]
 pub(super) struct BuiltInLimits {
-    /// Each usage, and when it has last grown.
+    /// The usage of keys, locks and rate limits, each with the time at which it last grew.
     coordination: Mutex<[(usize, Option<Instant>); Coordination::LIMITS.len()]>,
 }
 
-/// Expired budgets of rate limits make room only when a new one needs it. So their number matters only while it grows.
+/// Expired budgets of rate limits are removed only when a new one needs room. So a high count is a problem only if it
+/// has grown within this time.
 const BUDGETS_MATTER_FOR: Duration = Duration::from_secs(60);
 
 impl BuiltInLimits {
@@ -69,7 +70,7 @@ fn near_limit(units: impl Display, used: u64, limit: u64) -> Option<Problem> {
     if used == 0 || used < limit - limit / 5 {
         return None;
     }
-    // Each new text wakes all watchers of the status, so the share has coarse steps.
+    // Round down to 10 %, because each new text wakes all watchers of the status.
     let percent = (u128::from(used) * 10).checked_div(limit.into()).map_or(10, |tenths| tenths.min(10)) * 10;
     Some(Problem::new(ProblemKind::NearLimit, format!("{percent} % of the limit of {limit} {units} are in use")))
 }

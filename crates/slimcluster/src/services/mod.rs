@@ -7,15 +7,17 @@
 //! ```
 //!
 //! Each service is a folder with up to three parts: the handles that the application gets from a
-//! [`Cluster`](crate::Cluster), the state that all its handles share, and `on_loop`, its half in the event loop. Only
-//! the handles know `Cluster`.
+//! [`Cluster`](crate::Cluster), the state that all its handles share, and `on_loop`, the part that runs in the node's
+//! event loop. Only the handles know `Cluster`.
 //!
 //! * `state` has one field for each service; `dispatch` connects all services to the driver. A new service adds a
 //!   folder, and a few lines to these two files.
 //! * `coordination` is the built-in state machine, and `owner` is this process in it.
-//! * `grant` is the right to work that the event loop extends; `hold` is its handle for the application.
+//! * `grant` is the lease of a lock or a leader task, which the event loop extends; `hold` is its handle for the
+//!   application.
 //! * `locks`, `keys`, `tasks`, `shards`, `rates`, `secrets` and `messages` are the services.
 //! * `replicas` compares the states of the nodes. `runtime_watch` notices work that has ended with its runtime.
+//! * `reported` collects the health problems of the services, and `limits` warns of limits that are nearly reached.
 //! * `time_skip` lets a test advance the time of all of them.
 
 mod coordination;

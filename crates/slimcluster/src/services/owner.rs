@@ -1,4 +1,5 @@
-//! This process as the owner of locks and keys.
+//! The identity under which this process owns locks and `while_running` keys in the replicated state: its node id, and
+//! its generation, which counts the starts of the node.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -28,7 +29,8 @@ impl Default for ProcessOwner {
     }
 }
 
-/// How long the presence of this process lasts without a renewal.
+/// The lease time of this process's *presence*: the record in the log that it is alive. Without a renewal in this time,
+/// the process loses its locks and its `while_running` keys.
 pub(super) fn presence_lasts(settings: &Settings) -> Duration {
     let election_timeout = settings.consensus.as_ref().map(|raft| raft.options.election_timeout_max);
     Holder::lasts(election_timeout.unwrap_or_default())

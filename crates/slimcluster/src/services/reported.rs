@@ -1,4 +1,5 @@
-//! The problems that the services and other crates report about this node.
+//! Collects the health problems that the services, extension crates and the application report about this node. The
+//! event loop adds them to the node's status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ pub(crate) struct Reported(Latest<Arc<Problems>>);
 struct Problems {
     /// By kind and subject, such as the name of a task. [`Cluster::report_problem`] has the empty subject.
     by_subject: BTreeMap<(ProblemKind, String), Problem>,
+    /// The problems of [`Cluster::show_problem`]. Each lasts as long as its [`ShownProblem`].
     shown: Vec<Arc<Problem>>,
     /// The metric of a custom kind must fall to 0, or an average over time would never see its end.
     names_ever_shown: BTreeSet<&'static str>,
@@ -37,7 +39,7 @@ impl Reported {
         self.set_for(kind, "", text);
     }
 
-    /// Returns whether the subject had such a problem before.
+    /// Sets the problem of this kind and subject, or clears it with `None`. Returns whether there was one before.
     pub fn set_for(&self, kind: ProblemKind, subject: &str, text: Option<String>) -> bool {
         let key = (kind, subject.to_owned());
         self.change(|problems| match text {

@@ -1,9 +1,9 @@
-//! Notices work that has ended with the tokio runtime on which the application has started it. The node has a runtime
-//! of its own, so it would otherwise go on without that work, and look healthy.
+//! Reports the health problem `task_lost` if the application drops a tokio runtime on which the library has started
+//! background work. The node has a runtime of its own, so it would otherwise go on without that work, and look healthy.
 
 use crate::{Cluster, ProblemKind};
 
-/// Move this into the task. Dropping it without [`RuntimeWatch::end`] reports the problem `task_lost`.
+/// A drop guard that belongs in the background task. Dropping it without [`RuntimeWatch::end`] reports the problem.
 pub(crate) struct RuntimeWatch {
     /// `None` after an orderly end.
     cluster: Option<Cluster>,
@@ -11,7 +11,7 @@ pub(crate) struct RuntimeWatch {
 }
 
 impl RuntimeWatch {
-    /// `work` names it for people. This ends the problem of earlier work with the same name.
+    /// `work` describes the task for operators. This clears the problem of an earlier task with the same description.
     pub fn new(cluster: &Cluster, work: String) -> Self {
         cluster.services().reported.set_for(ProblemKind::TaskLost, &work, None);
         RuntimeWatch { cluster: Some(cluster.unowned()), work }

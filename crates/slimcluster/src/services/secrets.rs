@@ -1,4 +1,5 @@
-//! Random secrets that are equal on all nodes.
+//! `Cluster::secret`: random secrets that are equal on all nodes, for example to sign cookies. They are stored in the
+//! built-in state machine.
 
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use crate::{Cluster, Result};
 /// Enough for the keys of the crate `cookie`, which axum, actix-web and Rocket use.
 const SECRET_BYTES: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
-const TRY_EVERY: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A node that has just started looks like an older one until it has announced its build.
 const OLDER_NODES_WAIT: Duration = Duration::from_secs(10);
 
@@ -52,7 +53,7 @@ impl Cluster {
     /// ```
     ///
     /// A secret survives restarts, a change of the cluster's key, and a restore. Only the data directories and the
-    /// backups contain it. The first secret ends the way back to release 0.1.4.
+    /// backups contain it. After the first secret, a downgrade to release 0.1.4 is impossible.
     ///
     /// The call waits for a majority without a limit. Attach all databases, queues and state machines before it.
     ///
@@ -76,7 +77,8 @@ impl Cluster {
             let find = |state: &Coordination| state.secret(name).cloned();
             let mut refused_since = None;
             loop {
-                // A secret never changes, so a local read suffices. A node must catch up before it may miss one.
+                // A secret never changes, so a local read suffices if it finds one. Only a linearizable read proves its
+                // absence.
                 let found = match state.read_applied(find)? {
                     None => state.read(find).await,
                     found => Ok(found),
@@ -87,6 +89,7 @@ impl Cluster {
                         Ok(()) => state.submit(Command::KeepSecret { name: name.to_owned(), value: random()? }).await,
                         Err(refused) => Err(SubmitError::NotCommitted(refused)),
                     },
+                    // These errors are temporary. `Busy` leads to the retry below.
                     Err(ReadError::NoLeader { .. } | ReadError::Behind | ReadError::Overloaded) => Ok(Reply::Busy),
                     Err(error) => return Err(error.into()),
                 };
@@ -97,21 +100,23 @@ impl Cluster {
                         );
                         return Err(io::Error::new(ErrorKind::QuotaExceeded, text).into());
                     }
-                    Err(error) if !may_pass(&error, &mut refused_since) => {
+                    Err(error) if !is_temporary(&error, &mut refused_since) => {
                         if let SubmitError::NotCommitted(Refused::Unreadable { .. }) = error {
                             let remedy = "upgrade or remove all older nodes first, and then deploy the call";
                             log!(ERROR, node = self.node_name(), "the secret {name:?} needs release 0.1.5: {remedy}");
                         }
                         return Err(error.into());
                     }
-                    _ => tokio::time::sleep(TRY_EVERY).await,
+                    // Also after a success, read again: another node may have created the secret first.
+                    _ => tokio::time::sleep(RETRY_PAUSE).await,
                 }
             }
         })
     }
 }
 
-fn may_pass(error: &SubmitError, refused_since: &mut Option<Instant>) -> bool {
+/// Whether the error is temporary. A refusal because of older nodes counts as temporary for `OLDER_NODES_WAIT`.
+fn is_temporary(error: &SubmitError, refused_since: &mut Option<Instant>) -> bool {
     match error {
         SubmitError::NotCommitted(Refused::Unreadable { .. }) => {
             refused_since.get_or_insert_with(Instant::now).elapsed() < OLDER_NODES_WAIT

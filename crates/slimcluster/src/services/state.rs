@@ -1,4 +1,4 @@
-//! The state of all services of one node, which their handles share with their halves in the driver.
+//! The state of all services of one node. The application's handles share it with the event loop.
 
 use super::keys::KeyState;
 use super::limits::BuiltInLimits;
@@ -12,9 +12,9 @@ use super::shards::Tables;
 use super::tasks::TaskState;
 use crate::metrics::Sources;
 
-/// No part refers to a [`Cluster`](crate::Cluster), so a node that has stopped does not keep itself in memory. The
-/// handlers of the application in `topics` are an exception, and the end of the node drops them. So are `tables`, which
-/// their handles remove.
+/// No field refers to a [`Cluster`](crate::Cluster), because that cycle would keep a stopped node in memory. There are
+/// two exceptions. The application's handlers in `topics` are dropped when the node stops, and the entries of `tables`
+/// are removed by their handles.
 #[derive(Default)]
 pub(crate) struct Services {
     pub(super) owner: ProcessOwner,
@@ -27,5 +27,6 @@ pub(crate) struct Services {
     pub(super) limits: BuiltInLimits,
     pub(super) replicas: Replicas,
     pub(crate) reported: Reported,
+    /// The tables that extensions show in the metrics and the dashboard.
     pub(crate) tables: Sources,
 }

@@ -1,11 +1,12 @@
-//! Tells the node that handles a forwarded request that its client has left.
+//! Cancels a forwarded request on the node that handles it, after the client has disconnected.
 //!
-//! The forwarding node closes its connection then, but so does its crash, after which the handler must finish
-//! (`orphans.rs`). So each request has an id, and the forwarding node sends that id as a [message](Cluster::send).
+//! The handling node sees only a closed connection. That may also mean that the forwarding node has crashed, and then
+//! the handler must finish (`orphans.rs`). So each request has an id, and the forwarding node cancels the request by
+//! sending that id as a [message](Cluster::send).
 //!
-//! The message takes the link between the nodes, so it works with and without a key, and with any HTTP server. A second
-//! HTTP request would have to pass the application's routes and layers. Older releases ignore the message, and if it
-//! is lost, the handler finishes.
+//! The message takes the link between the nodes, so it works with and without a cluster key, and with any HTTP server.
+//! A second HTTP request would have to pass the application's routes and layers. Older releases ignore the message, and
+//! if it is lost, the handler finishes.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
@@ -21,11 +22,11 @@ use crate::spawn::boxed;
 use crate::{Cluster, Message, NodeId};
 
 const TOPIC: &str = "slimcluster/cancel-request";
-/// A message may arrive before its connection ends, so its id must be kept for a moment. Four nodes can each have 1,024
-/// requests under way.
+/// How many cancelled ids a node keeps. The message may arrive before the handler's connection closes, so the id must
+/// be kept for a moment. This is enough for four nodes with 1,024 requests each.
 const REMEMBERED_MAX: usize = 4_096;
 
-/// Clients cannot guess it, so they cannot make a request share the fate of another one.
+/// The random id of a forwarded request. Clients cannot guess it, so they cannot get another request cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct RequestId(u64);
 
@@ -52,6 +53,7 @@ pub(super) struct CancelOnDrop<'a> {
 }
 
 impl CancelOnDrop<'_> {
+    /// The attempt has ended while the client was still connected, so no cancellation is sent.
     pub fn disarm(mut self) {
         self.cluster = None;
     }
@@ -69,12 +71,12 @@ impl Drop for CancelOnDrop<'_> {
 /// The requests that other nodes have cancelled lately.
 #[derive(Default)]
 pub(crate) struct Cancellations {
-    recent: watch::Sender<Recent>,
+    recent: watch::Sender<RecentIds>,
     listener: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Default)]
-struct Recent {
+struct RecentIds {
     ids: HashSet<RequestId>,
     oldest_first: VecDeque<RequestId>,
 }
@@ -108,7 +110,7 @@ impl Cancellations {
     }
 }
 
-impl Recent {
+impl RecentIds {
     fn add(&mut self, request: RequestId) {
         self.ids.insert(request);
         self.oldest_first.push_back(request);

@@ -1,4 +1,8 @@
-//! The mechanism of the layers that delegate. It decides whether a request is handled here, sent on or refused.
+//! The part that both forwarding layers (to the leader, and to the owner of a key) share. For each request, it decides
+//! whether this node handles it, forwards it or refuses it. The public API calls forwarding *delegation*.
+//!
+//! A forwarded request names its target node in the header `slimcluster-to` (the *addressee*). The target names itself
+//! in the response header `slimcluster-from` (the *echo*), which proves that the right node has responded.
 //!
 //! A router may have several layers. The outermost layer that selects a request decides where it is handled.
 
@@ -15,65 +19,80 @@ use tower::Service;
 
 use super::cancellation::{Cancellations, RequestId};
 use super::forward::{self, Routed};
-use super::locator::{Locator, Pass, Place, Verdict};
-use super::optional::Optional;
-use super::origin::Origin;
-use super::orphans::Guarded;
+use super::locator::{HandlerContext, Location, Locator, Verdict};
+use super::optional::LocalFallback;
+use super::origin::ClientAddress;
+use super::orphans::FinishOnDisconnect;
 use super::payload::Payload;
 use crate::http::client::Client;
 use crate::http::server::streams;
 use crate::http::{answers, grpc, headers};
 use crate::{Cluster, log};
 
+/// The settings of one forwarding layer.
 #[derive(Clone)]
 pub(super) struct Delegate {
     pub shared: Arc<Shared>,
     /// How long a request waits for a node that accepts it.
     pub wait: Duration,
     pub answer_timeout: Duration,
-    pub optional: Option<Arc<Optional>>,
+    /// Set if a request may run on this node when the target does not accept it.
+    pub optional: Option<Arc<LocalFallback>>,
+    /// Whether forwarding is hidden from handlers and clients; see `DelegateToLeader::transparent`.
     pub is_transparent: bool,
 }
 
+/// The state that all clones of a layer share.
 pub(super) struct Shared {
     pub cluster: Option<Cluster>,
     pub locator: Box<dyn Locator>,
     key_of: Box<KeyOf>,
     pub client: Client,
     /// One permit for each request in its first attempt, until its answer begins.
-    pub slots: Arc<Semaphore>,
-    /// The same for requests in later attempts. So those for a crashed owner leave room for the other owners.
+    pub first_attempts: Arc<Semaphore>,
+    /// The same for requests that are being retried. The limit is separate, so that requests for a crashed owner cannot
+    /// block those for the other owners.
     pub retries: Arc<Semaphore>,
     /// One permit for each WebSocket and each request of HTTP/2, because the server's connections do not limit those.
     pub streams: Arc<Semaphore>,
-    /// One permit for each handler that goes on without its connection.
+    /// One permit for each handler that keeps running after its connection has closed.
     pub orphans: Arc<Semaphore>,
     /// When the reason of an error was last logged.
-    logged: Mutex<Option<Instant>>,
+    last_logged: Mutex<Option<Instant>>,
 }
 
-/// Returns `None` for a request that the layer does not select.
+/// Extracts the routing key from a request. Returns `None` for a request that the layer does not select.
 type KeyOf = dyn Fn(&Request) -> Option<String> + Send + Sync;
 
 /// In the extensions of a request: an outer layer has decided that this node handles it.
 #[derive(Clone)]
-struct Placed;
+struct RoutedHere;
 
-enum Step {
-    /// The inner service gets the request, and its answer gets the echo.
-    Handle(Request, Pass, Option<HeaderValue>),
+enum Decision {
+    /// The inner service handles the request. The header value is the echo, if another node has forwarded the request.
+    Handle(Request, HandlerContext, Option<HeaderValue>),
     /// The request belongs to another layer, so this one changes neither request nor answer.
-    PassOn(Request),
+    NotForThisLayer(Request),
+    /// The response is ready: it comes from another node, or is an error of this layer.
     Answer(Response),
 }
 
 impl Delegate {
     pub fn new(cluster: Option<Cluster>, locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
-        let [slots, retries, orphans] = [(); 3].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
+        let [first_attempts, retries, orphans] = [(); 3].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
         let client = cluster.as_ref().map(|cluster| cluster.proofs().client.clone()).unwrap_or_default();
-        let shared =
-            Shared { cluster, locator, key_of, client, slots, retries, streams, orphans, logged: Mutex::default() };
+        let shared = Shared {
+            cluster,
+            locator,
+            key_of,
+            client,
+            first_attempts,
+            retries,
+            streams,
+            orphans,
+            last_logged: Mutex::default(),
+        };
         Delegate {
             shared: Arc::new(shared),
             wait,
@@ -95,13 +114,13 @@ impl Delegate {
         let inner = std::mem::replace(inner, clone);
         Box::pin(async move {
             match layer.decide(request).await {
-                Step::Answer(response) => Ok(response),
-                Step::PassOn(request) => layer.handle(request, inner).await,
-                Step::Handle(mut request, Pass { extensions, guard }, echo) => {
+                Decision::Answer(response) => Ok(response),
+                Decision::NotForThisLayer(request) => layer.handle(request, inner).await,
+                Decision::Handle(mut request, HandlerContext { extensions, guard }, echo) => {
                     request.extensions_mut().extend(extensions);
                     let mut response = layer.handle(request, inner).await?;
                     drop(guard);
-                    headers::strip_own(response.headers_mut());
+                    headers::strip_internal(response.headers_mut());
                     if let Some(echo) = echo {
                         response.headers_mut().insert(&headers::FROM, echo);
                     }
@@ -119,87 +138,95 @@ impl Delegate {
         self.shared.cluster.as_ref()
     }
 
-    /// The text of an error for the client.
-    pub fn explain(&self, reason: String, for_public: &str) -> String {
+    /// Returns the error text for the client. A transparent layer must not reveal nodes, so it logs `reason` and
+    /// returns `public_text`.
+    pub fn error_for_client(&self, reason: String, public_text: &str) -> String {
         if !self.is_transparent {
             return reason;
         }
-        let mut logged = self.shared.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
-            *logged = Some(Instant::now());
-            log!(WARN, "a forwarded request fails: {reason}");
+        let mut last_logged = self.shared.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            *last_logged = Some(Instant::now());
+            log!(WARN, "a request could not be forwarded to another node, and its client got an error: {reason}");
         }
-        for_public.to_owned()
+        public_text.to_owned()
     }
 
-    /// An outer layer may have received the request for this one.
+    /// Calls the inner service. For a request that was forwarded to a transparent layer, it first restores the client's
+    /// address, and lets the handler outlive its connection. An outer layer may have accepted that request.
     async fn handle<S>(self, mut request: Request, mut inner: S) -> Result<Response, S::Error>
     where
         S: Service<Request, Response: IntoResponse, Future: Send> + 'static,
     {
-        let origin = if self.is_transparent { request.extensions_mut().remove::<Origin>() } else { None };
+        let origin = if self.is_transparent { request.extensions_mut().remove::<ClientAddress>() } else { None };
         let Some(origin) = origin else { return inner.call(request).await.map(IntoResponse::into_response) };
-        origin.present(&mut request);
+        origin.set_connect_info(&mut request);
         let id = request.extensions_mut().remove::<RequestId>();
-        // The layer may have been made outside a runtime.
+        // Start listening here too, because the layer may have been created outside a runtime.
         self.cluster().inspect(|cluster| Cancellations::listen(cluster));
         let (parts, body) = request.into_parts();
         let body = match Box::pin(Payload::of(body, &parts)).await {
             Ok(body) => body,
             Err(refusal) => return Ok(refusal),
         };
-        let handler = Box::pin(inner.call(Request::from_parts(parts, body.last())));
-        Guarded { handler: Some(handler), body, layer: self, request: id }.await.map(IntoResponse::into_response)
+        let handler = Box::pin(inner.call(Request::from_parts(parts, body.for_local_handler())));
+        FinishOnDisconnect { handler: Some(handler), body, layer: self, request: id }
+            .await
+            .map(IntoResponse::into_response)
     }
 
-    async fn decide(&self, mut request: Request) -> Step {
-        if request.extensions().get::<Placed>().is_some() {
-            return Step::PassOn(request);
+    async fn decide(&self, mut request: Request) -> Decision {
+        if request.extensions().get::<RoutedHere>().is_some() {
+            return Decision::NotForThisLayer(request);
         }
         if let Some(addressee) = request.headers().get(&headers::TO).cloned() {
             return self.receive(request, &addressee);
         }
-        headers::strip_own(request.headers_mut());
-        let Some(key) = (self.shared.key_of)(&request) else { return Step::Handle(request, Pass::default(), None) };
-        request.extensions_mut().insert(Placed);
-        if let Place::Here(pass) = self.shared.locator.locate(&key) {
-            return Step::Handle(request, pass, None);
+        // No node has forwarded this request, so any forwarding headers come from the client and must not be trusted.
+        headers::strip_internal(request.headers_mut());
+        let Some(key) = (self.shared.key_of)(&request) else {
+            return Decision::Handle(request, HandlerContext::default(), None);
+        };
+        request.extensions_mut().insert(RoutedHere);
+        if let Location::Here(context) = self.shared.locator.locate(&key) {
+            return Decision::Handle(request, context, None);
         }
         self.forward(key, request).await
     }
 
-    fn forward(&self, key: String, request: Request) -> BoxFuture<'_, Step> {
+    fn forward(&self, key: String, request: Request) -> BoxFuture<'_, Decision> {
         Box::pin(async move {
             let is_grpc = grpc::is_call(request.version(), request.headers());
             match forward::run(self, key, request).await {
-                Routed::Here(request, pass) => Step::Handle(request, pass, None),
-                Routed::Answered(response) => Step::Answer(response),
-                Routed::Failed(response) if is_grpc => Step::Answer(grpc::instead_of(response).await),
-                Routed::Failed(response) => Step::Answer(response),
+                Routed::Here(request, context) => Decision::Handle(request, context, None),
+                Routed::Answered(response) => Decision::Answer(response),
+                Routed::Failed(response) if is_grpc => Decision::Answer(grpc::from_http_error(response).await),
+                Routed::Failed(response) => Decision::Answer(response),
             }
         })
     }
 
-    /// A delegated request is never delegated again, and only the node that it names may handle it.
-    fn receive(&self, mut request: Request, addressee: &HeaderValue) -> Step {
+    /// Checks a request that another node has forwarded. Only the node that it names may handle it. It is never
+    /// forwarded again, which rules out loops.
+    fn receive(&self, mut request: Request, addressee: &HeaderValue) -> Decision {
         let Shared { locator, key_of, .. } = &*self.shared;
         let key = key_of(&request);
         let is_named_once = headers::is_exactly(request.headers(), &headers::TO, addressee);
-        match locator.judge(addressee, key.as_deref()) {
-            Verdict::Accepted { pass, echo } if is_named_once => {
-                let origin = Origin::of(&request, self.ring(), addressee);
+        match locator.check_forwarded(addressee, key.as_deref()) {
+            Verdict::Accepted { context, echo } if is_named_once => {
+                let origin = ClientAddress::of(&request, self.ring(), addressee);
                 request.extensions_mut().insert(origin);
                 if let Some(id) = RequestId::of(request.headers()) {
                     request.extensions_mut().insert(id);
                 }
-                headers::strip_own(request.headers_mut());
+                headers::strip_internal(request.headers_mut());
                 if key.is_some() {
-                    request.extensions_mut().insert(Placed);
+                    request.extensions_mut().insert(RoutedHere);
                 }
-                Step::Handle(request, pass, Some(echo))
+                Decision::Handle(request, context, Some(echo))
             }
-            Verdict::Foreign => Step::PassOn(request),
-            Verdict::Accepted { .. } | Verdict::Refused => Step::Answer(answers::misdirected(locator.role())),
+            Verdict::ForOtherLayer => Decision::NotForThisLayer(request),
+            Verdict::Accepted { .. } | Verdict::Refused => Decision::Answer(answers::misdirected(locator.role())),
         }
     }
 }

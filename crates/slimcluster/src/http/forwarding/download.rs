@@ -1,4 +1,4 @@
-//! The body of an answer that another node gives to a delegated request.
+//! Streams the response body of a forwarded request from the target node back to the client.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,74 +13,78 @@ use crate::BoxError;
 use crate::http::client::Connection;
 use crate::http::grpc;
 
-/// If the connection to the other node or to the client breaks, the other connection is closed.
-pub(super) struct Download {
+/// The response body. If the connection to the target node or to the client breaks, the other one is closed.
+pub(super) struct ResponseBody {
     incoming: Incoming,
-    /// `None` after the last frame.
-    held: Option<(Connection, Option<OwnedSemaphorePermit>)>,
-    /// The future ends with a reason when this node must end the answer.
+    /// The connection to the target node, and the permit in the layer's limit of streams. `None` after the last frame.
+    connection: Option<(Connection, Option<OwnedSemaphorePermit>)>,
+    /// Resolves with a reason when this node must end the response early, for example because the target has vanished.
     end: BoxFuture<'static, String>,
-    kind: Kind,
+    kind: ResponseKind,
 }
 
-/// Events and gRPC may never end, and their clients ask again after an end. A broken finite answer is an error.
+/// The kind of a response. Server-sent events and gRPC streams may be endless, and their clients reconnect, so this
+/// node may end them at any time. Ending a finite response early is an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ResponseKind {
     Finite,
     Events,
     Grpc,
 }
 
-impl Download {
+impl ResponseBody {
     pub fn new(
         incoming: Incoming,
         connection: Connection,
         permit: Option<OwnedSemaphorePermit>,
-        kind: Kind,
+        kind: ResponseKind,
         end: BoxFuture<'static, String>,
     ) -> Self {
-        let mut download = Download { incoming, held: Some((connection, permit)), end, kind };
+        let mut download = ResponseBody { incoming, connection: Some((connection, permit)), end, kind };
         if download.incoming.is_end_stream() {
             download.release();
         }
         download
     }
 
+    /// Returns the connection to the pool, after the whole response has arrived.
     fn release(&mut self) {
-        if let Some((connection, _)) = self.held.take() {
-            connection.give_back();
+        if let Some((connection, _)) = self.connection.take() {
+            connection.return_to_pool();
         }
     }
 
-    /// Closes the connection to the other node. Returns the last frame, if the client needs one.
-    fn break_off(&mut self, reason: &str) -> Option<Frame<Bytes>> {
-        self.held = None;
-        (self.kind == Kind::Grpc).then(|| Frame::trailers(grpc::broken_off(reason)))
+    /// Closes the connection to the target node. For gRPC, returns the trailers that tell the client why.
+    fn abort(&mut self, reason: &str) -> Option<Frame<Bytes>> {
+        self.connection = None;
+        (self.kind == ResponseKind::Grpc).then(|| Frame::trailers(grpc::abort_trailers(reason)))
     }
 }
 
-impl http_body::Body for Download {
+impl http_body::Body for ResponseBody {
     type Data = Bytes;
     type Error = BoxError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if self.held.is_none() {
+        if self.connection.is_none() {
             return Poll::Ready(None);
         }
-        if self.kind != Kind::Finite
+        // An endless stream must end even while data keeps arriving, so check that before reading.
+        if self.kind != ResponseKind::Finite
             && let Poll::Ready(reason) = self.end.as_mut().poll(cx)
         {
-            return Poll::Ready(self.break_off(&reason).map(Ok));
+            return Poll::Ready(self.abort(&reason).map(Ok));
         }
         let Poll::Ready(next) = Pin::new(&mut self.incoming).poll_frame(cx) else {
-            if self.kind != Kind::Finite {
+            if self.kind != ResponseKind::Finite {
                 return Poll::Pending;
             }
+            // A finite response is given up only while no data is available.
             let reason = ready!(self.end.as_mut().poll(cx));
-            return Poll::Ready(Some(self.break_off(&reason).ok_or(reason.into())));
+            return Poll::Ready(Some(self.abort(&reason).ok_or(reason.into())));
         };
         Poll::Ready(match next.map(|frame| frame.map_err(BoxError::from)) {
-            Some(Err(error)) => Some(self.break_off(&error.to_string()).ok_or(error)),
+            Some(Err(error)) => Some(self.abort(&error.to_string()).ok_or(error)),
             Some(Ok(frame)) if frame.is_data() && !self.incoming.is_end_stream() => Some(Ok(frame)),
             // Do not wait for `None`, because hyper does not poll again after trailers, or after the last byte.
             last => {

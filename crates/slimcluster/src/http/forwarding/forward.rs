@@ -1,4 +1,11 @@
-//! One request on its way to the node that must handle it: the attempts, and the meaning of their failures.
+//! Forwards one request to the node that must handle it (the *target*), with retries.
+//!
+//! The retry rule keeps a request from taking effect twice:
+//!
+//! * A request that the target certainly did not handle is retried until the layer's wait is over, if its body can be
+//!   sent again. The client then gets 503.
+//! * A request that the target may have handled is retried only once, and only with a safe method such as GET and a
+//!   buffered body. Otherwise the client gets 504.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,23 +25,23 @@ use tokio::time::{Instant, timeout};
 
 use super::cancellation::{CancelOnDrop, RequestId};
 use super::delegate::Delegate;
-use super::download::{Download, Kind};
-use super::locator::{Pass, Place, Target, end_of_stream, has_vanished, lasting, next_change};
+use super::download::{ResponseBody, ResponseKind};
+use super::locator::{HandlerContext, Location, Target, end_of_stream, has_vanished, next_change, wait_until_stable};
 use super::payload::Payload;
-use super::proofs::{Proof, is_out_of_reach};
+use super::probes::{TargetHealth, is_remote_loopback};
 use super::{outgoing, tunnel};
 use crate::http::body::AnswerTimer;
 use crate::http::client::{Connection, Protocol, Route, SendError};
 use crate::http::server::streams;
-use crate::http::server::streams::SocketSlot;
+use crate::http::server::streams::WebSocketSlot;
 use crate::http::{answers, grpc, headers};
 
 pub(super) enum Routed {
-    /// This node has become the right one meanwhile.
-    Here(Request, Pass),
+    /// This node handles the request after all: it has become the target meanwhile, or forwarding is optional.
+    Here(Request, HandlerContext),
     /// The answer of the handler on another node.
     Answered(Response),
-    /// An answer of this layer instead.
+    /// An error response of this layer.
     Failed(Response),
 }
 
@@ -46,6 +53,7 @@ pub(super) async fn run(layer: &Delegate, key: String, request: Request) -> Rout
     }
 }
 
+/// One request during its attempts.
 struct Forward<'a> {
     layer: &'a Delegate,
     key: String,
@@ -57,20 +65,26 @@ struct Forward<'a> {
     upgrade: Option<OnUpgrade>,
 }
 
-/// The room for the connection of a WebSocket or a request of HTTP/2. It lasts until the answer has ended.
-type Room = (Option<OwnedSemaphorePermit>, Option<SocketSlot>);
+/// The permits that a WebSocket or an HTTP/2 request holds until its response has ended.
+struct StreamPermits {
+    /// Counts towards the layer's limit of streams.
+    stream: Option<OwnedSemaphorePermit>,
+    /// Counts towards the process's limit of WebSockets.
+    _web_socket: Option<WebSocketSlot>,
+}
 
+/// Why one attempt has failed.
 enum Failure {
     /// Certainly not handled.
     NotAccepted(String),
-    /// Not sent, because the target has not proven itself yet.
-    Unproven(String),
+    /// Not sent, because the target has not responded to its health probe yet (`probes.rs`), or has gone silent.
+    NotReady(String),
     /// Not sent, and waiting would not help: this node is at a limit, or the target does not work.
-    Hopeless(String),
+    NotRetryable(String),
     /// Perhaps handled.
     Unknown(String),
-    /// Another node or server answered.
-    Stranger(StatusCode),
+    /// The response lacks the target's `slimcluster-from` header, so it comes from another node, server or layer.
+    WrongServer(StatusCode),
 }
 
 impl<'a> Forward<'a> {
@@ -79,20 +93,20 @@ impl<'a> Forward<'a> {
         let shared = &layer.shared;
         let role = layer.shared.locator.role();
         let wants_web_socket = headers::wants_web_socket(&parts.headers);
-        let upgrade = parts.extensions.get::<OnUpgrade>().filter(|_| wants_web_socket).cloned();
+        let upgrade = if wants_web_socket { parts.extensions.get::<OnUpgrade>().cloned() } else { None };
         if parts.method == Method::CONNECT || (wants_web_socket && upgrade.is_none()) {
-            return Err(answers::not_delegable(role));
+            return Err(answers::not_forwardable(role));
         }
         if wants_web_socket && shared.locator.stopping().now_or_never().is_some() {
-            return Err(answers::not_applied("not applied: this node stops"));
+            return Err(answers::not_applied("not applied: this node is shutting down; connect to another node"));
         }
         let protocol = match parts.version {
             _ if grpc::is_call(parts.version, &parts.headers) => Protocol::Http2,
-            Version::HTTP_2 => Protocol::Http2IfSpoken,
+            Version::HTTP_2 => Protocol::PreferHttp2,
             _ => Protocol::Http1,
         };
         let payload = Payload::of(body, &parts).await?;
-        let slot = Arc::clone(&shared.slots)
+        let slot = Arc::clone(&shared.first_attempts)
             .try_acquire_owned()
             .map_err(|_| not_applied(layer, too_many("requests", role)))?;
         // The client of a gRPC stream may have nothing to say for hours.
@@ -104,40 +118,45 @@ impl<'a> Forward<'a> {
         let locator = &*self.layer.shared.locator;
         let optional = self.layer.optional.as_deref();
         let begin = Instant::now();
+        // Set once an attempt may have been handled. From then on, the client must never be told "not applied".
         let mut unknown = None::<String>;
         let mut is_first = true;
         let refusal = loop {
-            // Subscribe first, because the place may change while the request is on its way.
+            // Subscribe first, because the target may change while the request is on its way.
             let mut changes = locator.changes();
             let refusal = match locator.locate(&self.key) {
-                Place::Here(pass) => return self.here(pass),
-                Place::There(target)
-                    if optional.is_some_and(|it| it.avoids(&target) || !outgoing::has_room(&self.parts)) =>
+                Location::Here(context) => return self.here(context),
+                Location::There(target)
+                    if optional.is_some_and(|it| it.avoids(&target) || !outgoing::fits_header_limits(&self.parts)) =>
                 {
-                    return self.here(Pass::default());
+                    return self.here(HandlerContext::default());
                 }
-                Place::Never => break "this node has stopped".to_owned(),
-                Place::NotYet(reason) => reason,
-                Place::There(target) => match self.ask(&target).await {
+                Location::NodeStopped => break "this node has stopped".to_owned(),
+                Location::Unavailable(reason) => reason,
+                Location::There(target) => match self.attempt(&target).await {
                     Ok(answer) => return Routed::Answered(self.answer(answer, target)),
-                    Err(Failure::Hopeless(reason)) => break reason,
-                    Err(Failure::Stranger(status)) => {
+                    Err(Failure::NotRetryable(reason)) => break reason,
+                    Err(Failure::WrongServer(status)) => {
                         let reason = format!(
                             "the answer from {} is not from the {} that was asked; the outcome is unknown. Its status is \
-                             {status}. That route may lack the layer there, or an outer layer has answered",
+                             {status}. On that node, the route may lack the forwarding layer, or other middleware \
+                             has answered first",
                             target.authority,
                             locator.role()
                         );
-                        return Routed::Failed(answers::from_a_stranger(self.layer.explain(reason, PERHAPS_APPLIED)));
+                        return Routed::Failed(answers::from_wrong_server(
+                            self.layer.error_for_client(reason, OUTCOME_UNKNOWN),
+                        ));
                     }
-                    Err(Failure::Unproven(reason)) => reason,
+                    Err(Failure::NotReady(reason)) => reason,
                     Err(Failure::NotAccepted(reason)) => {
                         optional.inspect(|optional| optional.on_refusal(&target, &reason));
                         reason
                     }
                     Err(Failure::Unknown(reason)) => {
                         let may_repeat = self.parts.method.is_safe() && self.payload.is_whole();
-                        if unknown.replace(reason.clone()).is_some() || !may_repeat || self.timer.is_over() {
+                        let was_repeated = unknown.replace(reason.clone()).is_some();
+                        if was_repeated || !may_repeat || self.timer.has_expired() {
                             break reason;
                         }
                         reason
@@ -147,6 +166,7 @@ impl<'a> Forward<'a> {
             if optional.is_some() || !self.payload.rewind() || begin.elapsed() >= self.layer.wait {
                 break refusal;
             }
+            // Move the request to the limit for retries, so that waiting requests do not block new ones.
             if std::mem::take(&mut is_first) {
                 match Arc::clone(&self.layer.shared.retries).try_acquire_owned() {
                     Ok(slot) => self.timer.replace_slot(slot),
@@ -156,77 +176,93 @@ impl<'a> Forward<'a> {
             // Soon this node may learn of another target, or the asked node may learn that it is the right one.
             let _ = timeout(RETRY_PAUSE, next_change(&mut changes)).await;
         };
-        // A cut upload also breaks the connection to the target. It is still the client's error, and a 5xx would make a
-        // load balancer blame this node.
+        // An aborted upload also breaks the connection to the target. It is still the client's error, and a 5xx would
+        // make a load balancer blame this node.
         Routed::Failed(match (unknown, self.payload.error()) {
-            (Some(_), Some(error)) => answers::cut_upload(StatusCode::BAD_REQUEST, error),
-            (None, Some(error)) => answers::broken_request(error),
+            (Some(_), Some(error)) => answers::incomplete_upload(StatusCode::BAD_REQUEST, error),
+            (None, Some(error)) => answers::unreadable_body(error),
             (Some(_), None) if self.timer.is_client_late() => {
-                answers::cut_upload(StatusCode::REQUEST_TIMEOUT, "its rest did not arrive in time")
+                answers::incomplete_upload(StatusCode::REQUEST_TIMEOUT, "its rest did not arrive in time")
             }
-            (Some(reason), None) => {
-                answers::unknown(self.layer.explain(format!("the outcome is unknown: {reason}"), PERHAPS_APPLIED))
-            }
-            (None, None) if optional.is_some() && self.payload.rewind() => return self.here(Pass::default()),
+            (Some(reason), None) => answers::unknown(
+                self.layer.error_for_client(format!("the outcome is unknown: {reason}"), OUTCOME_UNKNOWN),
+            ),
+            (None, None) if optional.is_some() && self.payload.rewind() => return self.here(HandlerContext::default()),
             (None, None) => not_applied(self.layer, refusal),
         })
     }
 
-    fn here(self, pass: Pass) -> Routed {
-        Routed::Here(Request::from_parts(self.parts, self.payload.last()), pass)
+    fn here(self, context: HandlerContext) -> Routed {
+        Routed::Here(Request::from_parts(self.parts, self.payload.for_local_handler()), context)
     }
 
-    /// Returns the head of the answer, if it comes from the handler on `target`.
-    async fn ask(&self, target: &Target) -> Result<(Response<Incoming>, Connection, Room), Failure> {
-        let room = self.room().map_err(Failure::Hopeless)?;
-        let proof = self.proof(target).await?;
-        let (response, connection) = self.send(target, proof.as_deref()).await?;
+    /// Makes one attempt. Returns the head of the response, if it comes from the handler on `target`.
+    async fn attempt(&self, target: &Target) -> Result<(Response<Incoming>, Connection, StreamPermits), Failure> {
+        let permits = self.take_permits().map_err(Failure::NotRetryable)?;
+        let health = self.check_probe(target).await?;
+        let (response, connection) = self.send(target, health.as_deref()).await?;
         let authority = &target.authority;
         let role = self.layer.shared.locator.role();
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
-            StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::Stranger(response.status())),
+            StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::WrongServer(response.status())),
             _ if is_echoed => {
-                proof.inspect(|proof| proof.note_answer());
-                Ok((response, connection, room))
+                health.inspect(|health| health.note_answer());
+                Ok((response, connection, permits))
             }
             // A 421 without the expected header means that no handler saw the request (RFC 9110, 15.5.20).
             StatusCode::MISDIRECTED_REQUEST => Err(Failure::NotAccepted(format!("{authority} is not the {role}"))),
-            status => Err(Failure::Stranger(status)),
+            status => Err(Failure::WrongServer(status)),
         }
     }
 
-    /// Fails unless the target may get requests. A node of an older release needs no proof.
-    async fn proof(&self, target: &Target) -> Result<Option<Arc<Proof>>, Failure> {
+    /// Fails unless the target has passed its health probe. Returns `None` for a target that is not probed, such as a
+    /// node of an older release.
+    async fn check_probe(&self, target: &Target) -> Result<Option<Arc<TargetHealth>>, Failure> {
         let Some(cluster) = self.layer.cluster() else { return Ok(None) };
-        let Some(proof) = Proof::of(cluster, target.node) else {
-            let stays = self.layer.optional.is_some() && is_out_of_reach(cluster, target.node, &target.authority);
-            return if stays {
-                Err(Failure::Hopeless(format!("{} is on another host", target.authority)))
+        let Some(health) = TargetHealth::of(cluster, target.node) else {
+            // A loopback address of another host would reach the wrong server, so an optional request stays here.
+            let runs_here =
+                self.layer.optional.is_some() && is_remote_loopback(cluster, target.node, &target.authority);
+            return if runs_here {
+                Err(Failure::NotRetryable(format!(
+                    "{} is a loopback address of another host, so this node cannot reach it",
+                    target.authority
+                )))
             } else {
                 Ok(None)
             };
         };
-        let Err(doubt) = proof.check().await else { return Ok(Some(proof)) };
-        let reason = format!("the {} takes no requests: {}", self.layer.shared.locator.role(), doubt.reason);
-        Err(if doubt.outlasts(self.layer.wait, cluster, target.node) {
-            Failure::Hopeless(reason)
+        let Err(failure) = health.check().await else { return Ok(Some(health)) };
+        let reason = format!(
+            "the {} has not passed its HTTP health check: {}",
+            self.layer.shared.locator.role(),
+            failure.reason
+        );
+        Err(if failure.will_outlast(self.layer.wait, cluster, target.node) {
+            Failure::NotRetryable(reason)
         } else {
-            Failure::Unproven(reason)
+            Failure::NotReady(reason)
         })
     }
 
-    fn room(&self) -> Result<Room, String> {
+    /// Takes the permits for a WebSocket or an HTTP/2 request. Other requests need none.
+    fn take_permits(&self) -> Result<StreamPermits, String> {
         let shared = &self.layer.shared;
         let is_web_socket = self.upgrade.is_some();
         let is_stream = is_web_socket || self.protocol != Protocol::Http1;
         let permit = is_stream.then(|| Arc::clone(&shared.streams).try_acquire_owned()).transpose();
-        let permit = permit.map_err(|_| too_many("WebSockets and requests of HTTP/2", shared.locator.role()))?;
-        Ok((permit, is_web_socket.then(SocketSlot::take).transpose()?))
+        let permit = permit.map_err(|_| too_many("WebSockets and HTTP/2 requests", shared.locator.role()))?;
+        Ok(StreamPermits { stream: permit, _web_socket: is_web_socket.then(WebSocketSlot::take).transpose()? })
     }
 
-    async fn send(&self, target: &Target, proof: Option<&Proof>) -> Result<(Response<Incoming>, Connection), Failure> {
-        let route = proof.map_or_else(|| Route::Plain(target.authority.clone()), |proof| proof.route.clone());
+    /// Sends the request. A pooled connection that turns out to be closed is replaced by another one.
+    async fn send(
+        &self,
+        target: &Target,
+        health: Option<&TargetHealth>,
+    ) -> Result<(Response<Incoming>, Connection), Failure> {
+        let route = health.map_or_else(|| Route::Plain(target.authority.clone()), |health| health.route.clone());
         let client = &self.layer.shared.client;
         let locator = &*self.layer.shared.locator;
         let authority = &target.authority;
@@ -235,12 +271,15 @@ impl<'a> Forward<'a> {
             let replacements = locator.link(target.node).replacements;
             let is_dead =
                 || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
+            let is_unusable = || is_dead() || health.is_some_and(TargetHealth::has_failed);
             let mut connection = tokio::select! {
                 biased;
-                connection = client.connection(&route, self.protocol, replacements) => connection.map_err(Failure::NotAccepted)?,
-                () = lasting(|| is_dead() || proof.is_some_and(Proof::has_failed)) => return Err(Failure::Unproven(fallen_silent(target))),
+                connection = client.connection(&route, self.protocol, replacements) => {
+                    connection.map_err(Failure::NotAccepted)?
+                }
+                () = wait_until_stable(is_unusable) => return Err(Failure::NotReady(fallen_silent(target))),
             };
-            let body = self.payload.next(&self.timer);
+            let body = self.payload.for_attempt(&self.timer);
             let Some(mut request) = outgoing::request(self.layer, &self.parts, body, target, connection.version())
             else {
                 return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));
@@ -251,8 +290,10 @@ impl<'a> Forward<'a> {
             let sent = tokio::select! {
                 biased;
                 sent = connection.send(request) => sent,
-                () = self.timer.ends() => Err(SendError::Unknown { reason: format!("{authority} has not answered in time") }),
-                () = lasting(is_dead) => Err(SendError::Unknown { reason: fallen_silent(target) }),
+                () = self.timer.expired() => {
+                    Err(SendError::Unknown { reason: format!("{authority} has not answered in time") })
+                }
+                () = wait_until_stable(is_dead) => Err(SendError::Unknown { reason: fallen_silent(target) }),
             };
             cancel.disarm();
             match sent {
@@ -264,50 +305,53 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Makes the answer for the client, and connects it to the rest of the target's answer.
-    fn answer(self, answer: (Response<Incoming>, Connection, Room), target: Target) -> Response {
-        let (mut response, connection, room) = answer;
-        self.payload.forget();
+    /// Builds the response for the client, and connects it to the rest of the target's response.
+    fn answer(self, answer: (Response<Incoming>, Connection, StreamPermits), target: Target) -> Response {
+        let (mut response, connection, permits) = answer;
+        self.payload.stop_recording();
         let shared = Arc::clone(&self.layer.shared);
         let key = self.key;
         let end = move |kind| -> BoxFuture<'static, String> {
             Box::pin(async move {
                 let locator = &*shared.locator;
                 match kind {
-                    Kind::Grpc => end_of_stream(locator, &key, &target, LAST_MESSAGES).await,
-                    Kind::Events => end_of_stream(locator, &key, &target, Duration::ZERO).await,
-                    Kind::Finite => {
-                        lasting(|| has_vanished(locator, &key, &target)).await;
+                    ResponseKind::Grpc => end_of_stream(locator, &key, &target, GRPC_SHUTDOWN_GRACE).await,
+                    ResponseKind::Events => end_of_stream(locator, &key, &target, Duration::ZERO).await,
+                    ResponseKind::Finite => {
+                        wait_until_stable(|| has_vanished(locator, &key, &target)).await;
                         fallen_silent(&target)
                     }
                 }
             })
         };
         headers::strip_hop_by_hop(response.headers_mut());
-        let client = self.upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS);
-        if let Some(client) = client {
-            headers::note_web_socket(response.headers_mut());
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS
+            && let Some(client) = self.upgrade
+        {
+            headers::add_web_socket_upgrade(response.headers_mut());
             let server = hyper::upgrade::on(&mut response);
-            tunnel::open(client, server, end(Kind::Events), (connection, room));
+            tunnel::open(client, server, end(ResponseKind::Events), (connection, permits));
             return with_head(response, |_| Body::empty());
         }
         let kind = if response.body().size_hint().exact().is_some() {
-            Kind::Finite
+            ResponseKind::Finite
         } else if self.protocol == Protocol::Http2 && grpc::has_messages(response.headers()) {
-            Kind::Grpc
+            ResponseKind::Grpc
         } else if self.parts.method == Method::GET && streams::has_events(response.headers()) {
-            Kind::Events
+            ResponseKind::Events
         } else {
-            Kind::Finite
+            ResponseKind::Finite
         };
-        with_head(response, |incoming| Body::new(Download::new(incoming, connection, room.0, kind, end(kind))))
+        with_head(response, |incoming| {
+            Body::new(ResponseBody::new(incoming, connection, permits.stream, kind, end(kind)))
+        })
     }
 }
 
 fn not_applied(layer: &Delegate, reason: String) -> Response {
     answers::not_applied(format_args!(
         "not applied: {}",
-        layer.explain(reason, "the service is unavailable, try again")
+        layer.error_for_client(reason, "the service is unavailable, try again")
     ))
 }
 
@@ -316,7 +360,7 @@ fn fallen_silent(target: &Target) -> String {
 }
 
 fn too_many(things: &str, role: &str) -> String {
-    format!("too many {things} are on their way to the {role}")
+    format!("this node is already forwarding too many {things} to the {role}")
 }
 
 /// Keeps only status and headers. The version and the extensions belong to the connection to the target.
@@ -328,8 +372,8 @@ fn with_head(from: Response<Incoming>, body: impl FnOnce(Incoming) -> Body) -> R
     response
 }
 
-const PERHAPS_APPLIED: &str = "the outcome is unknown: the request may have taken effect";
+const OUTCOME_UNKNOWN: &str = "the outcome is unknown: the request may have taken effect";
 /// The pause before the next attempt, unless the target changes earlier.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A gRPC call with one answer looks like a stream. At a stop, it gets this time to finish.
-const LAST_MESSAGES: Duration = Duration::from_secs(1);
+/// A unary gRPC call looks like a stream. When this node shuts down, such a call gets this time to finish.
+const GRPC_SHUTDOWN_GRACE: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The part of the status that delegation to the leader needs, and the conclusions from it.
+//! Finds the leader for the layer `DelegateToLeader`, from this node's status and without a round trip.
 
 use futures_util::future::BoxFuture;
 use http::HeaderValue;
@@ -6,19 +6,21 @@ use slimcluster_core::io::LinkHealth;
 use slimcluster_core::{ClusterUuid, NodeId};
 use tokio::sync::watch;
 
-use super::locator::{Locator, Pass, Place, Target, Verdict};
+use super::locator::{HandlerContext, Location, Locator, Target, Verdict};
 use crate::http::headers;
 use crate::{Cluster, Leader, MemberState, Status};
 
+/// The part of this node's status that forwarding to the leader needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LeaderView {
     pub cluster: Option<ClusterUuid>,
     pub own: NodeId,
     pub leader: Option<Leader>,
-    /// The reason why this node waits.
+    /// Why this node is waiting or has stopped. `None` if it works.
     pub waiting: Option<String>,
 }
 
+/// The source of that view: a `Cluster`, or a scripted node in tests.
 pub(crate) trait LeaderSource: Send + Sync + 'static {
     fn leader_view(&self) -> LeaderView;
     /// Whether the node is a member that is neither declared dead nor has left.
@@ -34,45 +36,46 @@ pub(crate) trait LeaderSource: Send + Sync + 'static {
 }
 
 /// Finds the leader for every key.
-pub(crate) struct Leaders<S>(pub S);
+pub(crate) struct LeaderLocator<S>(pub S);
 
-impl<S: LeaderSource> Locator for Leaders<S> {
+impl<S: LeaderSource> Locator for LeaderLocator<S> {
     fn role(&self) -> &'static str {
         "leader"
     }
 
-    fn locate(&self, _: &str) -> Place {
+    fn locate(&self, _: &str) -> Location {
         let LeaderView { cluster, leader, waiting, .. } = self.0.leader_view();
         match (cluster, leader, waiting) {
-            (_, Some(Leader { is_self: true, .. }), _) => Place::Here(Pass::default()),
+            (_, Some(Leader { is_self: true, .. }), _) => Location::Here(HandlerContext::default()),
             (Some(cluster), Some(Leader { id, term, http: Some(authority), .. }), _) => {
                 let addressee = headers::addressee(cluster, id, term);
                 let echo = headers::echo(id, term);
-                Place::There(Target { node: id, authority, addressee, echo })
+                Location::There(Target { node: id, authority, addressee, echo })
             }
             // Gossip needs a moment to spread the address.
             (Some(_), Some(Leader { id, .. }), _) => {
-                Place::NotYet(format!("the leader, node {id}, advertises no HTTP address"))
+                Location::Unavailable(format!("the leader, node {id}, advertises no HTTP address"))
             }
-            (_, _, Some(waiting)) => Place::NotYet(format!("no leader is known: {waiting}")),
-            (_, _, None) => Place::NotYet("no leader is known".to_owned()),
+            (_, _, Some(waiting)) => Location::Unavailable(format!("no leader is known: {waiting}")),
+            (_, _, None) => Location::Unavailable("no leader is known".to_owned()),
         }
     }
 
-    fn judge(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+    /// Accepts a forwarded request only if it names this cluster and node, and the term in which this node leads.
+    fn check_forwarded(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
         if key.is_none() && headers::names_an_owner(addressee) {
-            return Verdict::Foreign;
+            return Verdict::ForOtherLayer;
         }
         let LeaderView { cluster, own, leader, .. } = self.0.leader_view();
         match (cluster, leader.filter(|leader| leader.is_self && leader.id == own)) {
             (Some(cluster), Some(Leader { term, .. })) if *addressee == headers::addressee(cluster, own, term) => {
-                Verdict::Accepted { pass: Pass::default(), echo: headers::echo(own, term) }
+                Verdict::Accepted { context: HandlerContext::default(), echo: headers::echo(own, term) }
             }
             _ => Verdict::Refused,
         }
     }
 
-    /// A former leader may finish its streams, as it does for its own clients.
+    /// A former leader that is alive may finish its streams, as it does for its own clients.
     fn is_outdated(&self, _: &str, target: &Target) -> bool {
         !self.0.is_present(target.node) && self.0.leader_view().leader.is_some_and(|now| now.id != target.node)
     }

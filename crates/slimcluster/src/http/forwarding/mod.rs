@@ -1,4 +1,4 @@
-//! Brings a request to the leader, or to the owner of its key.
+//! Forwards an HTTP request to the leader, or to the node that owns its shard key. That node is the *target*.
 //!
 //! `to_leader` and `to_owner` are the tower layers. A request takes this path through either of them:
 //!
@@ -6,7 +6,7 @@
 //!    The locators in `forwarding/leader_view.rs` and `forwarding/to_owner.rs` know that without a round trip. If the
 //!    target is this node, the inner service handles the request.
 //! 2. Otherwise `forwarding/forward.rs` streams the request to the target, provided that the target has responded to
-//!    the background probes of `forwarding/proofs.rs`. With a cluster key, the request goes encrypted through the node
+//!    the background probes of `forwarding/probes.rs`. With a cluster key, the request goes encrypted through the node
 //!    port (`net/side_door.rs`, `http/sealed.rs`). Otherwise it goes to the advertised HTTP address. `http/client.rs`
 //!    keeps the connections.
 //! 3. `forwarding/outgoing.rs` builds the request head, with the headers that `http/headers.rs` selects. The head names
@@ -31,7 +31,7 @@ mod origin;
 mod orphans;
 mod outgoing;
 mod payload;
-pub(super) mod proofs;
+pub(super) mod probes;
 pub(super) mod to_leader;
 pub(super) mod to_owner;
 mod tunnel;

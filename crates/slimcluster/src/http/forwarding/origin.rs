@@ -1,7 +1,8 @@
-//! Carries the address of a client to the node that handles its request.
+//! Carries the address of a client to the node that handles its forwarded request, in the header `slimcluster-client`.
 //!
-//! Any client can send any header, so the address counts only with a signature by the key of the cluster. That also
-//! covers the addressee, so it expires with the term of a leader.
+//! Any client can send any header, so the address is trusted only if it is signed with the cluster key. The signature
+//! also covers the header `slimcluster-to` (the *addressee*), which names the leader and its term. So a recorded
+//! signature is useless after the next election.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -11,27 +12,30 @@ use slimcluster_seal::{Key, Keyring};
 
 use crate::http::headers;
 
-/// In the extensions of a forwarded request: its client, if that is proven.
+/// In the extensions of a forwarded request: the address of its client, if the signature is valid.
 #[derive(Clone, Copy)]
-pub(super) struct Origin(Option<SocketAddr>);
+pub(super) struct ClientAddress(Option<SocketAddr>);
 
-pub(super) fn claim(ring: &Keyring, client: SocketAddr, addressee: &HeaderValue) -> Option<HeaderValue> {
+/// The header value `ADDRESS SIGNATURE`. Returns `None` without a cluster key.
+pub(super) fn signed_address(ring: &Keyring, client: SocketAddr, addressee: &HeaderValue) -> Option<HeaderValue> {
     let client = client.to_string();
     format!("{client} {:x}", sign(ring.sealing()?, &client, addressee)).try_into().ok()
 }
 
-impl Origin {
-    pub fn of(request: &Request, ring: Option<&Keyring>, addressee: &HeaderValue) -> Origin {
+impl ClientAddress {
+    /// Reads and verifies the header. Each accepted key is tried, because the cluster key may be in rotation.
+    pub fn of(request: &Request, ring: Option<&Keyring>, addressee: &HeaderValue) -> ClientAddress {
         let proven = || {
             let (client, signature) = request.headers().get(&headers::CLIENT)?.to_str().ok()?.split_once(' ')?;
             let signature = u128::from_str_radix(signature, 16).ok()?;
             ring?.keys().find(|key| sign(key, client, addressee) == signature).and(client.parse().ok())
         };
-        Origin(proven())
+        ClientAddress(proven())
     }
 
-    /// An unknown client becomes `0.0.0.0:0`. The address of the other node would pass a check for private networks.
-    pub fn present(self, request: &mut Request) {
+    /// Gives the handler the address as `ConnectInfo`. An unknown client becomes `0.0.0.0:0`, and not the address of
+    /// the forwarding node, which would pass a check for private networks.
+    pub fn set_connect_info(self, request: &mut Request) {
         request.extensions_mut().insert(ConnectInfo(self.0.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into())));
     }
 }
@@ -49,10 +53,10 @@ mod tests {
         let [ring, other] = [1, 2].map(|byte| Keyring::from(Key::new(&[byte; 32])));
         let [term, later] = ["c/n/7", "c/n/8"].map(HeaderValue::from_static);
         let client = "203.0.113.9:5".parse().unwrap();
-        let signed = claim(&ring, client, &term).unwrap().to_str().unwrap().to_owned();
+        let signed = signed_address(&ring, client, &term).unwrap().to_str().unwrap().to_owned();
         let read = |text: &str, ring, addressee| {
             let request = Request::builder().header(&headers::CLIENT, text).body(Default::default()).unwrap();
-            Origin::of(&request, Some(ring), addressee).0
+            ClientAddress::of(&request, Some(ring), addressee).0
         };
         assert_eq!(read(&signed, &ring, &term), Some(client));
         let refused = [

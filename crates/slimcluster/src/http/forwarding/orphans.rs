@@ -1,8 +1,8 @@
-//! Lets a forwarded handler finish after its connection has gone.
+//! Lets the handler of a forwarded request finish after its connection has closed. Such a handler is an *orphan*.
 //!
-//! A server drops the handler of a client that disconnects. If a node dies, that hits all its forwarded requests at
-//! once, in the middle of their work. Few programs are written for that. But if the forwarding node says that its own
-//! client has left, the handler is dropped, as it would be on that node.
+//! A server drops the handler of a client that disconnects. If a forwarding node crashes, that would cancel all its
+//! requests at once, in the middle of their work. Few programs are written for that. But if the forwarding node reports
+//! that its own client has disconnected (`cancellation.rs`), the handler is dropped, as it would be on that node.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::log;
 use crate::spawn::boxed;
 
 /// A handler that moves to a task of its own if it is dropped too early. So the usual request needs no further task.
-pub(super) struct Guarded<T: 'static> {
+pub(super) struct FinishOnDisconnect<T: 'static> {
     pub handler: Option<BoxFuture<'static, T>>,
     pub body: Payload,
     pub layer: Delegate,
@@ -29,11 +29,11 @@ pub(super) struct Guarded<T: 'static> {
     pub request: Option<RequestId>,
 }
 
-impl<T> Future for Guarded<T> {
+impl<T> Future for FinishOnDisconnect<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        // A handler that panics must not be polled again.
+        // Take the handler out while it is polled. After a panic, `drop` then finds none, and does not poll it again.
         let Some(mut handler) = self.handler.take() else { return Poll::Pending };
         let polled = handler.poll_unpin(cx);
         if polled.is_pending() {
@@ -43,24 +43,29 @@ impl<T> Future for Guarded<T> {
     }
 }
 
-impl<T> Drop for Guarded<T> {
+impl<T> Drop for FinishOnDisconnect<T> {
     fn drop(&mut self) {
-        // Half a body could look like a whole one.
+        // Continue only with a complete request body, because the handler could mistake a truncated one for the whole.
         if let Some(handler) = self.handler.take()
             && self.body.has_arrived()
         {
-            adopt(Box::pin(handler.map(drop)), self.layer.clone(), self.request);
+            finish_in_background(Box::pin(handler.map(drop)), self.layer.clone(), self.request);
         }
     }
 }
 
-fn adopt(handler: BoxFuture<'static, ()>, layer: Delegate, request: Option<RequestId>) {
+/// Runs the handler in its own task, until it ends, is cancelled, or reaches the layer's answer timeout.
+fn finish_in_background(handler: BoxFuture<'static, ()>, layer: Delegate, request: Option<RequestId>) {
     let Ok(runtime) = Handle::try_current() else { return };
     let Ok(slot) = Arc::clone(&layer.shared.orphans).try_acquire_owned() else {
-        return log!(WARN, "a forwarded handler is cancelled, because too many others have lost their connections");
+        return log!(
+            WARN,
+            "the handler of a forwarded request was cancelled midway: its connection closed, and too many handlers \
+             are already finishing without one. Check whether a node has crashed"
+        );
     };
     runtime.spawn(boxed(async move {
-        // A stop waits for it, as for any other request.
+        // `OwnServer` makes a graceful shutdown wait for this handler, as for any other request.
         let _running = (slot, layer.shared.cluster.as_ref().map(|cluster| OwnServer::new(cluster.shared())));
         let cancelled = async {
             match layer.cluster().zip(request) {

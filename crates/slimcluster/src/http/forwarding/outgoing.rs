@@ -1,4 +1,5 @@
-//! Turns the request of a client into the request for another node.
+//! Turns a client's request into the request that this node forwards to the target node, as a reverse proxy does. It
+//! removes hop-by-hop headers, adds the forwarding headers, and converts between HTTP/1.1 and HTTP/2.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -34,22 +35,23 @@ pub(super) fn request(
     // In a nested router, `parts.uri` lacks the beginning of the path.
     let uri = parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |original| &original.0);
     let path = uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
-    let asked = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let asked = asked.or_else(|| uri.authority().map(Authority::as_str));
+    let requested_host = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let requested_host = requested_host.or_else(|| uri.authority().map(Authority::as_str));
     // A client of HTTP/1.0 may have named no host.
-    let host = asked.unwrap_or(&target.authority);
+    let host = requested_host.unwrap_or(&target.authority);
     let client = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
 
     let mut headers = parts.headers.clone();
     headers::strip_hop_by_hop(&mut headers);
-    let note_origin = if layer.is_transparent { headers::note_missing_origin } else { headers::note_origin };
-    note_origin(&mut headers, client.map(|client| client.ip().to_canonical()), asked);
-    if let Some(claim) =
-        layer.ring().zip(client).and_then(|(ring, client)| origin::claim(ring, client, &target.addressee))
+    let add_forwarded_headers =
+        if layer.is_transparent { headers::add_missing_forwarded_headers } else { headers::add_forwarded_headers };
+    add_forwarded_headers(&mut headers, client.map(|client| client.ip().to_canonical()), requested_host);
+    if let Some(signed_address) =
+        layer.ring().zip(client).and_then(|(ring, client)| origin::signed_address(ring, client, &target.addressee))
     {
-        headers.insert(&headers::CLIENT, claim);
+        headers.insert(&headers::CLIENT, signed_address);
     }
-    headers::note_hop(&mut headers, parts.version);
+    headers::add_via(&mut headers, parts.version);
     headers.insert(&headers::TO, target.addressee.clone());
     let takes_trailers = headers::takes_trailers(&parts.headers);
     if takes_trailers {
@@ -66,7 +68,7 @@ pub(super) fn request(
             headers::join_cookies(&mut headers);
         }
         if headers::wants_web_socket(&parts.headers) {
-            headers::note_web_socket(&mut headers);
+            headers::add_web_socket_upgrade(&mut headers);
         }
         if takes_trailers {
             headers.append(header::CONNECTION, HeaderValue::from_static("te"));
@@ -83,32 +85,33 @@ pub(super) fn request(
     *request.uri_mut() = uri;
     *request.version_mut() = version;
     *request.headers_mut() = headers;
-    Some(if headers::expects_continue(parts) { with_held_body(request) } else { request })
+    Some(if headers::expects_continue(parts) { delay_body_until_continue(request) } else { request })
 }
 
-/// Whether any usual server takes this head, together with the headers that forwarding adds.
-pub(super) fn has_room(parts: &Parts) -> bool {
+/// Whether the request head stays within the usual limits of servers, after forwarding has added its headers.
+pub(super) fn fits_header_limits(parts: &Parts) -> bool {
     let bytes: usize = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     parts.headers.len() + headers::ADDED_MAX <= headers::COUNT_MAX
         && bytes + parts.uri.query().map_or(0, str::len) <= HEAD_BYTES_MAX
 }
 
-/// The server of this node sends `100 Continue` at the first read of the body. So that read waits for the same word of
-/// the other server, and a refused upload never leaves its client.
-fn with_held_body(mut request: Request) -> Request {
+/// Delays the body until the target has sent `100 Continue`. This node's server sends its own `100 Continue` at the
+/// first read of the body, so the client never uploads a body that the target refuses.
+fn delay_body_until_continue(mut request: Request) -> Request {
     let continued = Arc::new(Notify::new());
-    let told = Arc::clone(&continued);
-    hyper::ext::on_informational(&mut request, move |_| told.notify_one());
-    let gate = async move { drop(timeout(CONTINUE_WITHIN, continued.notified()).await) };
-    request.map(|body| Body::new(Held { gate: Some(Box::pin(gate)), body }))
+    let on_continue = Arc::clone(&continued);
+    hyper::ext::on_informational(&mut request, move |_| on_continue.notify_one());
+    let gate = async move { drop(timeout(CONTINUE_TIMEOUT, continued.notified()).await) };
+    request.map(|body| Body::new(GatedBody { gate: Some(Box::pin(gate)), body }))
 }
 
-struct Held {
+/// A body that is not read before `gate` has resolved.
+struct GatedBody {
     gate: Option<BoxFuture<'static, ()>>,
     body: Body,
 }
 
-impl http_body::Body for Held {
+impl http_body::Body for GatedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -129,7 +132,7 @@ impl http_body::Body for Held {
     }
 }
 
-/// A server need not answer the expectation (RFC 9110, 10.1.1). curl waits as long.
-const CONTINUE_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for `100 Continue`, which a server need not send (RFC 9110, 10.1.1). curl waits as long.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// hyper takes 16 KiB with HTTP/2, and counts 32 more bytes for each header.
 const HEAD_BYTES_MAX: usize = 12 << 10;

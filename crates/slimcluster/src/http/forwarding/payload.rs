@@ -1,4 +1,7 @@
-//! The body of a delegated request. Its beginning is kept, so that it can go to the next node after a refusal.
+//! The body of a forwarded request, made replayable for retries.
+//!
+//! A short body is buffered whole. A longer one is streamed, and its first 64 KiB are recorded. If the target refuses
+//! the request, the next attempt replays the recorded frames, and then continues with the client's stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -19,10 +22,11 @@ use crate::http::{answers, headers};
 pub(super) enum Payload {
     Whole(Bytes),
     /// A body that is long, of unknown length, or may have trailers. It is sent while it arrives.
-    Stream(Arc<Mutex<Tape>>),
+    Stream(Arc<Mutex<ReplayableBody>>),
 }
 
 impl Payload {
+    /// Buffers or wraps the body. The error is the response for the client.
     pub async fn of(body: Body, head: &Parts) -> Result<Self, Response> {
         if body.is_end_stream() {
             return Ok(Payload::Whole(Bytes::new()));
@@ -31,67 +35,69 @@ impl Payload {
         // only when the handler reads.
         if head.version == Version::HTTP_2
             || headers::expects_continue(head)
-            || body.size_hint().exact().is_none_or(|bytes| bytes > KEPT_BYTES_MAX as u64)
+            || body.size_hint().exact().is_none_or(|bytes| bytes > RECORDED_BYTES_MAX as u64)
         {
-            let again = VecDeque::new();
-            let kept = Some(Vec::new());
-            let tape = Tape {
+            let to_replay = VecDeque::new();
+            let recorded = Some(Vec::new());
+            let replayable = ReplayableBody {
                 length: body.size_hint().exact(),
-                rest: Some(body),
-                again,
-                kept,
+                unread: Some(body),
+                to_replay,
+                recorded,
                 bytes: 0,
                 attempt: 0,
                 error: None,
             };
-            return Ok(Payload::Stream(Arc::new(Mutex::new(tape))));
+            return Ok(Payload::Stream(Arc::new(Mutex::new(replayable))));
         }
-        match timeout(CLIENT_TIMEOUT, axum::body::to_bytes(body, KEPT_BYTES_MAX)).await {
+        match timeout(CLIENT_TIMEOUT, axum::body::to_bytes(body, RECORDED_BYTES_MAX)).await {
             Ok(Ok(bytes)) => Ok(Payload::Whole(bytes)),
-            Ok(Err(error)) => Err(answers::broken_request(error)),
-            Err(_) => Err(answers::slow_request()),
+            Ok(Err(error)) => Err(answers::unreadable_body(error)),
+            Err(_) => Err(answers::body_timed_out()),
         }
     }
 
     /// The body for the next attempt. [`Payload::rewind`] must succeed between two attempts.
-    pub fn next(&self, timer: &Arc<AnswerTimer>) -> Body {
+    pub fn for_attempt(&self, timer: &Arc<AnswerTimer>) -> Body {
         self.reader(Some(Arc::clone(timer)))
     }
 
-    /// The body for a handler on this node.
-    pub fn last(&self) -> Body {
-        self.forget();
+    /// The body for a handler on this node. No further attempt follows, so nothing is recorded.
+    pub fn for_local_handler(&self) -> Body {
+        self.stop_recording();
         self.reader(None)
     }
 
-    /// Takes the body away from the last attempt. Returns `false` if too much of it is gone for another one.
+    /// Prepares a retry: invalidates the reader of the last attempt, and queues its frames for replay. Returns `false`
+    /// if they were not all recorded.
     pub fn rewind(&self) -> bool {
-        let Payload::Stream(tape) = self else { return true };
-        let tape = &mut *lock(tape);
-        tape.attempt += 1;
-        let Some(kept) = &mut tape.kept else { return false };
-        kept.drain(..).rev().for_each(|frame| tape.again.push_front(frame));
-        tape.bytes = 0;
+        let Payload::Stream(replayable) = self else { return true };
+        let replayable = &mut *lock(replayable);
+        replayable.attempt += 1;
+        let Some(recorded) = &mut replayable.recorded else { return false };
+        recorded.drain(..).rev().for_each(|frame| replayable.to_replay.push_front(frame));
+        replayable.bytes = 0;
         true
     }
 
-    /// Frees the beginning, because no further attempt follows.
-    pub fn forget(&self) {
-        if let Payload::Stream(tape) = self {
-            lock(tape).kept = None;
+    /// Frees the recorded frames, because no further attempt follows.
+    pub fn stop_recording(&self) {
+        if let Payload::Stream(replayable) = self {
+            lock(replayable).recorded = None;
         }
     }
 
+    /// Whether the whole body has been received from the client.
     pub fn has_arrived(&self) -> bool {
-        let Payload::Stream(tape) = self else { return true };
-        let tape = lock(tape);
-        tape.length.map_or(tape.rest.is_none(), |length| tape.bytes == length)
+        let Payload::Stream(replayable) = self else { return true };
+        let replayable = lock(replayable);
+        replayable.length.map_or(replayable.unread.is_none(), |length| replayable.bytes == length)
     }
 
     /// Why the client's body has broken off, if it has.
     pub fn error(&self) -> Option<String> {
-        let Payload::Stream(tape) = self else { return None };
-        lock(tape).error.clone()
+        let Payload::Stream(replayable) = self else { return None };
+        lock(replayable).error.clone()
     }
 
     pub fn is_whole(&self) -> bool {
@@ -101,56 +107,62 @@ impl Payload {
     fn reader(&self, timer: Option<Arc<AnswerTimer>>) -> Body {
         match self {
             Payload::Whole(bytes) => Body::from(bytes.clone()),
-            Payload::Stream(tape) => Body::new(Reader { attempt: lock(tape).attempt, tape: Arc::clone(tape), timer }),
+            Payload::Stream(replayable) => {
+                Body::new(Reader { attempt: lock(replayable).attempt, replayable: Arc::clone(replayable), timer })
+            }
         }
     }
 }
 
-/// A streamed body in three parts: `kept`, `again` and `rest`.
-pub(super) struct Tape {
+/// A streamed body that can be replayed. In order, it consists of `recorded`, `to_replay` and `unread`.
+pub(super) struct ReplayableBody {
     /// The frames that this attempt has read. `None` if they are too long, or the client's body has broken off.
-    kept: Option<Vec<Frame<Bytes>>>,
+    recorded: Option<Vec<Frame<Bytes>>>,
     /// The frames that only an earlier attempt has read.
-    again: VecDeque<Frame<Bytes>>,
+    to_replay: VecDeque<Frame<Bytes>>,
     /// The frames that are still with the client. `None` after the last one.
-    rest: Option<Body>,
+    unread: Option<Body>,
+    /// The length of the whole body, if the client has declared it.
     length: Option<u64>,
     /// The bytes that this attempt has read.
     bytes: u64,
+    /// Counts the rewinds. Only the `Reader` with the same number may read.
     attempt: u64,
     /// Why the client's body has broken off.
     error: Option<String>,
 }
 
-impl Tape {
+impl ReplayableBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let next = match (self.again.pop_front(), &mut self.rest) {
+        let next = match (self.to_replay.pop_front(), &mut self.unread) {
             (Some(frame), _) => Some(Ok(frame)),
-            (None, Some(rest)) => ready!(Pin::new(rest).poll_frame(cx)),
+            (None, Some(unread)) => ready!(Pin::new(unread).poll_frame(cx)),
             (None, None) => None,
         };
         match &next {
-            Some(Ok(frame)) => self.keep(frame),
-            Some(Err(error)) => (self.kept, self.error) = (None, Some(error.to_string())),
-            None => self.rest = None,
+            Some(Ok(frame)) => self.record(frame),
+            Some(Err(error)) => (self.recorded, self.error) = (None, Some(error.to_string())),
+            None => self.unread = None,
         }
         Poll::Ready(next)
     }
 
-    fn keep(&mut self, frame: &Frame<Bytes>) {
+    fn record(&mut self, frame: &Frame<Bytes>) {
         self.bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
-        self.kept.take_if(|kept| self.bytes > KEPT_BYTES_MAX as u64 || kept.len() >= KEPT_FRAMES_MAX);
-        if let Some(kept) = &mut self.kept {
+        // Beyond these limits, the recording is dropped, and the request can no longer be retried.
+        self.recorded
+            .take_if(|recorded| self.bytes > RECORDED_BYTES_MAX as u64 || recorded.len() >= RECORDED_FRAMES_MAX);
+        if let Some(recorded) = &mut self.recorded {
             // Copy the bytes, because a short frame may keep a long buffer of the connection alive.
             let data = frame.data_ref().map(|data| Frame::data(Bytes::copy_from_slice(data)));
-            kept.extend(data.or_else(|| frame.trailers_ref().cloned().map(Frame::trailers)));
+            recorded.extend(data.or_else(|| frame.trailers_ref().cloned().map(Frame::trailers)));
         }
     }
 }
 
 /// The body of one attempt. It fails after a rewind, so that it takes no frame from the next attempt.
 struct Reader {
-    tape: Arc<Mutex<Tape>>,
+    replayable: Arc<Mutex<ReplayableBody>>,
     attempt: u64,
     timer: Option<Arc<AnswerTimer>>,
 }
@@ -160,33 +172,37 @@ impl http_body::Body for Reader {
     type Error = axum::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let mut tape = lock(&self.tape);
-        if tape.attempt != self.attempt {
+        let mut replayable = lock(&self.replayable);
+        if replayable.attempt != self.attempt {
             return Poll::Ready(Some(Err(axum::Error::new("the request has gone to another node"))));
         }
-        let polled = tape.poll_next(cx);
+        let polled = replayable.poll_next(cx);
         if let Some(timer) = &self.timer {
-            timer.note(polled.is_pending());
+            timer.note_poll(polled.is_pending());
         }
         polled
     }
 
     fn is_end_stream(&self) -> bool {
-        let tape = lock(&self.tape);
-        tape.attempt == self.attempt && tape.again.is_empty() && tape.rest.as_ref().is_none_or(Body::is_end_stream)
+        let replayable = lock(&self.replayable);
+        replayable.attempt == self.attempt
+            && replayable.to_replay.is_empty()
+            && replayable.unread.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        let tape = lock(&self.tape);
-        tape.length.map_or_else(SizeHint::default, |length| SizeHint::with_exact(length.saturating_sub(tape.bytes)))
+        let replayable = lock(&self.replayable);
+        replayable
+            .length
+            .map_or_else(SizeHint::default, |length| SizeHint::with_exact(length.saturating_sub(replayable.bytes)))
     }
 }
 
-fn lock(tape: &Mutex<Tape>) -> MutexGuard<'_, Tape> {
-    tape.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(replayable: &Mutex<ReplayableBody>) -> MutexGuard<'_, ReplayableBody> {
+    replayable.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Up to this length, a request body can be sent again. Most commands are far shorter.
-const KEPT_BYTES_MAX: usize = 64 * 1024;
+const RECORDED_BYTES_MAX: usize = 64 * 1024;
 /// Each frame needs about 100 bytes, even an empty one.
-const KEPT_FRAMES_MAX: usize = 512;
+const RECORDED_FRAMES_MAX: usize = 512;

@@ -1,4 +1,4 @@
-//! The layer that sends selected requests to the leader.
+//! The public tower layer that forwards selected HTTP requests to the leader. `delegate.rs` has the mechanism.
 
 use std::fmt;
 use std::future::Future;
@@ -14,8 +14,8 @@ use tower::{Layer, Service};
 
 use super::cancellation::Cancellations;
 use super::delegate::Delegate;
-use super::leader_view::{LeaderSource, Leaders};
-use super::proofs::follow_leader;
+use super::leader_view::{LeaderLocator, LeaderSource};
+use super::probes::follow_leader;
 use crate::Cluster;
 use crate::spawn::boxed;
 
@@ -37,6 +37,7 @@ impl Cluster {
     ///     .layer(cluster.delegate_to_leader(|request| request.uri().path().starts_with("/reports")));
     /// # }
     /// ```
+    #[doc(alias = "forward_to_leader")]
     pub fn delegate_to_leader(&self, selects: impl Fn(&Request) -> bool + Send + Sync + 'static) -> DelegateToLeader {
         // A layer must not keep the node running.
         let layer = DelegateToLeader::new(self.unowned(), selects);
@@ -44,7 +45,7 @@ impl Cluster {
         layer
     }
 
-    /// Outside of a runtime, the first request begins the probes.
+    /// Starts the health probes of the leader. Outside a tokio runtime, the first request starts them instead.
     fn probe_leader_for(&self, layer: &DelegateToLeader) {
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(boxed(follow_leader(self.unowned(), Arc::downgrade(&layer.0.shared))));
@@ -78,8 +79,14 @@ pub struct DelegateToLeader(Delegate);
 
 impl DelegateToLeader {
     pub(crate) fn new(source: impl LeaderSource, selects: impl Fn(&Request) -> bool + Send + Sync + 'static) -> Self {
+        // All selected requests go to the same node, so they all have the same, empty key.
         let key_of = move |request: &Request| selects(request).then(String::new);
-        DelegateToLeader(Delegate::new(source.cluster(), Box::new(Leaders(source)), Box::new(key_of), LEADER_WAIT))
+        DelegateToLeader(Delegate::new(
+            source.cluster(),
+            Box::new(LeaderLocator(source)),
+            Box::new(key_of),
+            LEADER_WAIT,
+        ))
     }
 
     /// How long a request waits for a leader that accepts it. Default: 3 s.
@@ -106,7 +113,7 @@ impl DelegateToLeader {
 
     /// Hides the forwarding from handlers and clients that were not written for it:
     ///
-    /// * `ConnectInfo<SocketAddr>` names the client. That needs a key; without one, it is `0.0.0.0:0`.
+    /// * `ConnectInfo<SocketAddr>` names the client. That needs a cluster key; without one, it is `0.0.0.0:0`.
     /// * `X-Forwarded-For` and `Forwarded` stay as they came.
     /// * A handler that has its whole request goes on if the forwarding node crashes, for up to the answer timeout. It
     ///   is cancelled if its client leaves, as on the client's own node.

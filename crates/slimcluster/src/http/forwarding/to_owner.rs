@@ -1,4 +1,5 @@
-//! The layer that sends a request to the node that owns its key.
+//! The public tower layer that forwards an HTTP request to the node that owns its shard key, and the locator that finds
+//! that node. `delegate.rs` has the mechanism.
 
 use std::fmt;
 use std::future::Future;
@@ -20,7 +21,7 @@ use tower::{Layer, Service};
 
 use super::delegate::Delegate;
 use super::leader_view::LeaderSource;
-use super::locator::{Locator, Pass, Place, Target, Verdict};
+use super::locator::{HandlerContext, Location, Locator, Target, Verdict};
 use crate::http::{answers, headers};
 use crate::{Shard, Shards};
 
@@ -46,6 +47,7 @@ impl Shards {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "forward_to_owner")]
     pub fn delegate_to_owner(
         &self,
         key_of: impl Fn(&Request) -> Option<String> + Send + Sync + 'static,
@@ -53,7 +55,7 @@ impl Shards {
         // A layer must not keep the node running.
         DelegateToOwner(Delegate::new(
             Some(self.cluster().unowned()),
-            Box::new(Owners(self.unowned())),
+            Box::new(OwnerLocator(self.unowned())),
             Box::new(key_of),
             OWNER_WAIT,
         ))
@@ -161,32 +163,32 @@ where
 }
 
 /// Finds the owner of a key.
-struct Owners(Shards);
+struct OwnerLocator(Shards);
 
-impl Owners {
+impl OwnerLocator {
     /// Returns `None` unless this node holds the shard of `key`.
-    fn pass(&self, key: &str) -> Option<Pass> {
+    fn context(&self, key: &str) -> Option<HandlerContext> {
         let shard = self.0.hold_of(key)?;
         let guard = Box::new(shard.work());
         let mut extensions = Extensions::new();
-        // A move that has begun meanwhile does not wait for this guard.
+        // Check again after taking the guard, because a move of the shard that began before does not wait for it.
         let is_held = shard.is_held();
         extensions.insert(shard);
-        is_held.then(|| Pass { extensions, guard: Some(guard) })
+        is_held.then(|| HandlerContext { extensions, guard: Some(guard) })
     }
 }
 
-impl Locator for Owners {
+impl Locator for OwnerLocator {
     fn role(&self) -> &'static str {
         "owner"
     }
 
-    fn locate(&self, key: &str) -> Place {
-        if let Some(pass) = self.pass(key) {
-            return Place::Here(pass);
+    fn locate(&self, key: &str) -> Location {
+        if let Some(context) = self.context(key) {
+            return Location::Here(context);
         }
         if self.0.cluster().is_stopped() {
-            return Place::Never;
+            return Location::NodeStopped;
         }
         let view = self.0.cluster().shared().view.load();
         let name = self.0.name();
@@ -194,22 +196,29 @@ impl Locator for Owners {
         let owner = self.0.owner_of(key).filter(|owner| owner.node != view.own);
         let (Some(cluster), Some(owner)) = (view.status.uuid, owner) else {
             let waiting = view.status.waiting().map(|waiting| format!(": {waiting}")).unwrap_or_default();
-            return Place::NotYet(format!("the key's shard of {name:?} has no owner{waiting}"));
+            return Location::Unavailable(format!("the key's shard of {name:?} has no owner{waiting}"));
         };
         let member = view.peer(owner.node);
         let Some(authority) = member.and_then(|member| member.http.clone()) else {
-            return Place::NotYet(format!("the owner, {}, advertises no HTTP address", owner.node_name));
+            return Location::Unavailable(format!("the owner, {}, advertises no HTTP address", owner.node_name));
         };
         let (addressee, echo) = headers::of_owner(cluster, owner.node, name);
-        Place::There(Target { node: owner.node, authority, addressee, echo })
+        Location::There(Target { node: owner.node, authority, addressee, echo })
     }
 
-    fn judge(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
-        let Some(key) = key else { return Verdict::Foreign };
+    fn check_forwarded(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+        let Some(key) = key else { return Verdict::ForOtherLayer };
         let view = self.0.cluster().shared().view.load();
         let names = view.status.uuid.map(|cluster| headers::of_owner(cluster, view.own, self.0.name()));
-        let accepted = names.filter(|(own, _)| own == addressee).and_then(|(_, echo)| Some((self.pass(key)?, echo)));
-        accepted.map_or(Verdict::Refused, |(pass, echo)| Verdict::Accepted { pass, echo })
+        let Some((own, echo)) = names else { return Verdict::Refused };
+        // The request must name this node, and this node must still hold the shard.
+        if own == *addressee
+            && let Some(context) = self.context(key)
+        {
+            Verdict::Accepted { context, echo }
+        } else {
+            Verdict::Refused
+        }
     }
 
     fn is_outdated(&self, key: &str, target: &Target) -> bool {

@@ -1,4 +1,5 @@
-//! Carries the bytes of a WebSocket between its client and the node that handles it. This node reads no frames.
+//! Proxies a forwarded WebSocket: copies bytes in both directions between the client and the node that handles it. This
+//! node does not parse the frames.
 
 use std::io;
 use std::pin::pin;
@@ -14,7 +15,8 @@ use crate::http::body::CLIENT_TIMEOUT;
 use crate::log;
 use crate::spawn::boxed;
 
-/// Starts a task that connects both sides, until one of them closes or `end` has come. It keeps `held` meanwhile.
+/// Starts a task that connects both sides, until one of them closes or `end` resolves. `held` has the connection and
+/// its permits, which are released only then.
 pub(super) fn open(client: OnUpgrade, server: OnUpgrade, end: BoxFuture<'static, String>, held: impl Send + 'static) {
     tokio::spawn(boxed(async move {
         tokio::select! {
@@ -32,13 +34,13 @@ async fn connect(client: OnUpgrade, server: OnUpgrade) {
     };
     let (from_client, to_client) = split(TokioIo::new(client));
     let (from_server, to_server) = split(TokioIo::new(server));
-    let up = pin!(carry(from_client, to_server));
-    let down = pin!(carry(from_server, to_client));
+    let up = pin!(copy_bytes(from_client, to_server));
+    let down = pin!(copy_bytes(from_server, to_client));
     let (_, other) = select(up, down).await.factor_first();
     let _ = timeout(HALF_CLOSED_MAX, other).await;
 }
 
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+async fn copy_bytes(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
         let write = async {

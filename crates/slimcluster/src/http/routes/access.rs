@@ -1,7 +1,10 @@
-//! Decides who may use the routes under `/admin` and `/v1`.
+//! Authorization for the routes under `/admin` and `/v1`.
 //!
-//! A proxy on the same host connects from a loopback address, as a local client does. So a node can only guess which
-//! of the two it has, and `require_token` turns the guess off.
+//! * Without a cluster key, there is no API token, and only clients on this host have access.
+//! * With a cluster key, a client needs the API token. Only direct clients on this host may use `/v1` without it.
+//!
+//! A proxy on the same host connects from a loopback address, as a local client does. So a node can only guess which of
+//! the two it has, and `require_token` turns the guess off.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -25,17 +28,17 @@ use crate::http::answers;
 use crate::{Cluster, log};
 
 /// With one of these headers, the request comes from a proxy or another node.
-const PASSED_ON: [&str; 4] = ["slimcluster-from", "forwarded", "x-forwarded-for", "via"];
-/// Headers with these beginnings are further marks of proxies and side-cars.
-const MARKS: [&str; 8] =
+const FORWARDING_HEADERS: [&str; 4] = ["slimcluster-from", "forwarded", "x-forwarded-for", "via"];
+/// Prefixes of further headers that proxies and sidecars add.
+const PROXY_HEADER_PREFIXES: [&str; 8] =
     ["x-forwarded-", "x-real-ip", "x-envoy-", "x-original-", "x-client-ip", "true-client-ip", "cf-connecting-", "l5d-"];
 
 /// The callers that need the token, if the cluster has a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Everybody.
+    /// For `/admin`: every caller needs the token.
     Operators,
-    /// Everybody but direct clients on this host.
+    /// For `/v1`: direct clients on this host need no token, unless `require_token` is set.
     Clients,
 }
 
@@ -51,7 +54,7 @@ impl Cluster {
     /// Refuses and counts the requests that have no access.
     pub(super) fn guard<S: Clone + Send + Sync + 'static>(&self, routes: Router<S>, access: Access) -> Router<S> {
         let cluster = self.unowned();
-        routes.route_layer(layer_fn(move |route| Guarded { cluster: cluster.clone(), access, route }))
+        routes.route_layer(layer_fn(move |route| AuthorizedRoute { cluster: cluster.clone(), access, route }))
     }
 
     /// Warns once if a proxy in front of this node could let strangers in. `listens` is one of its addresses.
@@ -62,8 +65,8 @@ impl Cluster {
                 log!(
                     WARN,
                     node = settings.node_name,
-                    "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
-                     SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"
+                    "HTTP clients on this host need no token, and remote clients behind a proxy on this host may \
+                     look local: set SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"
                 );
             });
         }
@@ -72,13 +75,13 @@ impl Cluster {
 
 /// A route behind the check. `from_fn` of axum would allocate several times for each request.
 #[derive(Clone)]
-struct Guarded {
+struct AuthorizedRoute {
     cluster: Cluster,
     access: Access,
     route: Route,
 }
 
-impl Service<Request> for Guarded {
+impl Service<Request> for AuthorizedRoute {
     type Response = Response;
     type Error = Infallible;
     type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
@@ -113,31 +116,36 @@ fn check(tokens: &[String], trusts_this_host: bool, request: &Request) -> Result
     let credentials = header(request, &AUTHORIZATION).and_then(|text| text.split_once(' '));
     // RFC 9110, 11.1 and 11.4: the case of the scheme does not count, and several spaces may follow it.
     let (_, given) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).ok_or(Denial::NoToken)?;
-    if tokens.iter().any(|token| is_equal(token, given.trim())) { Ok(()) } else { Err(Denial::WrongToken) }
+    if tokens.iter().any(|token| constant_time_eq(token, given.trim())) { Ok(()) } else { Err(Denial::WrongToken) }
 }
 
-/// Whether the client or its proxy is on this host, and no page of another site in a browser.
+/// Whether the request comes from this host, has none of the usual proxy headers, and was not sent by a page of another
+/// site in a browser.
 fn is_from_this_host(request: &Request) -> bool {
     let host = header(request, &HOST).unwrap_or_default();
-    // The name of another site may lead to this host. Such names have a dot.
-    let is_own =
+    // Against DNS rebinding: the name of another site may resolve to this host. Such names have a dot.
+    let is_local_host_name =
         host.is_empty() || host_of(request).is_some_and(|host| !host.contains('.') || host.parse::<IpAddr>().is_ok());
-    let is_same =
+    // Against cross-site request forgery: a browser names the page's site in `Origin`.
+    let is_same_origin =
         header(request, &ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, from)| from == host));
-    let is_passed_on = PASSED_ON.iter().any(|mark| request.headers().contains_key(*mark));
-    client_of(request).is_some_and(|client| client.is_loopback()) && is_own && is_same && !is_passed_on
+    let is_forwarded = FORWARDING_HEADERS.iter().any(|mark| request.headers().contains_key(*mark));
+    client_of(request).is_some_and(|client| client.is_loopback())
+        && is_local_host_name
+        && is_same_origin
+        && !is_forwarded
 }
 
 /// Whether nothing points to a proxy. By default, nginx speaks HTTP/1.0, and side-cars connect from 127.0.0.6.
 fn is_direct(request: &Request) -> bool {
     let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
-    let is_mark = |name: &HeaderName| MARKS.iter().any(|mark| name.as_str().starts_with(mark));
+    let is_proxy_header = |name: &HeaderName| PROXY_HEADER_PREFIXES.iter().any(|mark| name.as_str().starts_with(mark));
     is_from_this_host(request)
         && client_of(request).is_some_and(|client| client == Ipv4Addr::LOCALHOST || client == Ipv6Addr::LOCALHOST)
         && host_of(request)
             .is_some_and(|host| host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local))
         && request.version() == Version::HTTP_11
-        && !request.headers().keys().any(is_mark)
+        && !request.headers().keys().any(is_proxy_header)
 }
 
 fn client_of(request: &Request) -> Option<IpAddr> {
@@ -152,8 +160,8 @@ fn header<'a>(request: &'a Request, name: &HeaderName) -> Option<&'a str> {
     request.headers().get(name)?.to_str().ok()
 }
 
-/// Takes the same time wherever the texts differ, so that nobody can guess a token digit by digit.
-fn is_equal(token: &str, given: &str) -> bool {
+/// Compares in constant time, so that an attacker cannot guess a token digit by digit.
+fn constant_time_eq(token: &str, given: &str) -> bool {
     let differences = token.bytes().zip(given.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
     token.len() == given.len() && std::hint::black_box(differences) == 0
 }
@@ -205,7 +213,7 @@ mod tests {
         assert_eq!(check(request("10.0.0.1", Version::HTTP_11, &[])), Err(Denial::NotLocal));
         // A page of another site may be open in a browser on this host.
         let foreign = [("origin", "http://evil.example"), ("host", "evil.example")];
-        for header in PASSED_ON.map(|mark| (mark, "somebody")).into_iter().chain(foreign) {
+        for header in FORWARDING_HEADERS.map(|mark| (mark, "somebody")).into_iter().chain(foreign) {
             assert_eq!(check(local(&[header])), Err(Denial::NotLocal), "{header:?}");
         }
     }

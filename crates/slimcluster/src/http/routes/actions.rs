@@ -1,4 +1,7 @@
-//! `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: brings a request to the crate that shows this row.
+//! `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: runs an operator's action on a queue, a database or the backups.
+//!
+//! An extension crate, such as `slimcluster-queue`, shows its objects as the rows of a table in `GET /cluster`, and may
+//! register actions for them. This route streams the request body to that crate, and its response back.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -21,8 +24,8 @@ use crate::metrics::{Action, ActionAnswer};
 
 /// Without the last header, nginx would hold the lines of a long answer back.
 const HEADERS: [(&str, &str); 2] = [("content-type", "application/x-ndjson"), ("x-accel-buffering", "no")];
-/// Less than the 30 s for which the command `slimcluster` waits.
-const CONVERSION_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+/// Less than the CLI's timeout of 30 s, so that the CLI gets a response.
+const CONVERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn act(cluster: Cluster, table: String, name: String, row: String, body: Body) -> Result<Response> {
     let unknown = format!("this node has no {} {}: GET /cluster lists the tables", Excerpt(&table), Excerpt(&row));
@@ -32,12 +35,13 @@ pub(super) async fn act(cluster: Cluster, table: String, name: String, row: Stri
     let pass_body = async {
         let mut body = body.into_data_stream();
         while let Some(piece) = body.next().await {
-            let is_cut = piece.is_err();
-            if pieces.send(piece.map_err(io::Error::other)).await.is_err() || is_cut {
+            let has_failed = piece.is_err();
+            if pieces.send(piece.map_err(io::Error::other)).await.is_err() || has_failed {
                 break;
             }
         }
         drop(pieces);
+        // Never end, so that the `select!` below waits for the action's response.
         pending().await
     };
     let answer = tokio::select! {
@@ -47,13 +51,14 @@ pub(super) async fn act(cluster: Cluster, table: String, name: String, row: Stri
     Ok(response(&cluster, answer))
 }
 
-/// `POST /admin/convert` is the action `convert` of a database, with other answers for success and for a wrong name.
+/// `POST /admin/convert` runs the action `convert` of a database, with other responses for success and for a wrong
+/// name.
 pub(super) async fn convert(cluster: Cluster, row: String) -> Result<Response> {
     let unknown = format!("{} is no database of slimcluster-sqlite on this node", Excerpt(&row));
     let action = Action { name: "convert".to_owned(), row: row.clone(), body: mpsc::channel(1).1 };
     let answering = cluster.act("database", action).ok_or_else(|| answers::refused(StatusCode::CONFLICT, unknown))?;
     let late = |_| answers::unknown("the database has not answered in time: ask again");
-    Ok(match timeout(CONVERSION_ANSWERS_WITHIN, answering).await.map_err(late)?? {
+    Ok(match timeout(CONVERSION_TIMEOUT, answering).await.map_err(late)?? {
         ActionAnswer::Whole(_) => Json(json!({ "converted": row })).into_response(),
         other => response(&cluster, other),
     })

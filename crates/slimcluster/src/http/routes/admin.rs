@@ -1,4 +1,5 @@
-//! Routes with which an operator changes a running cluster.
+//! The routes under `/admin`, with which an operator or the CLI changes a running cluster: voters, leadership, drains,
+//! snapshots, backups and schedules.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use super::backup::backup;
 use super::ops_port::OnOpsPort;
 use crate::excerpt::Excerpt;
 use crate::http::answers;
-use crate::http::client::{SendError, ask};
+use crate::http::client::{SendError, request_once};
 use crate::http::headers::strip_hop_by_hop;
 use crate::{ChangeError, Cluster, Error, ProblemKind};
 
@@ -36,12 +37,13 @@ struct NextLeader {
     to: String,
 }
 
-/// Without a name, a request is about the node that gets it.
+/// The query that names the target node of a drain or a snapshot. Without a name, the target is the node that gets the
+/// request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Whom {
     name: Option<String>,
-    /// A node that passes a request on adds the id of the member, because another node may have its address by now.
+    /// A node that forwards the request adds the target's id, because another node may have its address by now.
     id: Option<String>,
 }
 
@@ -77,6 +79,7 @@ impl Cluster {
     }
 
     fn admin_routes(&self) -> Router {
+        // Each route needs its own handle of the cluster.
         let [resized, removed, moved, drained, saved, copied, scheduled, converted, compared] =
             [(); 9].map(|()| self.clone());
         let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
@@ -92,8 +95,8 @@ impl Cluster {
         let this = self.clone();
         let routes = Router::new()
             .route("/admin/drain", post(drain))
-            .route("/admin/snapshot", post(|| async move { save(&saved).await }))
-            .route_layer(from_fn(move |request, next| pass_on(this.clone(), request, next)))
+            .route("/admin/snapshot", post(|| async move { take_snapshot(&saved).await }))
+            .route_layer(from_fn(move |request, next| forward_to_named_node(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
             .route("/admin/convert", post(|Query(Name { name })| convert(converted, name)))
@@ -106,8 +109,8 @@ impl Cluster {
     }
 }
 
-/// Passes a request on if it names another node, which judges the token itself.
-async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
+/// Middleware that forwards the request if it names another node. That node checks the API token itself.
+async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -> Response {
     let refuse = |reason| ChangeError { reason }.into_response();
     let name = match Query::<Whom>::try_from_uri(request.uri()) {
         Ok(Query(Whom { id: Some(id), .. })) if id != cluster.node_id().to_string() => {
@@ -118,6 +121,7 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
     };
     let Some(name) = name else { return next.run(request).await };
     let others = cluster.other_members();
+    // A dead node and its replacement may have the same name. Prefer the one that is alive.
     let named = others.iter().filter(|member| member.name == name).min_by_key(|member| member.state);
     let Some(member) = named else { return refuse(format!("{name:?} is no member: `slimcluster members` lists them")) };
     if !member.is_present() {
@@ -132,12 +136,12 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
     let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
     let target = format!("{}?id={}", uri.path(), member.id);
     let token = request.headers().get(AUTHORIZATION).cloned();
-    let mut passed = Request::new(Body::empty());
-    *passed.method_mut() = Method::POST;
-    *passed.uri_mut() = target.parse().unwrap_or_default();
-    passed.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
-    passed.headers_mut().extend(HeaderValue::from_str(address).ok().map(|host| (HOST, host)));
-    match ask(address, passed, PASSED_ON_MAX).await {
+    let mut forwarded = Request::new(Body::empty());
+    *forwarded.method_mut() = Method::POST;
+    *forwarded.uri_mut() = target.parse().unwrap_or_default();
+    forwarded.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
+    forwarded.headers_mut().extend(HeaderValue::from_str(address).ok().map(|host| (HOST, host)));
+    match request_once(address, forwarded, FORWARD_TIMEOUT).await {
         Ok(answer) => {
             let (mut head, body) = answer.into_parts();
             strip_hop_by_hop(&mut head.headers);
@@ -146,9 +150,9 @@ async fn pass_on(cluster: Cluster, request: Request, next: Next) -> Response {
         Err(SendError::NotSent { reason }) => {
             answers::not_applied(format_args!("nothing was done, because {name} cannot be reached: {reason}"))
         }
-        Err(SendError::Unknown { reason }) => {
-            answers::unknown(format_args!("{name} may have done it, or not: {reason}"))
-        }
+        Err(SendError::Unknown { reason }) => answers::unknown(format_args!(
+            "the outcome is unknown: {name} may have got the request, but did not respond: {reason}"
+        )),
     }
 }
 
@@ -181,25 +185,25 @@ async fn run(cluster: &Cluster, name: &str) -> Response {
 async fn compare(cluster: Cluster) -> Response {
     match cluster.compare_states().await {
         Some(states) => Json(json!({ "node": cluster.node_name(), "states": states })).into_response(),
-        None => {
-            answers::not_applied("this node has no state to compare, or has not reached it in time: see its status")
-        }
+        None => answers::not_applied(
+            "this node has no replicated state, or did not compute its checksums in time: see `slimcluster status`",
+        ),
     }
 }
 
-/// Saves the state, and waits for the end for a while.
-async fn save(cluster: &Cluster) -> Response {
+/// Takes a snapshot that includes all applied entries. Responds 202 if that takes longer than the request timeout.
+async fn take_snapshot(cluster: &Cluster) -> Response {
     let wanted = cluster.status().applied_index;
     let mut newest = cluster.status().snapshot.map(|saved| saved.index);
     let saved = async {
         loop {
             match cluster.status().snapshot {
                 Some(saved) if saved.index >= wanted => return saved,
-                // A snapshot that was under way has answered the request, but is too old.
+                // A snapshot that was already running has completed, but is too old. Request another one.
                 Some(saved) if newest.replace(saved.index) != Some(saved.index) => drop(cluster.request_snapshot()),
                 _ => {}
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
         }
     };
     let is_unsaved = cluster.status().snapshot.is_none_or(|saved| saved.index < wanted);
@@ -212,7 +216,9 @@ async fn save(cluster: &Cluster) -> Response {
             Some(problem) => {
                 answers::text(StatusCode::ACCEPTED, format_args!("the last attempt has failed: {problem}"))
             }
-            None => answers::text(StatusCode::ACCEPTED, "the node still saves its state; /cluster shows the result"),
+            None => {
+                answers::text(StatusCode::ACCEPTED, "the node is still writing the snapshot; /cluster shows the result")
+            }
         },
     }
 }
@@ -223,7 +229,7 @@ impl IntoResponse for ChangeError {
     }
 }
 
-/// Draining a node takes longest.
-const PASSED_ON_MAX: Duration = Duration::from_secs(25);
-/// While the state is saved.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The timeout of a forwarded request. Draining a node takes longest.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
+/// How often the status is checked while a snapshot is written.
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,4 +1,5 @@
-//! `GET /admin/backup`: the node saves its state, and sends it piece by piece.
+//! `GET /admin/backup`: exports this node's replicated state, and streams it as a backup file for
+//! `slimcluster restore`.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response, Result};
@@ -16,6 +17,7 @@ pub(super) async fn backup(cluster: Cluster) -> Result<Response> {
     })?;
     let bytes = export.bytes;
     let frames = export.into_sections().into_iter().flatten();
+    // Reading the next frame may block on the disk, so it must not run on the runtime's own threads.
     let frames = stream::unfold(frames, |mut frames| async {
         spawn_blocking(move || Some((frames.next()?, frames))).await.ok().flatten()
     });

@@ -2,7 +2,7 @@
 //!
 //! * `ops` has the health checks and metrics, and `page` the dashboard. `ops_port` gives them their own port.
 //! * `admin`, `actions` and `backup` are for operators, and `api` is for services in other languages.
-//! * `access` decides who may use these, by the `tokens` of the node.
+//! * `access` authorizes requests to these routes, with the API tokens in `tokens`.
 
 mod access;
 mod actions;

@@ -1,4 +1,5 @@
-//! Health checks and metrics: `/cluster`, `/livez`, `/readyz`, `/metrics`.
+//! The read-only routes for operators and load balancers: `/livez`, `/readyz`, `/metrics`, `/cluster` and
+//! `/commands/{id}`. The `*View` types define the JSON of `/cluster`.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +54,7 @@ impl Cluster {
         let cluster = self.clone();
         let living = self.clone();
         Router::new()
-            .route("/livez", get(move |asked: HeaderMap| async move { livez(&living, &asked) }))
+            .route("/livez", get(move |request_headers: HeaderMap| async move { livez(&living, &request_headers) }))
             .route("/readyz", get(move || async move { readyz(&cluster) }))
     }
 
@@ -96,17 +97,17 @@ async fn command(cluster: &Cluster, id: &str) -> Response {
         Some(CommandStatus::Refused) => "refused\n".into_response(),
         Some(CommandStatus::Open) => "open\n".into_response(),
         Some(CommandStatus::Forgotten) => "forgotten\n".into_response(),
-        None => answers::not_applied("this node cannot answer now"),
+        None => answers::not_applied("this node cannot answer now: try again, or ask another node"),
     }
 }
 
-/// On a server of the program, this route also answers the probes of nodes that forward.
-fn livez(cluster: &Cluster, asked: &HeaderMap) -> Response {
+/// On the application's own server, this route also responds to the health probes of forwarding nodes.
+fn livez(cluster: &Cluster, request_headers: &HeaderMap) -> Response {
     let mut answer = ok_unless(cluster.why_not_alive());
     // `slimcluster doctor` reads the date here, also from a server of the application.
     headers::add_date(answer.headers_mut());
-    if asked.contains_key(&headers::PROBE) {
-        headers::note_node(answer.headers_mut(), cluster.node_id());
+    if request_headers.contains_key(&headers::PROBE) {
+        headers::add_probe_response(answer.headers_mut(), cluster.node_id());
     }
     answer
 }
@@ -139,6 +140,7 @@ pub(super) struct ClusterView {
     leader_seconds: Option<u64>,
     commit: u64,
     applied: u64,
+    /// Why this node is waiting or has stopped. `None` if it works.
     waiting: Option<String>,
     problems: Vec<ProblemView>,
     /// How many more voters may fail, if a leader has said it.
@@ -148,7 +150,7 @@ pub(super) struct ClusterView {
     critical_zones: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<String>,
-    /// An operator has taken the work from this node.
+    /// An operator has drained this node.
     drained: bool,
     tasks: Vec<TaskView>,
     voters: Vec<String>,
@@ -159,7 +161,8 @@ pub(super) struct ClusterView {
     log: LogView,
     snapshot: Option<SnapshotView>,
     receiving: Option<ReceivingView>,
-    /// The names of the key that encrypts, of all keys that open, and of those that were heard in the last minute.
+    /// The names of the cluster keys: the one that encrypts, all that are accepted, and those that peers have used in
+    /// the last minute.
     key: Option<String>,
     keys_accepted: Vec<String>,
     keys_heard: Vec<String>,
@@ -190,6 +193,7 @@ struct ProblemView {
     stops_writes: bool,
 }
 
+/// The versions of one state machine: the one that the cluster uses (`in_force`), and the one in each node's build.
 #[derive(Serialize)]
 struct MachineView {
     name: String,
@@ -229,6 +233,7 @@ struct ScheduleView {
     set_back_seconds: Option<u64>,
 }
 
+/// The leader's automatic choice of the voters.
 #[derive(Serialize)]
 struct AutopilotView {
     /// How many voters the leader keeps. 0: it leaves them alone.
@@ -253,6 +258,7 @@ struct SnapshotView {
     bytes: u64,
 }
 
+/// The progress of a snapshot that this node is receiving: `bytes` of `of` bytes.
 #[derive(Serialize)]
 struct ReceivingView {
     index: u64,
@@ -336,7 +342,7 @@ impl ClusterView {
     }
 }
 
-/// The members, but not those whose name and place another one has taken.
+/// The members, without departed ones that a new node of the same name has replaced.
 fn members(cluster: &Cluster) -> Vec<MemberView> {
     let view = cluster.shared().view.load();
     let is_replaced = |member: &Member| {

@@ -1,4 +1,4 @@
-//! Serves the routes for operators on a port of their own.
+//! Serves the routes for operators (health checks, metrics and the dashboard) on a separate port, the *ops port*.
 
 use std::fmt::Display;
 use std::io;
@@ -63,14 +63,14 @@ impl Cluster {
             None => log!(
                 WARN,
                 node,
-                "serving operators on {bound}, which other nodes cannot reach, so their pages lack this node: serve on \
-                 [::] or on the address of the node"
+                "serving operators on {bound}, which other nodes cannot reach, so their dashboards lack this node: \
+                 serve on [::] or on the address of the node"
             ),
         }
         // Unlike a merge, a fallback does not panic if `more` has some of the same paths.
         let app = self.unowned().ops_router().fallback_service(more).layer(Extension(OnOpsPort));
         let shared = Arc::clone(self.shared());
-        // Health checks get their answers during the whole stop.
+        // Serve until the very end, so that health checks get responses during the whole shutdown.
         tokio::spawn(boxed(serve_until(listener, app, async move { shared.stop.reached(StopPhase::Ended).await })));
         Ok(bound)
     }
@@ -93,7 +93,11 @@ impl Cluster {
             match bind(&address, async {}).await {
                 Ok(listener) => serve_until(listener, self.starting_router(None), async { drop(done.await) }).await,
                 Err(error) => {
-                    log!(INFO, node = self.node_name(), "{address} answers no health checks now: {error}")
+                    log!(
+                        INFO,
+                        node = self.node_name(),
+                        "health checks are not served during the startup, because {address} cannot be bound: {error}"
+                    )
                 }
             }
         })
@@ -103,8 +107,8 @@ impl Cluster {
 /// The address at which the peers of a node at `own` reach a listener at `bound`, if they can.
 fn reachable(bound: SocketAddr, own: SocketAddr) -> Option<SocketAddr> {
     let ip = if bound.ip().is_unspecified() { own.ip() } else { bound.ip() };
-    let is_hidden = ip.is_loopback() && !own.ip().is_loopback() || bound.is_ipv4() && ip.is_ipv6();
-    (!is_hidden).then(|| SocketAddr::new(ip, bound.port()))
+    let is_unreachable = ip.is_loopback() && !own.ip().is_loopback() || bound.is_ipv4() && ip.is_ipv6();
+    (!is_unreachable).then(|| SocketAddr::new(ip, bound.port()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The tokens that open the routes under `/admin` and `/v1`. All routers of a node share this value.
+//! The API tokens that give access to the routes under `/admin` and `/v1`. All routers of a node share this value.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use slimcluster_seal::{Key, Keyring};
 
 pub(crate) struct Tokens {
-    /// One token for each key. Empty without a key.
+    /// One API token for each accepted cluster key. Empty without a cluster key.
     pub(super) accepted: Vec<String>,
     /// How many requests were refused.
     pub(super) refusals: AtomicU64,
+    /// Logs only once that a proxy on this host could let remote clients in without a token.
     pub(super) warning_about_proxies: Once,
 }
 

@@ -1,4 +1,8 @@
-//! The HTTP server: it accepts connections, and speaks HTTP/1.1 or HTTP/2 on each of them.
+//! The accept loop of the HTTP server, and the task that serves HTTP/1.1 or HTTP/2 on each connection.
+//!
+//! Connections come from the TCP listener, or from other nodes through the node port. The latter are encrypted
+//! (*sealed*). In a graceful shutdown, each connection waits briefly for requests that are already on their way, and
+//! then finishes its running requests.
 
 use std::convert::Infallible;
 use std::io;
@@ -23,12 +27,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
+use super::activity::Activity;
 use super::connections::{Connections, Socket};
-use super::streams::{Closing, SocketSlot};
-use super::turn::Turn;
+use super::streams::{ShutdownSignal, WebSocketSlot};
 use crate::driver::{Carrier, SideStream};
 use crate::http::http2;
-use crate::http::sealed::agree_on;
+use crate::http::sealed::confirm_server_id;
 use crate::http::{answers, headers};
 use crate::status::HttpServer;
 use crate::{Cluster, descriptors, log};
@@ -40,6 +44,7 @@ pub(super) struct Server {
     stopping: watch::Sender<bool>,
     /// The node for which this server answers probes.
     pub node: Option<Cluster>,
+    /// The encrypted connections on which other nodes forward requests.
     pub sealed: Option<mpsc::Receiver<SideStream>>,
 }
 
@@ -57,7 +62,7 @@ impl Server {
     /// Serves new clients, and never returns.
     pub async fn accept(&mut self, listener: &TcpListener) {
         loop {
-            if let Err(error) = self.work(listener).await {
+            if let Err(error) = self.handle_next_event(listener).await {
                 // The application has probably used up the file descriptors.
                 log!(DEBUG, "a connection could not be accepted: {error}");
                 self.connections.make_room().await;
@@ -67,16 +72,17 @@ impl Server {
 
     /// Closes the listener, and waits until all connections have ended.
     pub async fn drain(&mut self, listener: TcpListener) {
-        // This ends the streams first, because the last clients may need their room.
+        // This ends the long-lived streams first, because the last clients may need their connections.
         self.stopping.send_replace(true);
         self.sealed = None;
-        if let Err(error) = self.accept_waiting(listener).await {
+        if let Err(error) = self.accept_backlog(listener).await {
             log!(DEBUG, "the last connections could not be accepted: {error}");
         }
         self.connections.all_ended().await;
     }
 
-    async fn work(&mut self, listener: &TcpListener) -> io::Result<()> {
+    /// Handles one event: a connection has ended, the node needs file descriptors, or a new connection has arrived.
+    async fn handle_next_event(&mut self, listener: &TcpListener) -> io::Result<()> {
         tokio::select! {
             () = self.connections.one_ended() => {}
             () = descriptors::wanted() => {
@@ -96,15 +102,16 @@ impl Server {
     async fn admit(&mut self, carrier: Carrier, session: Option<Session>, peer: SocketAddr) -> io::Result<()> {
         let (is_sealed, node) = (session.is_some(), self.node.clone());
         let socket = self.connections.admit(carrier, session).await?;
-        let turn = Arc::clone(&socket.turn);
+        let activity = Arc::clone(&socket.activity);
         let stopping = self.stopping.subscribe();
-        let client = Client { app: self.app.clone(), peer, turn: Arc::clone(&turn), stopping, node };
-        self.connections.spawn(turn, client.serve(socket, is_sealed));
+        let client = ConnectionTask { app: self.app.clone(), peer, activity: Arc::clone(&activity), stopping, node };
+        self.connections.spawn(activity, client.serve(socket, is_sealed));
         Ok(())
     }
 
-    /// Takes the last clients. The system has connected them already, and closing the listener would drop them.
-    async fn accept_waiting(&mut self, listener: TcpListener) -> io::Result<()> {
+    /// Accepts the clients in the listen backlog. They are connected already, and closing the listener would reset
+    /// them.
+    async fn accept_backlog(&mut self, listener: TcpListener) -> io::Result<()> {
         // Ask the system itself, because tokio learns of new clients only from time to time.
         let listener = listener.into_std()?;
         while let Ok((stream, peer)) = listener.accept() {
@@ -115,20 +122,20 @@ impl Server {
     }
 }
 
-/// One connection, from the view of its task.
-struct Client {
+/// The task that serves one connection.
+struct ConnectionTask {
     app: Router,
     peer: SocketAddr,
-    turn: Arc<Turn>,
+    activity: Arc<Activity>,
     stopping: watch::Receiver<bool>,
     node: Option<Cluster>,
 }
 
-impl Client {
+impl ConnectionTask {
     async fn serve(self, mut socket: Socket, is_sealed: bool) {
         if is_sealed
             && let Some(node) = &self.node
-            && !matches!(timeout(AGREED_WITHIN, agree_on(node.node_id(), &mut socket)).await, Ok(Ok(())))
+            && !matches!(timeout(NODE_ID_TIMEOUT, confirm_server_id(node.node_id(), &mut socket)).await, Ok(Ok(())))
         {
             return;
         }
@@ -136,7 +143,7 @@ impl Client {
         let is_http2 = tokio::select! {
             // First read what has arrived. Otherwise, a connection without any request yet would be closed.
             biased;
-            is_http2 = timeout(SILENCE_MAX, socket.begins_with(http2::PREFACE)) => is_http2,
+            is_http2 = timeout(IDLE_TIMEOUT, socket.begins_with(http2::PREFACE)) => is_http2,
             () = &mut stop => return,
         };
         match is_http2 {
@@ -148,7 +155,7 @@ impl Client {
 
     async fn serve_http1(&self, socket: Socket, stop: impl Future<Output = ()>) {
         let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX).max_buf_size(BUFFER_BYTES_MAX);
+        builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
         builder.max_headers(headers::COUNT_MAX + headers::ADDED_MAX);
         let service = service_fn(|request| self.handle(request));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
@@ -168,19 +175,19 @@ impl Client {
             biased;
             _ = connection.as_mut() => return,
             () = stop => {}
-            () = self.turn.retire.notified() => {}
-            () = self.idle_for(SILENCE_MAX) => {}
+            () = self.activity.retire.notified() => {}
+            () = self.idle_for(IDLE_TIMEOUT) => {}
         }
         // GOAWAY tells the client which of its requests are handled, so it can send the others elsewhere.
         connection.as_mut().graceful_shutdown();
         tokio::select! {
             _ = connection => {}
-            () = async { sleep(GOODBYE_MAX).await; self.idle_for(GOODBYE_MAX).await } => {}
+            () = async { sleep(GOAWAY_TIMEOUT).await; self.idle_for(GOAWAY_TIMEOUT).await } => {}
         }
     }
 
     fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Result<Response, Infallible>> + use<> {
-        let (mut request, exchange) = self.turn.ask(request);
+        let (mut request, exchange) = self.activity.begin_exchange(request);
         // Handlers and the check of access read `Host`, for which HTTP/2 has the authority of the URI.
         if request.version() == Version::HTTP_2
             && let Some(Ok(host)) = request.uri().authority().map(|host| HeaderValue::from_str(host.as_str()))
@@ -188,18 +195,21 @@ impl Client {
             request.headers_mut().insert(HOST, host);
         }
         request.extensions_mut().insert(ConnectInfo(self.peer));
-        request.extensions_mut().insert(Closing(Some(self.stopping.clone())));
-        let slot = headers::wants_web_socket(request.headers()).then(SocketSlot::take).transpose();
-        let own_answer = self.own_answer(&request);
+        request.extensions_mut().insert(ShutdownSignal(Some(self.stopping.clone())));
+        let slot = headers::wants_web_socket(request.headers()).then(WebSocketSlot::take).transpose();
+        let built_in_response = self.built_in_response(&request);
         let app = self.app.clone();
-        let turn = Arc::clone(&self.turn);
+        let activity = Arc::clone(&self.activity);
         async move {
-            let mut answer = match (own_answer, slot) {
+            let mut answer = match (built_in_response, slot) {
                 (Some(answer), _) => answer,
                 (None, Ok(slot)) => {
                     let answer = app.oneshot(request).await?;
-                    if let Some(slot) = slot.filter(|_| answer.status() == StatusCode::SWITCHING_PROTOCOLS) {
-                        turn.upgraded.get_or_init(|| slot);
+                    // The WebSocket keeps its slot for as long as its socket lives.
+                    if answer.status() == StatusCode::SWITCHING_PROTOCOLS
+                        && let Some(slot) = slot
+                    {
+                        activity.upgraded.get_or_init(|| slot);
                     }
                     answer
                 }
@@ -210,50 +220,56 @@ impl Client {
         }
     }
 
-    /// A probe passes no layer of the application. It only needs a free thread of its runtime.
-    fn own_answer<B>(&self, request: &Request<B>) -> Option<Response> {
-        let asked = request.headers();
-        if asked.len() > headers::COUNT_MAX && request.version() != Version::HTTP_2 && !asked.contains_key(&headers::TO)
+    /// The responses that the server gives without the application: to too many headers, and to the health probe of a
+    /// forwarding node. A probe passes no middleware, so it only tests whether the runtime has a free thread.
+    fn built_in_response<B>(&self, request: &Request<B>) -> Option<Response> {
+        let request_headers = request.headers();
+        // hyper allows a few more headers, but those are reserved for the ones that a forwarding node adds.
+        if request_headers.len() > headers::COUNT_MAX
+            && request.version() != Version::HTTP_2
+            && !request_headers.contains_key(&headers::TO)
         {
             return Some(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response());
         }
-        if request.uri() != "/livez" || !asked.contains_key(&headers::PROBE) {
+        if request.uri() != "/livez" || !request_headers.contains_key(&headers::PROBE) {
             return None;
         }
         let node = self.node.as_ref()?;
         let mut answer = StatusCode::NO_CONTENT.into_response();
-        headers::note_node(answer.headers_mut(), node.node_id());
+        headers::add_probe_response(answer.headers_mut(), node.node_id());
         if node.shared().advertise(|meta| HttpServer::of(meta)) == Some(HttpServer::Sealed) {
             answer.headers_mut().insert(&headers::SEALED, HeaderValue::from_static("?1"));
         }
         Some(answer)
     }
 
+    /// Resolves when the server shuts down, after a grace period for requests that are on their way.
     async fn stop(&self) {
         // The server lives longer than its connections.
         let _ = self.stopping.clone().wait_for(|stopping| *stopping).await;
-        sleep(if self.turn.may_lose_a_request() { LAST_REQUESTS_FROM_AFAR } else { LAST_REQUESTS }).await;
+        sleep(if self.activity.may_lose_a_request() { LONG_SHUTDOWN_GRACE } else { SHUTDOWN_GRACE }).await;
     }
 
     async fn idle_for(&self, time: Duration) {
-        while self.turn.idle_for() < time {
-            sleep(time.saturating_sub(self.turn.idle_for())).await;
+        while self.activity.idle_for() < time {
+            sleep(time.saturating_sub(self.activity.idle_for())).await;
         }
     }
 }
 
-const AGREED_WITHIN: Duration = Duration::from_secs(5);
+/// The timeout for the exchange of the node id on an encrypted connection.
+const NODE_ID_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests that are on their way when the server stops get this time to arrive.
-const LAST_REQUESTS: Duration = Duration::from_millis(20);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(20);
 /// The same for another node or a new client. A follower needs a round trip to hear of the new leader, and a request
 /// that it has sent just before needs half of one.
-const LAST_REQUESTS_FROM_AFAR: Duration = Duration::from_millis(250);
+const LONG_SHUTDOWN_GRACE: Duration = Duration::from_millis(250);
 /// A client of HTTP/2 without requests gets this time to confirm GOAWAY.
-const GOODBYE_MAX: Duration = Duration::from_secs(1);
+const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The buffer for each direction of a connection. It also limits the head of a request.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// A client may be silent this long. Load balancers must close idle connections first, and usually do so after 60 s.
-const SILENCE_MAX: Duration = Duration::from_secs(75);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 #[cfg(test)]
 mod tests {
@@ -275,7 +291,7 @@ mod tests {
                 client.shutdown(std::net::Shutdown::Write).unwrap();
             }
             let mut server = Server::new(Router::new().fallback(handler));
-            server.accept_waiting(listener).await.unwrap();
+            server.accept_backlog(listener).await.unwrap();
             server.connections.all_ended().await;
             let mut answer = String::new();
             client.read_to_string(&mut answer).unwrap();
@@ -289,7 +305,7 @@ mod tests {
         let _silent = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let began = std::time::Instant::now();
         Server::new(Router::new()).drain(listener).await;
-        assert!(began.elapsed() >= LAST_REQUESTS_FROM_AFAR);
+        assert!(began.elapsed() >= LONG_SHUTDOWN_GRACE);
     }
 
     #[tokio::test]
@@ -299,7 +315,7 @@ mod tests {
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
         let mut server = Server::new(Router::new());
-        server.accept_waiting(listener).await.unwrap();
+        server.accept_backlog(listener).await.unwrap();
         server.connections.all_ended().await;
         let mut answer = String::new();
         client.read_to_string(&mut answer).unwrap();

@@ -1,4 +1,5 @@
-//! Serves a program from its first moment, although its routes exist only after it has reached the cluster.
+//! `Cluster::serve_app`: opens the HTTP port at once, and switches to the application's routes when its setup has built
+//! them. Until then, the routes of `starting.rs` respond, so that health checks pass during a long setup.
 
 use std::fmt::Display;
 use std::io;
@@ -53,9 +54,9 @@ impl Cluster {
         match built {
             // `with_state` prepares the routes once, instead of for each request.
             Some(Ok(routes)) => drop(app.send_replace(Some(routes.with_state(())))),
-            // A stop fails the calls of the setup.
+            // Report an error only outside a shutdown, which makes the setup's calls fail anyway.
             Some(Err(error)) if !self.is_stopping() => {
-                result = Err(of_setup(error));
+                result = Err(setup_error(error));
                 self.shared().request_stop();
             }
             _ => {}
@@ -66,7 +67,7 @@ impl Cluster {
         result
     }
 
-    /// The server has its own task, because the migrations of some drivers block theirs.
+    /// The server has its own task, because some SQL drivers block the setup's task while they run migrations.
     fn spawn_server(&self, address: String, app: LateRoutes) -> JoinSet<Result<()>> {
         let starting = self.starting_router(Some(app.clone()));
         let answer = move |request: Request| app.borrow().as_ref().unwrap_or(&starting).clone().oneshot(request);
@@ -87,8 +88,8 @@ impl Cluster {
     }
 }
 
-/// `main` prints only the text of its error, so the text gets the causes that it lacks.
-fn of_setup(error: BoxError) -> Error {
+/// Wraps the error of the setup. `main` prints only the text of its error, so this appends the missing causes to it.
+fn setup_error(error: BoxError) -> Error {
     let causes = std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string);
     let add = |text: String, cause: String| if text.contains(&cause) { text } else { format!("{text}: {cause}") };
     let text = causes.fold(error.to_string(), add);

@@ -1,11 +1,12 @@
-//! The connections of the HTTP server. A slow or silent client keeps its connection until another client needs room.
+//! The connection limit of the HTTP server, and the eviction of connections at that limit. A slow or idle client keeps
+//! its connection until another client needs room. This defends against slowloris attacks without short timeouts.
 //!
 //! At the limit, a new client replaces the client for which the server has waited longest. If the server waits for no
 //! client, each connection closes after its current answer, so that clients take turns. If no answer ends either, a
 //! connection with nothing but streams of events or of gRPC is closed, because its client can continue.
 //!
-//! A WebSocket leaves this count with its upgrade, because its handler owns it then. It still needs a descriptor below
-//! the reserve, and each layer limits those that it forwards.
+//! A WebSocket leaves this count with its upgrade, because its handler owns it then. It still needs a file descriptor
+//! outside the reserve that the node keeps for its log and its peers, and each layer limits those that it forwards.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -22,10 +23,10 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::turn::{PATIENCE, Turn};
+use super::activity::{Activity, STALL_GRACE};
 use crate::driver::Carrier;
 use crate::http::client;
-use crate::http::sealed::Sealed;
+use crate::http::sealed::EncryptedStream;
 use crate::spawn::boxed;
 use crate::transport::Stream;
 use crate::{descriptors, log};
@@ -33,11 +34,12 @@ use crate::{descriptors, log};
 #[derive(Default)]
 pub(super) struct Connections {
     tasks: JoinSet<()>,
-    turns: HashMap<Id, (AbortHandle, Arc<Turn>)>,
+    /// For each connection's task: the handle that aborts it, and the activity of the connection.
+    by_task: HashMap<Id, (AbortHandle, Arc<Activity>)>,
     /// Whether there is no room, and every connection is busy.
-    crowded: Arc<AtomicBool>,
-    warned: Option<Instant>,
-    /// Each socket has a receiver, also after an upgrade.
+    is_at_limit: Arc<AtomicBool>,
+    last_warning: Option<Instant>,
+    /// Each socket has a receiver, also after an upgrade. So the channel closes when all sockets are closed.
     sockets: watch::Sender<()>,
 }
 
@@ -49,67 +51,69 @@ impl Connections {
             Carrier::Other(stream, room) => (stream.into_inner().unwrap_or_else(PoisonError::into_inner), Some(room)),
         };
         if let Some(session) = session {
-            stream = Box::new(Sealed::new(stream, session, room));
+            stream = Box::new(EncryptedStream::new(stream, session, room));
         }
-        let turn = Arc::new(Turn::new(Arc::clone(&self.crowded)));
-        Ok(Socket { stream, unread: Vec::new(), turn, _open: self.sockets.subscribe() })
+        let activity = Arc::new(Activity::new(Arc::clone(&self.is_at_limit)));
+        Ok(Socket { stream, unread: Vec::new(), activity, _open: self.sockets.subscribe() })
     }
 
+    /// Evicts other connections until this one is within the limits of connections and of file descriptors.
     async fn find_room(&mut self, mut stream: std::net::TcpStream) -> io::Result<TcpStream> {
         while self.tasks.len() >= CONNECTIONS_MAX || !descriptors::clients_may_keep(&stream) {
-            if !self.make_room().await && !self.end_a_stream().await {
+            if !self.make_room().await && !self.evict_stream().await {
                 self.warn();
             }
             // The copy gets the lowest free descriptor number, which may be below the reserve now.
             stream = stream.try_clone().unwrap_or(stream);
         }
-        self.crowded.store(false, Ordering::Relaxed);
+        self.is_at_limit.store(false, Ordering::Relaxed);
         let stream = TcpStream::from_std(stream)?;
-        client::tune(&stream, KEEPALIVE_TIME);
+        client::set_socket_options(&stream, KEEPALIVE_TIME);
         Ok(stream)
     }
 
-    pub fn spawn(&mut self, turn: Arc<Turn>, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(&mut self, activity: Arc<Activity>, task: impl Future<Output = ()> + Send + 'static) {
         let task = self.tasks.spawn(boxed(task));
-        self.turns.insert(task.id(), (task, turn));
+        self.by_task.insert(task.id(), (task, activity));
     }
 
     /// Closes connections that wait for their clients. Returns `false` if no connection ends within 100 ms.
     pub async fn make_room(&mut self) -> bool {
-        // First close connections that have waited for 1 s. After a shorter pause, the next request may be on its way.
-        for (patience, share) in [(PATIENCE, 64), (PATIENCE_MIN, 2)] {
-            let has_ended = self.end_those_waiting(patience, share);
-            self.crowded.store(!has_ended, Ordering::Relaxed);
-            if timeout(MOMENT, self.one_ended()).await.is_ok() {
+        // First close 1 in 64 of the connections that have waited for 1 s. Only then close half of those that have
+        // waited for 100 ms, whose next request may be on its way.
+        for (grace, one_in) in [(STALL_GRACE, 64), (EVICTABLE_AFTER_MIN, 2)] {
+            let has_ended = self.evict_waiting(grace, one_in);
+            self.is_at_limit.store(!has_ended, Ordering::Relaxed);
+            if timeout(EVICTION_WAIT, self.one_ended()).await.is_ok() {
                 return true;
             }
         }
         false
     }
 
-    /// Closes a connection that has only streams. Returns `false` if there is none.
-    async fn end_a_stream(&mut self) -> bool {
-        let Some((stream, _)) = self.turns.values().find(|(_, turn)| turn.has_only_streams()) else {
+    /// Closes a connection that has only resumable streams. Returns `false` if there is none.
+    async fn evict_stream(&mut self) -> bool {
+        let Some((stream, _)) = self.by_task.values().find(|(_, activity)| activity.has_only_streams()) else {
             return false;
         };
         stream.abort();
-        timeout(MOMENT, self.one_ended()).await.is_ok()
+        timeout(EVICTION_WAIT, self.one_ended()).await.is_ok()
     }
 
     fn warn(&mut self) {
-        if self.warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
-            self.warned = Some(Instant::now());
+        if self.last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
+            self.last_warning = Some(Instant::now());
             let count = self.tasks.len();
             log!(WARN, "new clients wait: all {count} HTTP connections are busy; a higher `ulimit -n` allows more");
         }
     }
 
-    /// Closes one in `share` of the connections that have waited `patience` for their clients, longest wait first.
-    fn end_those_waiting(&self, patience: Duration, share: usize) -> bool {
-        let waiting = self.turns.values().filter_map(|(task, turn)| Some((turn.waited_for_since(patience)?, task)));
+    /// Closes one in `one_in` of the connections that have waited `grace` for their clients, longest wait first.
+    fn evict_waiting(&self, grace: Duration, one_in: usize) -> bool {
+        let waiting = self.by_task.values().filter_map(|(task, activity)| Some((activity.stalled_since(grace)?, task)));
         let mut waiting: Vec<(Instant, &AbortHandle)> = waiting.collect();
         waiting.sort_unstable_by_key(|(since, _)| *since);
-        waiting.iter().take(waiting.len().div_ceil(share)).for_each(|(_, task)| task.abort());
+        waiting.iter().take(waiting.len().div_ceil(one_in)).for_each(|(_, task)| task.abort());
         !waiting.is_empty()
     }
 
@@ -120,7 +124,7 @@ impl Connections {
             Some(Err(error)) => error.id(),
             None => std::future::pending().await,
         };
-        self.turns.remove(&id);
+        self.by_task.remove(&id);
     }
 
     pub async fn all_ended(&mut self) {
@@ -135,11 +139,12 @@ impl Connections {
     }
 }
 
+/// A connection's stream. It reports the bytes that it transfers to the connection's [`Activity`].
 pub(super) struct Socket {
     stream: Box<dyn Stream>,
     /// The first bytes of the client, which were read to tell its protocol.
     unread: Vec<u8>,
-    pub turn: Arc<Turn>,
+    pub activity: Arc<Activity>,
     _open: watch::Receiver<()>,
 }
 
@@ -155,11 +160,11 @@ impl Socket {
         Ok(self.unread.starts_with(expected))
     }
 
-    fn wrote(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match &written {
-            Poll::Ready(Ok(bytes)) => self.turn.moved(*bytes),
+            Poll::Ready(Ok(bytes)) => self.activity.record_bytes(*bytes),
             Poll::Ready(Err(_)) => {}
-            Poll::Pending => self.turn.note_blocked(),
+            Poll::Pending => self.activity.record_blocked_write(),
         }
         written
     }
@@ -175,7 +180,7 @@ impl AsyncRead for Socket {
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        self.turn.moved(buffer.filled().len() - before);
+        self.activity.record_bytes(buffer.filled().len() - before);
         read
     }
 }
@@ -183,7 +188,7 @@ impl AsyncRead for Socket {
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.wrote(written)
+        self.record_write(written)
     }
 
     fn poll_write_vectored(
@@ -192,7 +197,7 @@ impl AsyncWrite for Socket {
         bytes: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
-        self.wrote(written)
+        self.record_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -210,10 +215,10 @@ impl AsyncWrite for Socket {
 
 /// Each connection needs a file descriptor and up to two buffers of 64 KiB.
 pub(crate) const CONNECTIONS_MAX: usize = if cfg!(test) { 8 } else { 16_384 };
-/// If no connection has waited for `PATIENCE`, the server may close those that were idle this long between requests.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
-/// A busy server finishes some answer within this time.
-const MOMENT: Duration = Duration::from_millis(50);
+/// If no connection has waited for `STALL_GRACE`, the server may close those that were idle this long between requests.
+const EVICTABLE_AFTER_MIN: Duration = Duration::from_millis(100);
+/// How long an eviction waits for a connection to end. A busy server finishes some response within this time.
+const EVICTION_WAIT: Duration = Duration::from_millis(50);
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// A silent stream or WebSocket ends 60 + 3 * 5 s after the host of its client has disappeared.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);

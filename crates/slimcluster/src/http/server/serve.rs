@@ -1,4 +1,5 @@
-//! Serves an application over HTTP. The server stops like one of the application's own.
+//! `Cluster::serve`: binds the HTTP port, advertises it to the other nodes, and serves the application's router. The
+//! graceful shutdown goes through `Cluster::serve_with`, as for a server of the application's own.
 
 use std::fmt::Display;
 use std::io;
@@ -84,11 +85,12 @@ impl Cluster {
             });
             let served = served.await;
             // Dropping the server closes the remaining connections.
-            let _ = timeout(LAST_FRAMES, server.connections.all_closed()).await;
+            let _ = timeout(WEB_SOCKET_CLOSE_WAIT, server.connections.all_closed()).await;
             served
         })
     }
 
+    /// Publishes the HTTP address by gossip. With a cluster key, also accepts encrypted requests through the node port.
     fn advertise_listener(&self, listener: &TcpListener, server: &mut Server) -> io::Result<()> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
@@ -105,7 +107,8 @@ impl Cluster {
         let has_port = |address: &String| address.ends_with(&format!(":{}", bound.port()));
         let advertised = self.shared().advertise(|meta| {
             let advertised = meta.http.get_or_insert_with(as_bound).clone();
-            // A program may advertise another one of its servers.
+            // The application may advertise another one of its servers. Other nodes may treat this server as the
+            // advertised one only if the ports are equal, or if the settings map the advertised port to this one.
             let is_mapped =
                 settings.is_http_mapped && meta.http == settings.meta.http && settings.http.iter().all(has_port);
             if (has_port(&advertised) || is_mapped) && matches!(HttpServer::of(meta), None | Some(HttpServer::Custom)) {
@@ -127,7 +130,7 @@ pub(crate) async fn bind(
     address: &(impl ToSocketAddrs + Display),
     stop: impl Future<Output = ()>,
 ) -> io::Result<TcpListener> {
-    // The address often comes straight from a variable.
+    // The address often comes straight from an environment variable, so clean it like any other setting.
     let text = address.to_string();
     let cleaned = settings::clean(&text);
     let mut wait = AddressWait::new(ADDRESS_WAIT_MAX);
@@ -164,4 +167,4 @@ async fn accept(server: &mut Server, listener: &TcpListener, until: impl Future<
 
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// The last frames of WebSockets may take this long after the node has stopped.
-const LAST_FRAMES: Duration = Duration::from_millis(250);
+const WEB_SOCKET_CLOSE_WAIT: Duration = Duration::from_millis(250);

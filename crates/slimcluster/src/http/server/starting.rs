@@ -1,7 +1,7 @@
-//! Stands in for the routes of a program until its setup has made them.
+//! The routes that respond while the application's setup is still building its own.
 //!
-//! A load balancer that asks no probe, such as the free nginx, sends requests as soon as the port is open, and passes a
-//! 503 on to its client. A restart takes only moments, so such a request waits for the routes.
+//! A load balancer without health checks, such as open-source nginx, sends requests as soon as the port is open, and
+//! passes a 503 on to its client. A restart takes only moments, so such a request waits for the application's routes.
 
 use std::time::Duration;
 
@@ -14,11 +14,12 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tower::ServiceExt as _;
 
-use super::streams::Slot;
+use super::streams::StreamSlot;
 use crate::http::{answers, headers};
 use crate::{Cluster, Stage};
 
-/// Enough for an election and the usual setup. An import or a long migration takes more, and no client waits for that.
+/// How long a request waits for the routes. This is enough for an election and the usual setup, but not for an import
+/// or a long migration.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The routes of the program, once they exist. The sender is dropped if the setup fails or is stopped.
@@ -41,12 +42,13 @@ impl Cluster {
 
 async fn answer_early(cluster: Cluster, app: Option<LateRoutes>, request: Request) -> Response {
     if request.headers().contains_key(&headers::TO) {
-        // Only this status tells a forwarding node that no handler has run.
+        // Another node has forwarded this request. Only a 421 tells it that no handler has run, so that it may retry.
         return answers::misdirected("server");
     }
-    // Other nodes may take minutes to start.
+    // Do not wait while the cluster is still forming, because the other nodes may take minutes to start.
     let has_cluster = !matches!(cluster.shared().view.load().status.stage, Stage::Forming { .. });
-    let (Some(mut app), true) = (app, has_cluster) else {
+    let app = if has_cluster { app } else { None };
+    let Some(mut app) = app else {
         return answers::not_applied("this node waits for its cluster: /readyz says why");
     };
     match wait_for(&mut app).await {
@@ -57,6 +59,6 @@ async fn answer_early(cluster: Cluster, app: Option<LateRoutes>, request: Reques
 
 async fn wait_for(app: &mut LateRoutes) -> Option<Router> {
     // Waiting requests must leave connections for the probes.
-    let _slot = Slot::take().ok()?;
+    let _slot = StreamSlot::take().ok()?;
     timeout(WAIT_MAX, app.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
 }

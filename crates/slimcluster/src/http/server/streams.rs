@@ -1,6 +1,7 @@
-//! Answers that take long: streams of server-sent events, WebSockets, and waits for a lock.
+//! Limits the long-lived responses: server-sent events, WebSockets and long polls. Also builds the event streams.
 //!
-//! Each one keeps a connection. So they get only a part of all connections, and short requests always find one.
+//! Each such response occupies a connection. So together they get only a part of all connections, and short requests
+//! always find one.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -31,52 +32,55 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 static SLOTS_TAKEN: AtomicUsize = AtomicUsize::new(0);
 static SOCKETS_TAKEN: AtomicUsize = AtomicUsize::new(0);
 
-/// The right to keep a connection for long.
-pub(crate) struct Slot(());
+/// A permit for one event stream or long poll. Dropping it frees the slot.
+pub(crate) struct StreamSlot(());
 
-impl Slot {
+impl StreamSlot {
     /// The error is a sentence that names the limit.
-    pub fn take() -> Result<Slot, String> {
+    pub fn take() -> Result<StreamSlot, String> {
         let connections = connections_max();
         let sockets = SOCKETS_TAKEN.load(Ordering::Relaxed);
-        let most = long_ones_of(connections).min(long_ones_of(descriptors::clients_max()).saturating_sub(sockets));
-        let slot = Slot(());
+        let limit = long_lived_max(connections).min(long_lived_max(descriptors::clients_max()).saturating_sub(sockets));
+        // Create the slot before counting it. If the limit is exceeded, its `drop` undoes the count.
+        let slot = StreamSlot(());
         let taken = SLOTS_TAKEN.fetch_add(1, Ordering::Relaxed);
         let remedy = if connections < CONNECTIONS_MAX { ", or raise its `ulimit -n`" } else { "" };
-        let full =
-            || format!("this node has {most} streams and waiting clients, which is its limit: ask another one{remedy}");
-        if taken < most { Ok(slot) } else { Err(full()) }
+        let full = || {
+            format!("this node has {limit} streams and waiting clients, which is its limit: ask another one{remedy}")
+        };
+        if taken < limit { Ok(slot) } else { Err(full()) }
     }
 }
 
-impl Drop for Slot {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
         SLOTS_TAKEN.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// The right to keep a descriptor for a WebSocket. The server cannot take it back, because a handler has the socket.
-pub(crate) struct SocketSlot(());
+/// A permit for the file descriptor of a WebSocket. The server cannot evict it, because a handler owns the socket.
+pub(crate) struct WebSocketSlot(());
 
-impl SocketSlot {
+impl WebSocketSlot {
     /// The error is a sentence that names the limit.
-    pub fn take() -> Result<SocketSlot, String> {
-        let most = long_ones_of(descriptors::clients_max()).saturating_sub(SLOTS_TAKEN.load(Ordering::Relaxed));
-        let slot = SocketSlot(());
+    pub fn take() -> Result<WebSocketSlot, String> {
+        let limit = long_lived_max(descriptors::clients_max()).saturating_sub(SLOTS_TAKEN.load(Ordering::Relaxed));
+        let slot = WebSocketSlot(());
         let taken = SOCKETS_TAKEN.fetch_add(1, Ordering::Relaxed);
         let full =
-            || format!("this node has room for only {most} WebSockets: ask another one, or raise its `ulimit -n`");
-        if taken < most { Ok(slot) } else { Err(full()) }
+            || format!("this node has room for only {limit} WebSockets: ask another one, or raise its `ulimit -n`");
+        if taken < limit { Ok(slot) } else { Err(full()) }
     }
 }
 
-impl Drop for SocketSlot {
+impl Drop for WebSocketSlot {
     fn drop(&mut self) {
         SOCKETS_TAKEN.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-fn long_ones_of(connections: usize) -> usize {
+/// How many of these connections may be long-lived.
+fn long_lived_max(connections: usize) -> usize {
     connections - (connections / 4).min(KEPT_FREE_MAX)
 }
 
@@ -95,7 +99,8 @@ pub(crate) fn events(events: impl Stream<Item = Event> + Send + 'static) -> Resp
     ([("x-accel-buffering", "no")], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
 }
 
-/// An event that is about no key. It has the fields of a change, because older clients read them in every event.
+/// An event that is not a change of a key, such as `compacted`. It has the fields of a change, because older clients
+/// read them in every event.
 pub(crate) fn notice(name: &str, reason: Option<String>) -> Event {
     let mut data = json!({ "key": null, "value": null, "revision": null });
     if let Some(reason) = reason {
@@ -104,7 +109,8 @@ pub(crate) fn notice(name: &str, reason: Option<String>) -> Event {
     Event::default().event(name).data(data.to_string())
 }
 
-/// Refuses a stream for now. A browser's `EventSource` never returns after any status but 200, so it gets an event.
+/// Refuses a stream for now. A browser's `EventSource` never reconnects after any status but 200, so it gets an event
+/// instead of a 503.
 pub(crate) fn refused(request: &HeaderMap, reason: impl Display) -> Response {
     let accepts_events = request.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(EVENTS.as_bytes()));
     let answer = match accepts_events {
@@ -114,16 +120,17 @@ pub(crate) fn refused(request: &HeaderMap, reason: impl Display) -> Response {
     ([(CONNECTION, "close")], answer).into_response()
 }
 
-/// Whether the client of this answer continues by itself after the end of its connection.
+/// Whether the response is a stream of server-sent events, whose client reconnects by itself.
 pub(crate) fn has_events(answer: &HeaderMap) -> bool {
     answer.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(EVENTS.as_bytes()))
 }
 
-/// Ends when the server no longer waits for long answers. It is part of each request that `Cluster::serve` handles.
+/// An extractor that tells a long-lived handler when the server shuts down. Under another server than that of
+/// `Cluster::serve`, it never fires.
 #[derive(Clone)]
-pub(crate) struct Closing(pub(crate) Option<watch::Receiver<bool>>);
+pub(crate) struct ShutdownSignal(pub(crate) Option<watch::Receiver<bool>>);
 
-impl Closing {
+impl ShutdownSignal {
     pub(crate) async fn wait(&mut self) {
         match &mut self.0 {
             Some(closing) => drop(closing.wait_for(|closing| *closing).await),
@@ -132,10 +139,10 @@ impl Closing {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Closing {
+impl<S: Sync> FromRequestParts<S> for ShutdownSignal {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
-        Ok(parts.extensions.get().cloned().unwrap_or(Closing(None)))
+        Ok(parts.extensions.get().cloned().unwrap_or(ShutdownSignal(None)))
     }
 }

@@ -1,4 +1,4 @@
-//! Keys and values that all nodes share.
+//! [`Kv`], the application's handle of the built-in key-value store, and [`Write`], which builds one atomic write.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -42,8 +42,10 @@ use crate::services::owner::presence_lasts;
 pub struct Kv {
     /// `None` on a node without consensus.
     state: Option<Replicated<Coordination>>,
+    /// If set, a write is applied only while this lock or leadership is still held.
     fence: Option<Fence>,
-    /// The log does not know when a part of a hold ends, so each write asks here.
+    /// The lease behind a handle from [`Hold::kv`]. The log does not know when a part of a hold ends, so each write
+    /// checks that here.
     grant: Option<Grant>,
 }
 
@@ -76,6 +78,7 @@ pub(crate) struct Page {
 pub struct Write {
     kv: Kv,
     writes: Vec<KeyWrite>,
+    /// The first mistake in the builder calls. `.await` returns it.
     problem: Option<String>,
 }
 
@@ -95,7 +98,7 @@ pub enum WriteError {
         revision: Option<u64>,
     },
     /// The hold that this write depends on is lost. Nothing was written.
-    #[error("nothing was written: another process may continue this work")]
+    #[error("nothing was written: the hold is lost, so another process may continue this work")]
     Lost,
     /// All keys and values together would take more than 256 MiB. Nothing was written.
     #[error("nothing was written: all keys and values together have at most 256 MiB; delete some first")]
@@ -130,8 +133,8 @@ impl Cluster {
 }
 
 impl Hold {
-    /// The keys and values of the cluster. What is written through this handle counts only if the hold is not lost at
-    /// that moment of the log, even if this process stood still in between.
+    /// The keys and values of the cluster. A write through this handle is applied only if the hold is not lost at its
+    /// place in the log, even if this process was paused in between.
     pub fn kv(&self) -> Kv {
         let state = self.cluster().coordination().ok();
         let grant = self.grant();
@@ -211,7 +214,7 @@ impl Kv {
         Some(keys.revision_at(through).0)
     }
 
-    /// Writes count only while somebody holds this lock with this token.
+    /// Makes writes apply only while this lock is held with this fencing token.
     #[cfg(feature = "http")]
     pub(crate) fn while_held(self, lock: String, token: u64) -> Self {
         Kv { fence: Some(Fence::Named { lock, token: Index(token) }), ..self }
@@ -267,7 +270,7 @@ impl Write {
 
     /// The key of the last `put` expires after this time: from a second to 30 days. Another `put` replaces the time.
     pub fn expires_in(mut self, time: Duration) -> Self {
-        if !(TIME_MIN..=TIME_MAX).contains(&time) {
+        if !(TTL_MIN..=TTL_MAX).contains(&time) {
             self.problem.get_or_insert(format!("a key cannot expire in {time:?}; give it from a second to 30 days"));
         }
         self.lifetime(Lifetime::Time(time))
@@ -276,7 +279,7 @@ impl Write {
     /// The key of the last `put` is deleted when this process ends. If the process is cut off for six seconds, the key
     /// is deleted as well, and the process must write it again.
     pub fn while_running(self) -> Self {
-        // The id of this node is final only when its cluster exists.
+        // These are placeholders, which `.await` replaces. The id of this node is final only when its cluster exists.
         let owner = Owner { node: NodeId(0), generation: Generation(0) };
         let lasts = Duration::ZERO;
         self.lifetime(Lifetime::Process { owner, lasts })
@@ -316,7 +319,7 @@ impl Write {
     fn grows(&self) -> bool {
         self.writes.iter().any(|KeyWrite { key, value, .. }| {
             let Some(value) = value else { return false };
-            let is_of_schedule = key.starts_with(OWN_PREFIX) && value.len() <= OWN_VALUE_BYTES_MAX;
+            let is_of_schedule = key.starts_with(LIBRARY_PREFIX) && value.len() <= LIBRARY_VALUE_BYTES_MAX;
             !is_of_schedule && self.kv.get_local(key).is_none_or(|old| old.value.len() < value.len())
         })
     }
@@ -354,11 +357,14 @@ impl IntoFuture for Write {
             let state = self.kv.state.as_ref().ok_or_else(no_consensus)?;
             let shared = state.cluster().shared();
             let services = state.cluster().services();
+            // With full memory, still allow the writes that need no more of it, so that the application can delete
+            // keys.
             if let Err(full) = state.cluster().check_memory()
                 && self.grows()
             {
                 return Err(SubmitError::from(full).into());
             }
+            // After a recovery, the revisions must get their new base first, or this write could reuse a revision.
             state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
             let of_process = |write: &&mut KeyWrite| matches!(write.lifetime, Lifetime::Process { .. });
             for write in self.writes.iter_mut().filter(of_process) {
@@ -393,10 +399,10 @@ impl fmt::Debug for Write {
 
 pub(crate) const KEY_BYTES_MAX: usize = 512;
 /// Schedules keep their progress in a few small keys, and must run when the memory is full: they may delete data.
-const OWN_PREFIX: &str = "slimcluster/";
-const OWN_VALUE_BYTES_MAX: usize = 1 << 10;
+const LIBRARY_PREFIX: &str = "slimcluster/";
+const LIBRARY_VALUE_BYTES_MAX: usize = 1 << 10;
 const WRITES_MAX: usize = 128;
 pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
-const TIME_MIN: Duration = Duration::from_secs(1);
-const TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
+const TTL_MIN: Duration = Duration::from_secs(1);
+const TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
 const NO_CONSENSUS: &str = "it has no consensus, so it has no keys; call .consensus(..) on the builder";

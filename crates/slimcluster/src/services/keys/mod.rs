@@ -1,4 +1,4 @@
-//! Keys and values.
+//! The built-in key-value store.
 //!
 //! * `kv` has the handles that read and write. A write is one command of the built-in state machine.
 //! * `watch` is the handle that follows changes; `watchers` is the one task that wakes all watches of a node.

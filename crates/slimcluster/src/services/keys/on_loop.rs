@@ -1,5 +1,5 @@
-//! The half of the keys in the event loop. It reports that the keys are full, because the core does not read the
-//! replies of the state machine.
+//! The part of the key-value store that runs in the event loop. It reports the health problem `keys_full` after a write
+//! was refused for lack of space. The core cannot do that, because it does not read the replies of the state machine.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use slimcluster_core::Instant;
 use super::state::KeyState;
 use crate::status::{Problem, ProblemKind};
 
-/// A refused key is a problem for as long as the core counts a refused command as one.
+/// How long the problem lasts after a refused write. The core reports a refused command for equally long.
 const FULL_FOR: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -24,7 +24,8 @@ impl KeysOnLoop {
             self.full_until = Some(now + FULL_FOR);
         }
         if self.full_until.is_some_and(|until| now < until) {
-            problems.push(Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached"));
+            problems
+                .push(Problem::new(ProblemKind::KeysFull, "new keys are refused, because the key-value store is full"));
         }
     }
 }

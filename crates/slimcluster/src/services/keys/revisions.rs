@@ -1,4 +1,8 @@
-//! Reads the keys together with the log entry that they belong to, and keeps their revisions rising after a recovery.
+//! Reads the keys together with the index of the log entry that they reflect, and keeps revisions increasing after a
+//! disaster recovery.
+//!
+//! A revision is a log index plus a *base*. A recovery or restore can lose the end of the log, so indexes repeat. The
+//! command `Rebase` then raises the base, before any key is written or watched (rule 50).
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -11,16 +15,17 @@ use tokio::time::Instant;
 use crate::error::{ReadError, Refused, SubmitError};
 use crate::replicated::Replicated;
 
+/// The pause before the next `Rebase`, after a node of an older release has prevented it.
 const REBASE_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 impl Replicated<Coordination> {
-    /// The latest keys, and the last log entry that they contain as a whole.
+    /// A linearizable read of all keys, with the last log entry that is completely applied to them.
     pub(super) async fn latest_keys(&self) -> Result<(Keys, Index), ReadError> {
         self.rebase().await.map_err(|refused| ReadError::new(refused, self.cluster().shared()))?;
         self.read(|state| self.keys_of(state)).await
     }
 
-    /// The same, as this node has them.
+    /// The same as a local read, which may be stale.
     pub(super) fn local_keys(&self) -> Result<(Keys, Index), ReadError> {
         self.read_applied(|state| self.keys_of(state))
     }
@@ -34,6 +39,7 @@ impl Replicated<Coordination> {
         let shared = self.cluster().shared();
         let keys = &self.cluster().services().keys;
         self.attachment.machine_id(shared.deadline()).await?;
+        // Two sources for the base: the log, or the cluster's uuid as in release 0.1.2. Both are 0 without a recovery.
         let of_recovery = self.cluster().recovery_base();
         let of_uuid = keys.revision_base();
         if (of_recovery, of_uuid) == (0, 0) {

@@ -1,4 +1,4 @@
-//! The state that all handles of keys share.
+//! The state that all handles of the key-value store on one node share.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,15 +10,15 @@ use super::watchers::Watchers;
 #[derive(Default)]
 pub(in crate::services) struct KeyState {
     pub watchers: Watchers,
-    /// A key was refused for lack of room, since the event loop has last looked.
+    /// A write was refused because the store is full, since the event loop last checked.
     pub(super) has_refused_a_key: AtomicBool,
-    /// When a node of an older release has last prevented a new base of the revisions.
+    /// When a node of an older release last prevented the command `Rebase`; see `revisions.rs`.
     pub(super) rebase_refused: Mutex<Option<Instant>>,
     revision_base: AtomicU64,
 }
 
 impl KeyState {
-    /// The base that follows from the uuid. It is 0 unless the cluster was recovered.
+    /// The offset of revisions that the cluster's uuid encodes. It is 0 unless the cluster was recovered.
     pub fn revision_base(&self) -> u64 {
         self.revision_base.load(Ordering::SeqCst)
     }

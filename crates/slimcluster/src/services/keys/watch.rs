@@ -1,4 +1,8 @@
-//! Watches keys for changes.
+//! [`Watch`], the application's stream of changes to keys.
+//!
+//! A watch first *catches up*: it makes a linearizable read, and takes the current keys or the missed changes from the
+//! replicated state. Then it follows the batches that `watchers.rs` broadcasts. If it lags behind those, or this node
+//! may be outdated, it catches up again from its last position, so it never skips a change silently.
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,15 +44,16 @@ use crate::stream::from_steps;
 pub struct Watch {
     /// `None` on a node without consensus.
     state: Option<Replicated<Coordination>>,
+    /// The position of this watch among the changes.
     watcher: Watcher,
-    /// `None` until a majority has confirmed that this node is up to date.
+    /// The broadcast of new changes. `None` until a linearizable read has confirmed that this node is up to date.
     events: Option<Receiver<Batch>>,
     /// Since when the watch waits for that.
     unconfirmed_since: Option<Instant>,
     is_stale: bool,
-    /// When to look whether this node is still up to date.
-    next_look: Instant,
-    /// The uuid of the cluster that the revision to continue from belongs to, if the client has said it.
+    /// When to check again whether this node is still up to date.
+    next_check: Instant,
+    /// The uuid of the cluster in which the resume revision was issued, if the client has named it.
     origin: Option<String>,
 }
 
@@ -87,8 +92,8 @@ pub enum Change {
 impl Watch {
     pub(super) fn new(state: Option<Replicated<Coordination>>, prefix: &str) -> Self {
         let watcher = Watcher::new(prefix);
-        let next_look = Instant::now() + LOOK_EVERY;
-        Watch { state, watcher, events: None, unconfirmed_since: None, is_stale: false, next_look, origin: None }
+        let next_check = Instant::now() + CHECK_INTERVAL;
+        Watch { state, watcher, events: None, unconfirmed_since: None, is_stale: false, next_check, origin: None }
     }
 
     /// Continues after this revision, on any node, instead of beginning with the present keys. If the cluster does not
@@ -98,7 +103,7 @@ impl Watch {
         Watch { watcher: self.watcher.after(Index(revision)), ..self }
     }
 
-    /// The revision to continue from counts only in the cluster with this uuid.
+    /// Accepts the resume revision only if this cluster has this uuid. Otherwise the watch begins with `Compacted`.
     #[cfg(feature = "http")]
     pub(crate) fn only_in(self, uuid: &str) -> Self {
         Watch { origin: Some(uuid.to_owned()), ..self }
@@ -112,13 +117,14 @@ impl Watch {
 
     /// A revision to continue from: all changes up to it were returned. It is 0 until all present keys were returned.
     pub fn revision(&self) -> u64 {
-        let told = self.told();
-        let has_heard_all = self.events.as_ref().is_some_and(Receiver::is_empty);
-        self.watcher.revision(told, has_heard_all).0
+        let told = self.last_broadcast();
+        let has_received_all = self.events.as_ref().is_some_and(Receiver::is_empty);
+        self.watcher.revision(told, has_received_all).0
     }
 
-    /// Call this before looking at `events`. If a change is told after this, `events` is not empty.
-    fn told(&self) -> Position {
+    /// The last change that was broadcast. Call this before checking `events`: if that is still empty afterwards, this
+    /// watch has received everything up to the returned position.
+    fn last_broadcast(&self) -> Position {
         self.state.as_ref().map(|state| state.cluster().services().keys.watchers.told()).unwrap_or_default()
     }
 
@@ -133,14 +139,14 @@ impl Watch {
             }
             if self.events.is_none() {
                 let since = *self.unconfirmed_since.get_or_insert_with(Instant::now);
-                match self.begin().await {
+                match self.catch_up().await {
                     Ok(()) => self.unconfirmed_since = None,
                     Err(ReadError::ShuttingDown | ReadError::Failed { .. }) => return None,
                     Err(error) if !self.is_stale && since.elapsed() >= STALE_AFTER => {
                         self.is_stale = true;
                         return Some(Change::Stale { reason: error.to_string() });
                     }
-                    Err(_) => sleep(PAUSE).await,
+                    Err(_) => sleep(RETRY_PAUSE).await,
                 }
             } else if self.watcher.must_read() {
                 tokio::task::coop::consume_budget().await;
@@ -149,7 +155,7 @@ impl Watch {
             } else if std::mem::take(&mut self.is_stale) {
                 return Some(Change::Current);
             } else {
-                self.hear().await?;
+                self.receive_batch().await?;
             }
         }
     }
@@ -160,7 +166,7 @@ impl Watch {
     }
 
     /// Reads the first page of the changes that this watch has missed, or of the present keys.
-    fn begin(&mut self) -> SyncBoxFuture<'_, Result<(), ReadError>> {
+    fn catch_up(&mut self) -> SyncBoxFuture<'_, Result<(), ReadError>> {
         Box::pin(async move {
             let state = self.state.as_ref().ok_or(ReadError::ShuttingDown)?;
             let shared = state.cluster().shared();
@@ -177,24 +183,24 @@ impl Watch {
         })
     }
 
-    /// Waits for changes, but not beyond the next look. Returns `None` if the node has stopped.
-    async fn hear(&mut self) -> Option<()> {
-        let told = self.told();
+    /// Waits for the next batch of changes, but not beyond `next_check`. Returns `None` if the node has stopped.
+    async fn receive_batch(&mut self) -> Option<()> {
+        let told = self.last_broadcast();
         let events = self.events.as_mut()?;
         if events.is_empty() {
             self.watcher.heard_all(told);
         }
-        let continues = match timeout_at(self.next_look, events.recv()).await {
+        let continues = match timeout_at(self.next_check, events.recv()).await {
             Ok(Ok(batch)) => self.watcher.hear(&batch),
             Ok(Err(RecvError::Lagged(_))) => false,
             Ok(Err(RecvError::Closed)) => return None,
             Err(_) => {
-                self.next_look = Instant::now() + LOOK_EVERY;
+                self.next_check = Instant::now() + CHECK_INTERVAL;
                 !self.state.as_ref()?.cluster().shared().may_be_outdated()
             }
         };
         if !continues {
-            // The next step begins anew after the last change that was seen.
+            // The next step catches up again, after the last change that was seen.
             self.events = None;
         }
         Some(())
@@ -220,8 +226,9 @@ impl fmt::Debug for Watch {
 }
 
 /// Before another attempt to read the keys, for example without a leader.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Each watch looks by itself, because the node's own thread may stand still.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// An election takes less time.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How often a watch checks that this node is up to date. Each one checks by itself, because the event loop may be
+/// stuck.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A watch reports `Stale` after this time without a majority. An election takes less time.
 const STALE_AFTER: Duration = Duration::from_secs(4);

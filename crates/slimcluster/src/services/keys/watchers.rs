@@ -1,5 +1,7 @@
-//! Tells those who watch keys what has changed. One task for each node does this, so a change wakes only the watchers
-//! that it concerns. A side thread does the matching, which grows with the number of watchers.
+//! Broadcasts the changes of keys to the watches of this node, with one channel for each watched prefix.
+//!
+//! One task does this for the whole node, so a change wakes only the watches that it concerns. The matching runs on a
+//! side thread, because its cost grows with the number of prefixes, and it must not delay the event loop.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,64 +13,72 @@ use tokio::sync::{Notify, broadcast};
 
 use crate::driver::{Shared, SideThread};
 
-/// A watcher that is further behind reads the latest changes from the replicated state.
+/// The capacity of each channel. A watch that is further behind reads the missed changes from the replicated state.
 const BATCHES_KEPT: usize = 16;
 /// Prefixes without watchers are removed after this many subscriptions.
 const CLEANED_EVERY: usize = 1_000;
 
 #[derive(Default)]
 pub(in crate::services) struct Watchers {
-    hub: Arc<Mutex<Hub>>,
+    subscribed: Arc<Mutex<Subscriptions>>,
     changed: Notify,
 }
 
 #[derive(Default)]
-struct Hub {
+struct Subscriptions {
     by_prefix: BTreeMap<String, broadcast::Sender<Batch>>,
+    /// Remembers the last change that was broadcast, and cuts the later ones into batches.
     notifier: Notifier,
     subscriptions: usize,
 }
 
 impl Watchers {
     pub fn subscribe(&self, prefix: &str) -> broadcast::Receiver<Batch> {
-        let mut hub = self.hub.lock().unwrap_or_else(PoisonError::into_inner);
-        hub.subscriptions += 1;
-        if hub.subscriptions.is_multiple_of(CLEANED_EVERY) {
-            hub.by_prefix.retain(|_, watchers| watchers.receiver_count() > 0);
+        let mut subscribed = self.subscribed.lock().unwrap_or_else(PoisonError::into_inner);
+        subscribed.subscriptions += 1;
+        if subscribed.subscriptions.is_multiple_of(CLEANED_EVERY) {
+            subscribed.by_prefix.retain(|_, watchers| watchers.receiver_count() > 0);
         }
-        hub.by_prefix.entry(prefix.to_owned()).or_insert_with(|| broadcast::Sender::new(BATCHES_KEPT)).subscribe()
+        subscribed
+            .by_prefix
+            .entry(prefix.to_owned())
+            .or_insert_with(|| broadcast::Sender::new(BATCHES_KEPT))
+            .subscribe()
     }
 
+    /// The position of the last change that was broadcast.
     pub fn told(&self) -> Position {
-        self.hub.lock().unwrap_or_else(PoisonError::into_inner).notifier.told()
+        self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).notifier.told()
     }
 
-    /// The keys have changed, and the index of the change is published.
+    /// Call this after keys have changed, and the new applied index is published.
     pub fn wake(&self) {
         self.changed.notify_one();
     }
 
     /// Ends all watches.
     pub fn close(&self) {
-        self.hub.lock().unwrap_or_else(PoisonError::into_inner).by_prefix.clear();
+        self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).by_prefix.clear();
     }
 
     pub async fn run(&self, shared: &Shared, machine: Typed<Coordination>) {
         let side_thread = SideThread::new("key watchers");
         loop {
             self.changed.notified().await;
-            // Later changes may belong to an entry that is not applied as a whole yet.
+            // Read the index before the keys. Later changes may belong to an entry that is not completely applied yet.
             let through = shared.applied.borrow().index;
             let Ok(keys) = machine.read(|state| state.keys().clone()) else { continue };
-            if self.hub.lock().unwrap_or_else(PoisonError::into_inner).skip_if_unwatched(&keys, through) {
+            if self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).skip_if_unwatched(&keys, through) {
                 continue;
             }
-            let hub = Arc::clone(&self.hub);
-            let tell_next = Arc::new(move || hub.lock().unwrap_or_else(PoisonError::into_inner).tell(&keys, through));
-            let on_side_thread = Arc::clone(&tell_next);
+            let subscribed = Arc::clone(&self.subscribed);
+            let broadcast_next = Arc::new(move || {
+                subscribed.lock().unwrap_or_else(PoisonError::into_inner).broadcast_batch(&keys, through)
+            });
+            let on_side_thread = Arc::clone(&broadcast_next);
             if side_thread.run(move || while on_side_thread() {}).await.is_err() {
-                // The system gives no thread, but the watchers must not miss the change.
-                while tell_next() {
+                // No thread could be started. Broadcast from this one, because the watches must not miss the change.
+                while broadcast_next() {
                     tokio::task::yield_now().await;
                 }
             }
@@ -76,8 +86,8 @@ impl Watchers {
     }
 }
 
-impl Hub {
-    /// Returns whether nobody watches.
+impl Subscriptions {
+    /// Skips the new changes if there is no watch. Returns whether it did so.
     fn skip_if_unwatched(&mut self, keys: &Keys, through: Index) -> bool {
         if self.by_prefix.is_empty() {
             self.notifier.skip(keys, through);
@@ -85,12 +95,12 @@ impl Hub {
         self.by_prefix.is_empty()
     }
 
-    /// Returns whether there is more to tell.
-    fn tell(&mut self, keys: &Keys, through: Index) -> bool {
+    /// Broadcasts one batch. Returns whether more changes are left.
+    fn broadcast_batch(&mut self, keys: &Keys, through: Index) -> bool {
         if self.skip_if_unwatched(keys, through) {
             return false;
         }
-        let Hub { by_prefix, notifier, .. } = self;
+        let Subscriptions { by_prefix, notifier, .. } = self;
         let (batch, has_more) = notifier.next(keys, through);
         by_prefix.retain(|prefix, watchers| {
             if let Some(batch) = batch.about(prefix) {

@@ -1,5 +1,8 @@
-//! Client locks: the locks of HTTP clients. Such a client is no process of the cluster. It names itself, and says how
-//! long its lock lasts without a renewal.
+//! Client locks: the locks of HTTP clients. Such a client is not a node of the cluster. It chooses its own owner name,
+//! and a time to live (TTL) after which its lock expires without a renewal.
+//!
+//! A client that waits for a lock has a *waiter* in the lock's replicated queue. This node renews that waiter for the
+//! client, and removes it when the client times out or disconnects.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -14,8 +17,8 @@ use crate::error::{ReadError, ReplicateError, SubmitError};
 use crate::replicated::Replicated;
 use crate::spawn::boxed;
 
-/// Before a command is sent again.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The pause before a command is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The locks of the cluster, as clients use them.
 pub(crate) struct ClientLocks {
@@ -53,7 +56,7 @@ impl Cluster {
 }
 
 impl ClientLocks {
-    /// Takes the lock for the time `lasts`. Waits for it at most for `wait`, and only until `closing` ends.
+    /// Acquires the lock with the TTL `lasts`. Waits for it at most for `wait`, and only until `closing` resolves.
     pub async fn acquire(
         self,
         (lock, owner): (String, String),
@@ -62,8 +65,9 @@ impl ClientLocks {
         closing: impl Future<Output = ()> + Send + 'static,
     ) -> Result<ClientAnswer, SubmitError> {
         let (client, answer) = oneshot::channel();
-        // This goes on if the client leaves. Otherwise, the client could have a lock that it does not know of.
-        tokio::spawn(boxed(Attempt { locks: self, lock, owner, lasts, wait }.run(client, boxed(closing))));
+        // The attempt has its own task, so that it can clean up after a client that disconnects. Otherwise, that client
+        // could hold a lock without knowing it.
+        tokio::spawn(boxed(AcquireAttempt { locks: self, lock, owner, lasts, wait }.run(client, boxed(closing))));
         answer.await.unwrap_or(Ok(ClientAnswer::Stopping))
     }
 
@@ -75,7 +79,7 @@ impl ClientLocks {
         self.change(lock, token, Command::Return { lock: lock.to_owned(), owner, token: Index(token) }).await
     }
 
-    /// The present time of the log, which only the leader knows.
+    /// The current log time. Only the leader knows it, so this submits a command.
     pub async fn log_time(&self) -> Result<Option<LogTime>, SubmitError> {
         Ok(match self.state.submit(Command::TellTime).await? {
             Reply::Time(now) => Some(now),
@@ -88,7 +92,7 @@ impl ClientLocks {
         let held: Vec<Held> = self
             .state
             .read_local(|state| state.all_held().filter(|held| is_wanted(&held.lock)).take(count_max).collect())?;
-        Ok(held.into_iter().map(|held| self.described(held)).collect())
+        Ok(held.into_iter().map(|held| self.describe(held)).collect())
     }
 
     async fn change(&self, lock: &str, token: u64, command: Command) -> Result<ClientAnswer, SubmitError> {
@@ -100,17 +104,17 @@ impl ClientLocks {
 
     fn busy(&self, lock: &str) -> ClientAnswer {
         let holder = self.state.read_local(|state| state.holders(lock).pop()).ok().flatten();
-        ClientAnswer::Busy { owner: holder.map(|held| self.described(held).owner) }
+        ClientAnswer::Busy { owner: holder.map(|held| self.describe(held).owner) }
     }
 
-    fn described(&self, Held { lock, owner, client, token, until }: Held) -> HeldLock {
+    fn describe(&self, Held { lock, owner, client, token, until }: Held) -> HeldLock {
         let owner = client.unwrap_or_else(|| self.state.cluster().shared().names_of(&[owner.node]).concat());
         HeldLock { name: lock, owner, token: token.0, until }
     }
 }
 
 /// One request of a client that wants a lock.
-struct Attempt {
+struct AcquireAttempt {
     locks: ClientLocks,
     lock: String,
     owner: String,
@@ -118,7 +122,7 @@ struct Attempt {
     wait: Duration,
 }
 
-impl Attempt {
+impl AcquireAttempt {
     async fn run(
         self,
         mut client: oneshot::Sender<Result<ClientAnswer, SubmitError>>,
@@ -128,9 +132,11 @@ impl Attempt {
         let until = Instant::now() + self.wait;
         let mut is_closing = false;
         let mut asked = Instant::now();
-        let mut reply = self.ask(until).await;
-        // A request that does not wait must leave the waiter of another request of its client alone.
+        let mut reply = self.submit_acquire(until).await;
+        // Wait while the client is in the queue. A request without a wait skips this, because its `give_up` could
+        // remove the waiter of another request of the same client.
         while waits && let Ok(Reply::ClientLock { token: None, since, .. }) = reply {
+            // The waiter needs no further renewal if it lasts until the deadline.
             let is_last = until <= asked + WAIT_AT_ONCE;
             let asks_again = tokio::select! {
                 granted = timeout_at(if is_last { until } else { asked + WAIT_RENEWED_EVERY }, self.granted()) => {
@@ -148,12 +154,13 @@ impl Attempt {
             }
             // The same command renews the waiter, or takes the lock if it was granted.
             asked = Instant::now();
-            match self.ask(until).await {
+            match self.submit_acquire(until).await {
                 // The waiter outlasts some refusals, for example during an election.
-                Err(SubmitError::NotCommitted(_)) if Instant::now() < until => sleep(PAUSE).await,
+                Err(SubmitError::NotCommitted(_)) if Instant::now() < until => sleep(RETRY_PAUSE).await,
                 answered => reply = answered,
             }
         }
+        // If this request has newly acquired the lock, but the client has disconnected, the lock is released below.
         let (answer, undo) = match reply {
             Ok(Reply::ClientLock { token: Some(token), since, is_new }) => {
                 (Ok(ClientAnswer::Done { token: token.0 }), is_new.then_some(since))
@@ -171,22 +178,24 @@ impl Attempt {
         }
     }
 
-    /// Asks for the lock, and for a waiter in its queue until then. An outcome stays unknown only beyond that time.
-    async fn ask(&self, until: Instant) -> Result<Reply, SubmitError> {
+    /// Asks for the lock, or else for a place in its queue. While the outcome is unknown, it resubmits the command
+    /// until `until`.
+    async fn submit_acquire(&self, until: Instant) -> Result<Reply, SubmitError> {
         let wait = until.saturating_duration_since(Instant::now()).min(WAIT_AT_ONCE);
         let lock = self.lock.clone();
         let owner = self.owner.clone();
         let mut reply =
             self.locks.state.submit(Command::AcquireForClient { lock, owner, lasts: self.lasts, wait }).await;
         while let Err(SubmitError::Unknown { id }) = reply
-            && timeout_at(until, sleep(PAUSE)).await.is_ok()
+            && timeout_at(until, sleep(RETRY_PAUSE)).await.is_ok()
         {
             reply = self.locks.state.resubmit(id).await;
         }
         reply
     }
 
-    /// Waits until this client has the lock. Meanwhile, takes the lock from clients that have gone.
+    /// Waits until this client has the lock. Meanwhile, evicts a holder that had stopped waiting before it got the
+    /// lock.
     async fn granted(&self) {
         let mut client_granted = self.locks.state.cluster().services().locks.client_grants();
         let lock = &self.lock;
@@ -204,6 +213,7 @@ impl Attempt {
         }
     }
 
+    /// Leaves the queue, or releases the lock. `since` identifies the waiter.
     async fn give_up(&self, since: Index) -> Result<Reply, SubmitError> {
         self.locks.state.submit(Command::GiveUp { lock: self.lock.clone(), owner: self.owner.clone(), since }).await
     }

@@ -1,4 +1,4 @@
-//! Locks and semaphores that all nodes share.
+//! The application's handles of distributed locks and semaphores. `mod.rs` shows the path of a request.
 
 use std::fmt;
 use std::ops::Deref;
@@ -23,6 +23,7 @@ pub struct Lock {
     cluster: Cluster,
     name: Arc<str>,
     permits: u32,
+    /// The lock belongs to a task of `run_on_one`. The cluster spreads such locks evenly over the processes.
     is_share: bool,
 }
 

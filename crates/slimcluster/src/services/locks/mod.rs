@@ -1,8 +1,8 @@
 //! Locks and semaphores.
 //!
 //! * `lock` has the handles of the application. A process holds such a lock as long as it lives and wants it.
-//! * `share` takes and keeps the locks of shared tasks.
-//! * `on_loop` passes their requests to the core, and turns its lock events into grants.
+//! * `task_lock` acquires and keeps the locks behind `Cluster::run_on_one`.
+//! * `on_loop` passes their requests to the core, and turns its lock events into grants (leases).
 //! * `clients` has the client locks, which HTTP clients hold for a time. They are plain commands.
 //! * `state` is what the handles share.
 //!
@@ -29,8 +29,8 @@
 mod clients;
 mod lock;
 mod on_loop;
-mod share;
 mod state;
+mod task_lock;
 
 #[cfg(feature = "http")]
 pub(crate) use clients::{ClientAnswer, HeldLock};

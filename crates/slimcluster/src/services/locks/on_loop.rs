@@ -1,4 +1,8 @@
-//! The half of the locks in the event loop: the callers that wait for a lock, and those that hold one.
+//! The part of the locks that runs in the event loop. It passes requests to the core, and turns the core's lock events
+//! into replies and *grants* (the leases behind a `Hold`).
+//!
+//! Each call that acquires a lock is a *waiter*, and has a number that is unique in this process. It keeps that number
+//! while it holds the lock.
 
 use std::collections::HashMap;
 
@@ -24,6 +28,7 @@ pub(in crate::services) enum Request {
 }
 
 impl ServiceRequest for Request {
+    /// Only new requests count towards the limit of the inbox. A release must never be refused.
     fn room(&self) -> Room {
         match self {
             Request::Acquire { .. } => Room::Whole { bytes: 0 },
@@ -44,9 +49,12 @@ pub(in crate::services) enum NoLock {
 /// These maps need no limit, because the core limits the waiters in all queues.
 #[derive(Default)]
 pub(in crate::services) struct LocksOnLoop {
+    /// The callers that wait for a lock, by waiter number.
     waiting: HashMap<u64, oneshot::Sender<Result<Grant, NoLock>>>,
+    /// The locks that this process holds.
     grants: HashMap<u64, Grant>,
-    leaving: HashMap<u64, oneshot::Sender<Result<(), Refused>>>,
+    /// The callers that wait for the confirmation of their release.
+    releasing: HashMap<u64, oneshot::Sender<Result<(), Refused>>>,
 }
 
 impl LocksOnLoop {
@@ -59,7 +67,7 @@ impl LocksOnLoop {
             Request::Release { waiter, answer } => {
                 self.waiting.remove(&waiter);
                 self.end_grant(waiter);
-                self.leaving.extend(answer.map(|answer| (waiter, answer)));
+                self.releasing.extend(answer.map(|answer| (waiter, answer)));
                 Some(Input::Release { waiter })
             }
             #[cfg(feature = "testing")]
@@ -73,7 +81,8 @@ impl LocksOnLoop {
         }
     }
 
-    /// Every send fails if the caller no longer waits. Then its waiter has also left the queue.
+    /// Errors of `send` are ignored: they mean that the caller no longer waits, and then its waiter has left the queue
+    /// too.
     pub fn on_event(&mut self, event: LockEvent, owner: &ProcessOwner, clock: Clock, inbox: &Inbox) {
         match event {
             LockEvent::Granted { waiter, token, until } => {
@@ -84,20 +93,20 @@ impl LocksOnLoop {
             }
             LockEvent::Held { until } => {
                 for (waiter, _) in self.grants.iter().filter(|(_, grant)| !grant.extend(until)) {
-                    // The caller has seen the end, which is final.
+                    // The grant has expired before this renewal. That is final, so release the lock for others.
                     let _ = inbox.push_for_service(Request::Release { waiter: *waiter, answer: None });
                 }
             }
-            LockEvent::Ending => self.grants.values().for_each(Grant::warn),
-            LockEvent::GiveBack { waiter } => self.grants.get(&waiter).into_iter().for_each(Grant::warn),
+            LockEvent::Ending => self.grants.values().for_each(Grant::ask_to_finish),
+            LockEvent::GiveBack { waiter } => self.grants.get(&waiter).into_iter().for_each(Grant::ask_to_finish),
             LockEvent::Lost { waiter } => self.end_grant(waiter),
             LockEvent::Refused { waiter, why } => {
                 let why = if why == Reply::Busy { NoLock::Busy } else { NoLock::Full };
                 self.waiting.remove(&waiter).map(|answer| answer.send(Err(why)));
-                self.leaving.remove(&waiter).map(|answer| answer.send(Ok(())));
+                self.releasing.remove(&waiter).map(|answer| answer.send(Ok(())));
             }
             LockEvent::Released { waiter } => {
-                self.leaving.remove(&waiter).map(|answer| answer.send(Ok(())));
+                self.releasing.remove(&waiter).map(|answer| answer.send(Ok(())));
             }
         }
     }
@@ -105,7 +114,7 @@ impl LocksOnLoop {
     pub fn on_refused(&mut self, waiter: u64, refused: Refused) {
         self.end_grant(waiter);
         self.waiting.remove(&waiter).map(|answer| answer.send(Err(NoLock::Refused(refused.clone()))));
-        self.leaving.remove(&waiter).map(|answer| answer.send(Err(refused)));
+        self.releasing.remove(&waiter).map(|answer| answer.send(Err(refused)));
     }
 
     /// Ends all grants, and tells the waiting callers that the node stops.

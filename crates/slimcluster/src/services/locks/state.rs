@@ -1,4 +1,5 @@
-//! The state that all handles of locks share.
+//! The state that all lock handles of one node share: a counter for lock requests, and the signals that wake tasks
+//! after the replicated locks have changed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,14 +9,14 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(in crate::services) struct LockState {
     last_waiter: AtomicU64,
-    /// The last entry that granted a client lock.
+    /// The last log entry that granted a lock to an HTTP client.
     client_granted: watch::Sender<Index>,
     /// Counts the changes of the locks of shards.
     shard_changes: watch::Sender<u64>,
 }
 
 impl LockState {
-    /// The core requires a number that this process has never used.
+    /// A number for a new lock request (a *waiter*). The core requires one that this process has never used.
     pub fn next_waiter(&self) -> u64 {
         self.last_waiter.fetch_add(1, Ordering::Relaxed) + 1
     }

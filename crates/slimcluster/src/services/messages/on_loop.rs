@@ -1,4 +1,5 @@
-//! The half of the messages in the event loop: the requests that wait for an answer, in both directions.
+//! The part of the messages that runs in the event loop. It matches the answers of peers to this node's requests, and
+//! starts the handlers for the requests of peers.
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub(in crate::services) enum Request {
 }
 
 impl ServiceRequest for Request {
+    /// Messages may fill only half of the inbox, so that they cannot crowd out commands.
     fn room(&self) -> Room {
         match self {
             Request::Send(topics::Input::Broadcast { bytes, .. } | topics::Input::Send { bytes, .. })
@@ -53,7 +55,7 @@ pub(in crate::services) fn ask(
 #[derive(Default)]
 pub(in crate::services) struct MessagesOnLoop {
     /// This needs no limit, because the core answers every request, and refuses new ones when too many are pending.
-    asked: Pending<Result<Bytes, Unanswered>>,
+    pending: Pending<Result<Bytes, Unanswered>>,
 }
 
 impl MessagesOnLoop {
@@ -61,7 +63,7 @@ impl MessagesOnLoop {
         Input::Message(match request {
             Request::Send(input) => input,
             Request::Ask { to, topic, bytes, timeout, answer } => {
-                topics::Input::Request { request: self.asked.add(answer), to, topic, bytes, timeout }
+                topics::Input::Request { request: self.pending.add(answer), to, topic, bytes, timeout }
             }
         })
     }
@@ -71,19 +73,19 @@ impl MessagesOnLoop {
             Output::Heard { from, topic, bytes } => topics.on_heard(from, &topic, &bytes),
             Output::Missed { from } => topics.on_missed(from),
             Output::Asked { from, number, topic, bytes } => {
-                on_asked(topics, arrivals.clone(), from, number, topic, bytes)
+                on_peer_request(topics, arrivals.clone(), from, number, topic, bytes)
             }
-            Output::Answered { request, answer } => self.asked.answer(request, answer),
+            Output::Answered { request, answer } => self.pending.answer(request, answer),
         }
     }
 }
 
 /// Starts the handler of a request, and gives its answer to the core when it is ready.
-fn on_asked(topics: &Topics, arrivals: Arrivals, from: NodeId, number: u64, topic: String, bytes: Bytes) {
+fn on_peer_request(topics: &Topics, arrivals: Arrivals, from: NodeId, number: u64, topic: String, bytes: Bytes) {
     let started = topics.start(from, &topic, bytes);
     spawn_local(async move {
         let answer = async {
-            let (task, _share) = started?;
+            let (task, _permit) = started?;
             match task.await {
                 Ok(answer) if answer.len() > BYTES_MAX => Err(Unanswered::TooLarge),
                 Ok(answer) => Ok(answer),

@@ -1,4 +1,5 @@
-//! Messages between nodes, without a quorum, a log or a disk.
+//! The public API for direct messages between nodes: broadcast, publish and subscribe, and request and reply. Messages
+//! bypass the log, so they need neither a majority nor a disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,6 +105,7 @@ impl Cluster {
         self.services().topics.answer(checked_topic(topic)?, Box::new(start))
     }
 
+    /// Checks the size, the topic, the recipient, and that the cluster is small enough for a connection to each member.
     fn checked(&self, to: Option<NodeId>, topic: &str, bytes: Bytes) -> Result<(String, Bytes), MessageError> {
         if bytes.len() > BYTES_MAX {
             return Err(MessageError::TooLarge { bytes: bytes.len() });

@@ -1,8 +1,9 @@
-//! Hands the messages of other members to the application's subscriptions and handlers. Each sender has its own share
-//! of them, so a flood harms no other sender.
+//! Delivers the messages of other members to the application's subscriptions and request handlers. Each sender has its
+//! own quota and queue, and the queues are read round-robin, so a flood from one sender harms no other.
 //!
-//! A chat may have a subscription for each of its clients. Copying a burst of messages to all of them would delay the
-//! heartbeats. So the messages of a crowded topic wait in a backlog, which a task distributes between the turns.
+//! A chat may have a subscription for each of its clients. Copying a burst of messages to all of them would block the
+//! event loop, and delay the heartbeats. So the messages of a topic with many subscriptions wait in a backlog. A task
+//! distributes it in small slices, and yields to the event loop in between.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -31,12 +32,13 @@ const SLICE_COPIES: usize = 4_096;
 const CLEANED_EVERY: usize = 1_000;
 
 /// Starts the application's handler of one request.
-type Start = Box<dyn Fn(NodeId, Bytes) -> JoinHandle<Bytes> + Send>;
+type StartHandler = Box<dyn Fn(NodeId, Bytes) -> JoinHandle<Bytes> + Send>;
 
 pub(in crate::services) struct Topics {
     registry: Mutex<Registry>,
     has_backlog: Notify,
-    /// The most nodes outside the configuration that this node has links with, as of its start.
+    /// The most links to nodes outside the Raft configuration that the limit of open files allowed at the
+    /// start.
     pub(super) strangers_max: usize,
 }
 
@@ -49,8 +51,8 @@ impl Default for Topics {
 #[derive(Default)]
 struct Registry {
     subscribed: BTreeMap<String, Subscribers>,
-    /// The topics with a backlog take turns. Invariant: each of them is here once.
-    turns: VecDeque<String>,
+    /// The topics with a backlog, in round-robin order. Invariant: each of them is here once.
+    round_robin: VecDeque<String>,
     subscriptions: usize,
     handlers: BTreeMap<String, Handler>,
     is_closed: bool,
@@ -59,14 +61,15 @@ struct Registry {
 #[derive(Default)]
 struct Subscribers {
     mailboxes: Vec<Weak<Mailbox>>,
-    /// It has the limits of a mailbox.
-    backlog: Unread,
+    /// The messages that are not yet copied to the mailboxes. It has the limits of a mailbox.
+    backlog: FairQueue,
 }
 
 impl Subscribers {
-    /// `None` stands for missed messages. Returns whether a backlog has begun.
+    /// Delivers a message, or adds it to the backlog. `None` stands for missed messages. Returns whether a backlog has
+    /// begun.
     fn take(&mut self, from: NodeId, message: Option<&Bytes>) -> bool {
-        let had_backlog = !self.backlog.turns.is_empty();
+        let had_backlog = !self.backlog.round_robin.is_empty();
         if had_backlog || self.mailboxes.len() > DIRECT_MAILBOXES_MAX {
             self.backlog.push(from, message.cloned());
             return !had_backlog;
@@ -85,9 +88,9 @@ impl Subscribers {
 }
 
 struct Handler {
-    start: Start,
-    /// The bytes that are left for each sender with running requests.
-    shares: BTreeMap<NodeId, Arc<Semaphore>>,
+    start: StartHandler,
+    /// The remaining quota, in bytes, of each sender with running requests.
+    quotas: BTreeMap<NodeId, Arc<Semaphore>>,
 }
 
 impl Topics {
@@ -98,7 +101,7 @@ impl Topics {
         if registry.subscriptions.is_multiple_of(CLEANED_EVERY) {
             registry.subscribed.retain(|_, Subscribers { mailboxes, backlog }| {
                 mailboxes.retain(|mailbox| mailbox.strong_count() > 0);
-                !mailboxes.is_empty() || !backlog.turns.is_empty()
+                !mailboxes.is_empty() || !backlog.round_robin.is_empty()
             });
         }
         let mailbox = Arc::<Mailbox>::default();
@@ -107,7 +110,7 @@ impl Topics {
         mailbox
     }
 
-    pub(in crate::services) fn answer(&self, topic: String, start: Start) -> Result<(), MessageError> {
+    pub(in crate::services) fn answer(&self, topic: String, start: StartHandler) -> Result<(), MessageError> {
         let mut registry = lock(&self.registry);
         if registry.is_closed {
             return Err(MessageError::ShuttingDown);
@@ -115,23 +118,23 @@ impl Topics {
         if registry.handlers.contains_key(&topic) {
             return Err(MessageError::InUse { topic });
         }
-        registry.handlers.insert(topic, Handler { start, shares: BTreeMap::new() });
+        registry.handlers.insert(topic, Handler { start, quotas: BTreeMap::new() });
         Ok(())
     }
 
     pub(super) fn on_heard(&self, from: NodeId, topic: &str, bytes: &Bytes) {
-        let Registry { subscribed, turns, .. } = &mut *lock(&self.registry);
+        let Registry { subscribed, round_robin, .. } = &mut *lock(&self.registry);
         if subscribed.get_mut(topic).is_some_and(|subscribers| subscribers.take(from, Some(bytes))) {
-            turns.push_back(topic.to_owned());
+            round_robin.push_back(topic.to_owned());
             self.has_backlog.notify_one();
         }
     }
 
     pub(super) fn on_missed(&self, from: NodeId) {
-        let Registry { subscribed, turns, .. } = &mut *lock(&self.registry);
+        let Registry { subscribed, round_robin, .. } = &mut *lock(&self.registry);
         for (topic, subscribers) in subscribed {
             if subscribers.take(from, None) {
-                turns.push_back(topic.clone());
+                round_robin.push_back(topic.clone());
                 self.has_backlog.notify_one();
             }
         }
@@ -149,21 +152,21 @@ impl Topics {
 
     /// Returns whether a backlog is left.
     fn distribute_slice(&self) -> bool {
-        let Registry { subscribed, turns, .. } = &mut *lock(&self.registry);
+        let Registry { subscribed, round_robin, .. } = &mut *lock(&self.registry);
         let mut copies = 0;
         while copies < SLICE_COPIES
-            && let Some(topic) = turns.pop_front()
+            && let Some(topic) = round_robin.pop_front()
         {
             let Some(subscribers) = subscribed.get_mut(&topic) else { continue };
             if let Some((from, message)) = subscribers.backlog.pop() {
                 subscribers.copy_to_all(from, message.as_ref());
                 copies += subscribers.mailboxes.len().max(1);
             }
-            if !subscribers.backlog.turns.is_empty() {
-                turns.push_back(topic);
+            if !subscribers.backlog.round_robin.is_empty() {
+                round_robin.push_back(topic);
             }
         }
-        !turns.is_empty()
+        !round_robin.is_empty()
     }
 
     /// Ends all subscriptions, and drops the handlers, which may refer to the node.
@@ -175,7 +178,7 @@ impl Topics {
         }
     }
 
-    /// Starts the handler of a request. The permit is the part of the sender's share that the request takes.
+    /// Starts the handler of a request. The permit is the part of the sender's quota that the request takes.
     pub(super) fn start(
         &self,
         from: NodeId,
@@ -183,10 +186,10 @@ impl Topics {
         bytes: Bytes,
     ) -> Result<(JoinHandle<Bytes>, OwnedSemaphorePermit), Unanswered> {
         let mut registry = lock(&self.registry);
-        let Handler { start, shares } = registry.handlers.get_mut(topic).ok_or(Unanswered::NoHandler)?;
-        shares.retain(|_, share| share.available_permits() < HANDLED_BYTES_MAX);
-        let share = shares.entry(from).or_insert_with(|| Arc::new(Semaphore::new(HANDLED_BYTES_MAX)));
-        let taken = Arc::clone(share).try_acquire_many_owned(bytes.len().max(REQUEST_BYTES_MIN) as u32);
+        let Handler { start, quotas } = registry.handlers.get_mut(topic).ok_or(Unanswered::NoHandler)?;
+        quotas.retain(|_, quota| quota.available_permits() < HANDLED_BYTES_MAX);
+        let quota = quotas.entry(from).or_insert_with(|| Arc::new(Semaphore::new(HANDLED_BYTES_MAX)));
+        let taken = Arc::clone(quota).try_acquire_many_owned(bytes.len().max(REQUEST_BYTES_MIN) as u32);
         taken.map(|taken| (start(from, bytes), taken)).map_err(|_| Unanswered::Overloaded)
     }
 }
@@ -194,7 +197,7 @@ impl Topics {
 /// The messages that wait in one subscription.
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
-    unread: Mutex<Unread>,
+    unread: Mutex<FairQueue>,
     changed: Notify,
 }
 
@@ -203,7 +206,7 @@ impl Mailbox {
         loop {
             {
                 let mut unread = lock(&self.unread);
-                if unread.is_closed || !unread.turns.is_empty() {
+                if unread.is_closed || !unread.round_robin.is_empty() {
                     let (from, message) = unread.pop()?;
                     return Some(message.map_or(Message::Missed { from }, |bytes| Message::Heard { from, bytes }));
                 }
@@ -212,18 +215,19 @@ impl Mailbox {
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Unread)) {
+    fn change(&self, change: impl FnOnce(&mut FairQueue)) {
         change(&mut lock(&self.unread));
         self.changed.notify_one();
     }
 }
 
+/// Unread messages, in one queue for each sender.
 #[derive(Debug, Default)]
-struct Unread {
+struct FairQueue {
     /// Invariant: no queue is empty.
     queues: BTreeMap<NodeId, Queue>,
-    /// The senders take turns. Invariant: each sender with a queue is here once.
-    turns: VecDeque<NodeId>,
+    /// The senders, in round-robin order. Invariant: each sender with a queue is here once.
+    round_robin: VecDeque<NodeId>,
     bytes: usize,
     is_closed: bool,
 }
@@ -235,17 +239,18 @@ struct Queue {
     bytes: usize,
 }
 
-impl Unread {
+impl FairQueue {
     fn push(&mut self, from: NodeId, message: Option<Bytes>) {
-        // Only notes about missed messages exceed the limit, so thousands of them are waiting already.
+        // Only the markers for missed messages may exceed the limit. So here, thousands of them are waiting already.
         if self.bytes > MAILBOX_BYTES_MAX + QUEUE_BYTES_MAX {
             return;
         }
         let queue = self.queues.entry(from).or_default();
         let fits = queue.bytes + cost(&message) <= QUEUE_BYTES_MAX && self.bytes + cost(&message) <= MAILBOX_BYTES_MAX;
-        let message = message.filter(|_| fits);
+        // A message that does not fit becomes a marker for missed messages. Consecutive markers are merged.
+        let message = if fits { message } else { None };
         match queue.messages.back() {
-            None => self.turns.push_back(from),
+            None => self.round_robin.push_back(from),
             Some(None) if message.is_none() => return,
             Some(_) => {}
         }
@@ -255,7 +260,7 @@ impl Unread {
     }
 
     fn pop(&mut self) -> Option<(NodeId, Option<Bytes>)> {
-        let from = self.turns.pop_front()?;
+        let from = self.round_robin.pop_front()?;
         let queue = self.queues.get_mut(&from)?;
         let message = queue.messages.pop_front()?;
         queue.bytes -= cost(&message);
@@ -263,7 +268,7 @@ impl Unread {
         if queue.messages.is_empty() {
             self.queues.remove(&from);
         } else {
-            self.turns.push_back(from);
+            self.round_robin.push_back(from);
         }
         Some((from, message))
     }
@@ -305,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_flood_fills_only_the_queue_of_its_sender() {
-        let (mut unread, large) = (Unread::default(), Bytes::from(vec![0; BYTES_MAX]));
+        let (mut unread, large) = (FairQueue::default(), Bytes::from(vec![0; BYTES_MAX]));
         (0..100).for_each(|_| unread.push(NodeId(1), Some(large.clone())));
         unread.push(NodeId(2), Some(large));
         let letter = |(from, message): (NodeId, Option<Bytes>)| match message {

@@ -1,7 +1,8 @@
-//! Rate limits. They need no half in the driver, because a process gets its permits by plain commands.
+//! Cluster-wide rate limits. Each is a token bucket (a *budget*) in the built-in state machine. A process fetches
+//! permits from it with ordinary commands, so this service has no part in the event loop.
 //!
-//! * `rate_limit` is the handle. It asks the cluster when the permits of this process are spent.
-//! * `state` has these permits, in one budget for each limit.
+//! * `rate_limit` is the handle. It asks the cluster when this process has spent its permits.
+//! * `state` keeps the permits that this process has fetched.
 
 mod rate_limit;
 mod state;

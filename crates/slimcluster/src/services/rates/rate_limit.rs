@@ -1,4 +1,7 @@
-//! Rate limits that all nodes share.
+//! [`RateLimit`], the application's handle of a cluster-wide rate limit.
+//!
+//! The token bucket (the *budget*) is in the replicated state. A process fetches permits from it in batches, and spends
+//! them locally, so most calls need no round trip. Only one caller of a process fetches at a time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -47,8 +50,8 @@ impl Cluster {
 
     pub(crate) fn limit(&self, name: String, limit: Limit) -> RateLimit {
         // A stopped node has dropped its budgets, and a long name must not take memory.
-        let keeps = !self.is_stopped() && name.len() <= NAME_BYTES_MAX;
-        RateLimit { cluster: self.unowned(), budget: self.services().budgets.of(name, limit, keeps, self.time()) }
+        let is_cached = !self.is_stopped() && name.len() <= NAME_BYTES_MAX;
+        RateLimit { cluster: self.unowned(), budget: self.services().budgets.of(name, limit, is_cached, self.time()) }
     }
 }
 
@@ -83,11 +86,11 @@ impl RateLimit {
     /// # Cancel safety
     /// Dropping the future spends no permit.
     pub async fn acquire(&self) -> Result<(), RateError> {
-        if self.budget.take_here(true) == Some(Ok(())) {
+        if self.budget.take_local(true) == Some(Ok(())) {
             return Ok(());
         }
-        let _caller = Caller::new(&self.budget.callers);
-        while let Err(wait) = self.take_or_ask(true).await? {
+        let _caller = CountedCaller::new(&self.budget.callers);
+        while let Err(wait) = self.take_or_fetch(true).await? {
             self.cluster.time().sleep(wait).await;
         }
         Ok(())
@@ -103,63 +106,63 @@ impl RateLimit {
 
     /// Like [`RateLimit::try_acquire`]. The inner error is the time until the next permit.
     pub(crate) async fn take(&self) -> Result<Result<(), Duration>, RateError> {
-        if let Some(known) = self.budget.take_here(false) {
+        if let Some(known) = self.budget.take_local(false) {
             return Ok(known);
         }
-        let _caller = Caller::new(&self.budget.callers);
-        self.take_or_ask(false).await
+        let _caller = CountedCaller::new(&self.budget.callers);
+        self.take_or_fetch(false).await
     }
 }
 
 /// Counts a caller until it leaves, also if its future is dropped.
-struct Caller<'a>(&'a AtomicU32);
+struct CountedCaller<'a>(&'a AtomicU32);
 
-impl<'a> Caller<'a> {
+impl<'a> CountedCaller<'a> {
     fn new(callers: &'a AtomicU32) -> Self {
         callers.fetch_add(1, Ordering::Relaxed);
-        Caller(callers)
+        CountedCaller(callers)
     }
 }
 
-impl Drop for Caller<'_> {
+impl Drop for CountedCaller<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl RateLimit {
-    /// Asks the cluster, unless another caller has just done so.
-    async fn take_or_ask(&self, waits: bool) -> Result<Result<(), Duration>, RateError> {
+    /// Spends a local permit, or else fetches permits from the cluster, unless another caller has just done so.
+    async fn take_or_fetch(&self, waits: bool) -> Result<Result<(), Duration>, RateError> {
         let failures = self.budget.failures.load(Ordering::Relaxed);
-        let mut last_failure = self.budget.asking.lock().await;
+        let mut last_failure = self.budget.fetching.lock().await;
         loop {
             // Another caller may have asked meanwhile.
-            if let Some(known) = self.budget.take_here(waits) {
+            if let Some(known) = self.budget.take_local(waits) {
                 return Ok(known);
             }
-            // Otherwise the callers would each wait for a leader, one after the other.
-            if let Some(error) =
-                last_failure.as_ref().filter(|_| self.budget.failures.load(Ordering::Relaxed) > failures)
-            {
+            // Share the failure of a fetch that ran meanwhile. Otherwise the callers would each wait for a leader, one
+            // after the other.
+            let has_failed_meanwhile = self.budget.failures.load(Ordering::Relaxed) > failures;
+            if has_failed_meanwhile && let Some(error) = last_failure.as_ref() {
                 return Err(error.clone());
             }
             let asked = self.budget.now();
-            let permits = self.ask(waits).await.inspect_err(|error| {
+            let permits = self.fetch_permits(waits).await.inspect_err(|error| {
                 *last_failure = Some(error.clone());
                 self.budget.failures.fetch_add(1, Ordering::Relaxed);
             })?;
-            if let Some(known) = self.budget.here().answered(asked, self.budget.now(), permits, waits) {
+            if let Some(known) = self.budget.local().answered(asked, self.budget.now(), permits, waits) {
                 return Ok(known);
             }
         }
     }
 
-    fn ask(&self, waits: bool) -> SyncBoxFuture<'_, Result<Permits, RateError>> {
+    fn fetch_permits(&self, waits: bool) -> SyncBoxFuture<'_, Result<Permits, RateError>> {
         Box::pin(async move {
             let state = self.checked().map_err(|problem| RateError::Invalid { problem })?;
             let submit = async |rate| {
                 let callers = self.budget.callers.load(Ordering::Relaxed);
-                let question = self.budget.here().question(rate, self.budget.now(), callers, waits);
+                let question = self.budget.local().question(rate, self.budget.now(), callers, waits);
                 match state.submit(question).await {
                     Ok(Reply::Permits(permits)) => Ok(permits),
                     Ok(_) => Err(RateError::TooMany),
@@ -169,6 +172,8 @@ impl RateLimit {
             };
             if self.budget.limit.burst.is_none() && self.continues_plain_budget(&state).await? {
                 let permits = submit(self.budget.name.clone()).await?;
+                // If the reply does not fit our numbers, another limit shares that budget. Use the one of this limit
+                // then.
                 if self.budget.limit.explains(permits) {
                     return Ok(permits);
                 }
@@ -177,7 +182,8 @@ impl RateLimit {
         })
     }
 
-    /// Release 0.1.1 has one budget for each name. It stays in force unless two limits here have that name.
+    /// Whether to keep using the budget of release 0.1.1, which is identified by its name alone. Later budgets are
+    /// identified by name and numbers. The old one stays in use unless two limits of this process have its name.
     async fn continues_plain_budget(&self, state: &Replicated<Coordination>) -> Result<bool, RateError> {
         let continues = |state: &Coordination| self.budget.limit.continues_plain_budget(&self.budget.name, state);
         let continues = match state.read_local(continues) {
@@ -190,7 +196,7 @@ impl RateLimit {
                 _ => RateError::TimedOut,
             })?,
         };
-        Ok(continues && !self.cluster.services().budgets.has_namesake(&self.budget.name))
+        Ok(continues && !self.cluster.services().budgets.is_name_shared(&self.budget.name))
     }
 
     fn checked(&self) -> Result<Replicated<Coordination>, String> {

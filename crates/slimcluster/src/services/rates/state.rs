@@ -1,4 +1,4 @@
-//! The part of this process in each rate limit.
+//! The local state of each cluster-wide rate limit: the permits that this process has fetched, and not yet spent.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -17,15 +17,18 @@ use crate::time::Time;
 #[derive(Default)]
 pub(in crate::services) struct Budgets(Mutex<BTreeMap<(String, Limit), Arc<Budget>>>);
 
-/// All handles of one limit share this value.
+/// The local state of one rate limit. All its handles share this value.
 pub(super) struct Budget {
     pub name: String,
     pub limit: Limit,
-    here: Mutex<Allowance>,
+    /// The fetched permits.
+    local: Mutex<Allowance>,
     clock: Clock,
+    /// Tests can advance this time.
     time: Arc<Time>,
-    /// Only one caller asks the cluster at a time. This keeps the last failure.
-    pub asking: tokio::sync::Mutex<Option<RateError>>,
+    /// Held while a caller fetches permits from the cluster. It contains the error of the last failed fetch.
+    pub fetching: tokio::sync::Mutex<Option<RateError>>,
+    /// Counts the failed fetches.
     pub failures: AtomicU64,
     /// The callers that have no answer yet.
     pub callers: AtomicU32,
@@ -35,7 +38,7 @@ pub(super) struct Budget {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RateError {
-    /// The limit can never be asked.
+    /// The limit is invalid, so retrying does not help.
     #[error("the rate limit is refused: {problem}")]
     Invalid {
         /// The value, the limit and the remedy.
@@ -45,44 +48,44 @@ pub enum RateError {
     #[error("more than 65,536 rate limits are in use: use fewer names, or a shorter period")]
     TooMany,
     /// No leader answered in time, or this node is stopping.
-    #[error("the rate limit could not be asked: {0}")]
+    #[error("the rate limit could not be checked: {0}")]
     Refused(Refused),
     /// The answer did not come in time.
-    #[error("the rate limit did not answer in time")]
+    #[error("the rate limit could not be checked, because the leader did not answer in time")]
     TimedOut,
 }
 
 impl Budgets {
-    /// Finds the budget of a limit, or makes one. Later calls find a new one only if `keeps` is set.
-    pub(super) fn of(&self, name: String, limit: Limit, keeps: bool, time: &Arc<Time>) -> Arc<Budget> {
+    /// Finds the budget of a limit, or creates one. A new one is cached for later calls only if `is_cached` is set.
+    pub(super) fn of(&self, name: String, limit: Limit, is_cached: bool, time: &Arc<Time>) -> Arc<Budget> {
         let key = (name, limit);
         let mut budgets = lock(&self.0);
         if let Some(known) = budgets.get(&key) {
             return Arc::clone(known);
         }
         if budgets.len() >= BUDGETS_KEPT {
-            // An unused budget only forgets a few permits.
+            // Evict the budgets without a handle. That loses only a few fetched permits.
             budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
         }
         let clock = Clock::start();
         let budget = Arc::new(Budget {
             name: key.0.clone(),
             limit,
-            here: Mutex::new(Allowance::new(limit, clock.now() + time.skipped())),
+            local: Mutex::new(Allowance::new(limit, clock.now() + time.skipped())),
             clock,
             time: Arc::clone(time),
-            asking: tokio::sync::Mutex::default(),
+            fetching: tokio::sync::Mutex::default(),
             failures: AtomicU64::new(0),
             callers: AtomicU32::new(0),
         });
-        if keeps {
+        if is_cached {
             budgets.insert(key, Arc::clone(&budget));
         }
         budget
     }
 
     /// Whether two limits of this process have this name.
-    pub(super) fn has_namesake(&self, name: &str) -> bool {
+    pub(super) fn is_name_shared(&self, name: &str) -> bool {
         let first = (name.to_owned(), Limit { permits: 0, per: Duration::ZERO, burst: None });
         lock(&self.0).range((Included(first), Unbounded)).nth(1).is_some_and(|((other, _), _)| other == name)
     }
@@ -97,13 +100,14 @@ impl Budget {
         self.clock.now() + self.time.skipped()
     }
 
-    /// Decides without the cluster if possible.
-    pub fn take_here(&self, waits: bool) -> Option<Result<(), Duration>> {
-        self.here().take(self.now(), waits)
+    /// Decides without the cluster if possible: `Ok` spends a permit, and `Err` is the time until the next one. `None`
+    /// means that the caller must fetch permits.
+    pub fn take_local(&self, waits: bool) -> Option<Result<(), Duration>> {
+        self.local().take(self.now(), waits)
     }
 
-    pub fn here(&self) -> MutexGuard<'_, Allowance> {
-        lock(&self.here)
+    pub fn local(&self) -> MutexGuard<'_, Allowance> {
+        lock(&self.local)
     }
 }
 

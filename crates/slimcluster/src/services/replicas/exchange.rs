@@ -1,4 +1,6 @@
-//! Sends the samples of this node to its peers, answers theirs, and reports the differences.
+//! Detects replicas that have diverged, for example through a nondeterministic `apply`. A *sample* has the digests of a
+//! node's in-memory state machines at one place in the log. This file sends this node's samples to its peers, answers
+//! theirs, and reports differences as the health problem `replicas_differ`.
 //!
 //! All of this runs on the thread of the node, so it outlives any runtime of the application. It uses requests, because
 //! plain messages would make the node dial every member. A node of an earlier release answers that it has no handler.
@@ -12,19 +14,19 @@ use slimcluster_core::machine::{Difference, Host, MachineError, Sample, StateCom
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 
-use super::program::PROGRAM;
+use super::program::BUILD_HASH;
 use crate::driver::{Request, Shared};
 use crate::services::messages::ask;
 use crate::services::state::Services;
 use crate::spawn::{boxed, spawn_local};
 use crate::{LogTime, NodeId, ProblemKind, Unanswered, log};
 
-/// The request has new samples, and the answer those of the peer at the same places.
+/// The topic for samples. The request has new ones, and the answer has the peer's samples at the same log positions.
 const SAMPLES: &str = "slimcluster/samples";
-/// The request has the log time at which the peer must take a sample.
+/// The topic for `slimcluster compare`. The request has the log time at which the peer must take a sample.
 pub(super) const TAKE_SAMPLE: &str = "slimcluster/take-sample";
 /// A peer that has not answered is asked again after this time.
-pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(in crate::services) struct Replicas {
@@ -51,7 +53,8 @@ impl Replicas {
         self.comparison.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The comparison, whose samples reach up to the applied entry if no state has changed since.
+    /// Locks the comparison. If no state has changed since the last sample, that sample is first extended up to the
+    /// applied entry.
     fn extended(&self, shared: &Shared) -> MutexGuard<'_, StateComparison> {
         let applied = shared.applied.borrow().clone();
         let mut comparison = self.comparison();
@@ -61,7 +64,7 @@ impl Replicas {
 }
 
 pub(in crate::services) fn start(services: &Arc<Services>, shared: &Arc<Shared>, host: &mut Host) {
-    host.take_samples(*PROGRAM);
+    host.take_samples(*BUILD_HASH);
     let exchange = Exchange { services: Arc::clone(services), shared: Arc::clone(shared) };
     exchange.answer(SAMPLES, |exchange, peer, bytes| Sample::encode_all(&exchange.on_samples(peer, bytes)));
     exchange.answer(TAKE_SAMPLE, |exchange, _, bytes| {
@@ -71,7 +74,7 @@ pub(in crate::services) fn start(services: &Arc<Services>, shared: &Arc<Shared>,
         }
         Bytes::new()
     });
-    spawn_local(exchange.tell_peers());
+    spawn_local(exchange.send_samples());
 }
 
 #[derive(Clone)]
@@ -91,24 +94,27 @@ impl Exchange {
         let _ = self.services.topics.answer(topic.to_owned(), Box::new(start));
     }
 
-    async fn tell_peers(self) {
+    /// Sends each new sample to all peers, and retries those that do not answer.
+    async fn send_samples(self) {
         let replicas = &self.services.replicas;
         let mut changes = self.shared.changes.subscribe();
         // How many samples each peer has got.
-        let mut told = BTreeMap::<NodeId, u64>::new();
+        let mut sent = BTreeMap::<NodeId, u64>::new();
         replicas.added.notified().await;
         loop {
             let peers = present_peers(&self.shared);
-            told.retain(|peer, _| peers.contains(peer));
+            sent.retain(|peer, _| peers.contains(peer));
             self.report();
             let mut answers = Vec::new();
             let count = {
                 let comparison = replicas.extended(&self.shared);
                 for peer in peers {
-                    let news = comparison.after(*told.entry(peer).or_insert(comparison.count() - 1));
-                    if !news.is_empty() {
-                        answers
-                            .push((peer, ask(&self.shared, peer, SAMPLES, Sample::encode_all(&news), ANSWERS_WITHIN)));
+                    let unsent = comparison.after(*sent.entry(peer).or_insert(comparison.count() - 1));
+                    if !unsent.is_empty() {
+                        answers.push((
+                            peer,
+                            ask(&self.shared, peer, SAMPLES, Sample::encode_all(&unsent), ANSWER_TIMEOUT),
+                        ));
                     }
                 }
                 comparison.count()
@@ -119,17 +125,17 @@ impl Exchange {
                     Err(Unanswered::NoHandler) => {}
                     Err(_) => continue,
                 }
-                told.insert(peer, count);
+                sent.insert(peer, count);
             }
             tokio::select! {
                 () = replicas.added.notified() => {}
                 _ = changes.changed() => {}
-                () = sleep(ANSWERS_WITHIN), if told.values().any(|told| *told < count) => {}
+                () = sleep(ANSWER_TIMEOUT), if sent.values().any(|sent| *sent < count) => {}
             }
         }
     }
 
-    /// Returns the own samples of the same places.
+    /// Compares the samples of a peer with ours. Returns ours for the same log positions.
     fn on_samples(&self, peer: NodeId, bytes: &[u8]) -> Vec<Sample> {
         let mut comparison = self.services.replicas.extended(&self.shared);
         let mut own: Vec<_> =
@@ -140,6 +146,7 @@ impl Exchange {
         own
     }
 
+    /// Updates the health problems from the comparison.
     fn report(&self) {
         let Services { replicas, reported, .. } = &*self.services;
         let peers = present_peers(&self.shared);
@@ -165,10 +172,12 @@ pub(super) fn present_peers(shared: &Shared) -> Vec<NodeId> {
     peers.map(|member| member.id).filter(|id| view.configuration.contains(*id)).collect()
 }
 
-/// Describes a difference by the names of the peers on either side. Only a majority names the odd nodes: if each of
-/// three nodes called itself odd, an operator might wipe them all.
+/// Describes a difference by the names of the peers on either side. Returns `None` if no peer differs. Only a majority
+/// names the odd (diverged) nodes: if each of three nodes called itself odd, an operator might wipe them all.
 pub(crate) fn difference(machine: &str, mut differing: Vec<String>, mut equal: Vec<String>) -> Option<String> {
-    differing.first()?;
+    if differing.is_empty() {
+        return None;
+    }
     differing.sort_unstable();
     equal.sort_unstable();
     let others = differing.join(", ");
@@ -181,16 +190,19 @@ pub(crate) fn difference(machine: &str, mut differing: Vec<String>, mut equal: V
     Some(format!("the state of {machine:?} differs from that on {others}, and equals that on {equal}{odd}"))
 }
 
-/// The problem lasts until a check succeeds, because no snapshot frees the log until then.
+/// Reports the result of the check that a state can be saved and loaded again. A failure stays a health problem until a
+/// check succeeds, because the log cannot be compacted until then.
 pub(in crate::services) fn on_checked(
     services: &Services,
     shared: &Shared,
     machine: &str,
     check: Result<(), MachineError>,
 ) {
-    let text = check.err().map(|error| format!("no snapshot of {machine:?} can replace the log: {error}"));
+    let text = check
+        .err()
+        .map(|error| format!("snapshots of {machine:?} are unusable, so the log cannot be compacted: {error}"));
     let was_known = services.reported.set_for(ProblemKind::SnapshotFailed, machine, text.clone());
-    if let Some(text) = text.filter(|_| !was_known) {
+    if !was_known && let Some(text) = text {
         log!(ERROR, node = shared.settings.node_name, "{text}");
     }
 }

@@ -1,11 +1,13 @@
-//! Compares the states in memory with those of the other nodes, and reports the states that cannot be loaded again.
+//! Detects diverged replicas by comparing the in-memory state machines of all nodes, and reports states whose snapshot
+//! cannot be loaded again.
 //!
-//! The host decides when to take a sample, and `slimcluster_core::machine::StateComparison` judges. This service moves
-//! the samples between the nodes.
+//! A *sample* has the digests of a node's states at one place in the log. The state machine host of the core decides
+//! when to take one, and `slimcluster_core::machine::StateComparison` compares them. This service moves the samples
+//! between the nodes.
 //!
-//! * `exchange` sends each sample to the peers, and shows the differences as problems.
+//! * `exchange` sends each sample to the peers, and shows the differences as health problems.
 //! * `on_request` compares all states now, for an operator.
-//! * `program` tells this build from other ones.
+//! * `program` computes a hash that identifies this build.
 
 mod exchange;
 #[cfg(feature = "http")]

@@ -1,4 +1,7 @@
-//! Compares all states in memory now, whatever their size.
+//! `slimcluster compare`: compares the in-memory state machines of all nodes now, whatever their size.
+//!
+//! This node chooses a log time, and asks each peer to take a *sample* (the digests of its states) at that time. The
+//! samples arrive through `exchange.rs`, and this file waits for the result of each peer.
 
 use std::time::Duration;
 
@@ -8,14 +11,14 @@ use slimcluster_core::machine::{Sample, Verdict};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::exchange::{ANSWERS_WITHIN, TAKE_SAMPLE, present_peers};
+use super::exchange::{ANSWER_TIMEOUT, TAKE_SAMPLE, present_peers};
 use crate::driver::Request;
 use crate::services::messages::ask;
 use crate::{Cluster, NodeId};
 
-/// Less than the 30 s for which the command `slimcluster` waits.
-const COMPARED_WITHIN: Duration = Duration::from_secs(25);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Less than the CLI's timeout of 30 s, so that the CLI gets a response.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The names of the other voters and learners, by how their state compares with that of this node.
 #[derive(Default, Serialize)]
@@ -32,14 +35,15 @@ pub(crate) struct Compared {
 impl Cluster {
     /// Returns `None` if this node has no consensus, or has taken no sample in time.
     pub(crate) async fn compare_states(&self) -> Option<Vec<Compared>> {
-        let deadline = Instant::now() + COMPARED_WITHIN;
+        let deadline = Instant::now() + COMPARE_TIMEOUT;
         let (shared, replicas) = (self.shared(), &self.services().replicas);
         let mut requested = replicas.requested.subscribe();
         let (answer, chosen) = oneshot::channel();
         shared.inbox.push(Request::Sample { at: None, answer }).ok()?;
-        let at = Bytes::copy_from_slice(&timeout_at(deadline, chosen).await.ok()?.ok()?.0.to_le_bytes());
-        let tell = |peer| (peer, ask(shared, peer, TAKE_SAMPLE, at.clone(), ANSWERS_WITHIN));
-        let answers: Vec<_> = present_peers(shared).into_iter().map(tell).collect();
+        let log_time = timeout_at(deadline, chosen).await.ok()?.ok()?;
+        let at = Bytes::copy_from_slice(&log_time.0.to_le_bytes());
+        let request_sample = |peer| (peer, ask(shared, peer, TAKE_SAMPLE, at.clone(), ANSWER_TIMEOUT));
+        let answers: Vec<_> = present_peers(shared).into_iter().map(request_sample).collect();
         let mut awaited = Vec::new();
         for (peer, answer) in answers {
             awaited.extend(answer.await.is_ok().then_some(peer));
@@ -47,13 +51,14 @@ impl Cluster {
         timeout_at(deadline, requested.changed()).await.ok()?.ok()?;
         let Sample { first, states, .. } = requested.borrow().clone();
 
-        // A peer that has stopped may have a verdict on this very state, but nobody knows what it will start with.
+        // Count only the peers that have accepted the request. An earlier sample of a stopped peer may match this
+        // state, but it may restart with another one.
         let verdict = |machine: &str, peer: NodeId| {
             if awaited.contains(&peer) { replicas.comparison().verdict(machine, peer, first) } else { None }
         };
-        let is_open = |machine: &str| awaited.iter().any(|peer| verdict(machine, *peer).is_none());
-        while states.iter().any(|state| is_open(&state.machine)) && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
+        let is_pending = |machine: &str| awaited.iter().any(|peer| verdict(machine, *peer).is_none());
+        while states.iter().any(|state| is_pending(&state.machine)) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
         }
         let view = shared.view.load();
         let mut peers: Vec<_> = view.configuration.nodes().iter().filter(|node| node.id != view.own).collect();

@@ -1,18 +1,19 @@
-//! Tells one build of the application from another one.
+//! A hash of the running executable, which tells one build of the application from another.
 //!
-//! A new build may encode the same state differently, for example with a new field. It need not have another `VERSION`
-//! or another name for that. So only the file of the program shows whether two digests must be equal.
+//! Nodes compare digests of their replicated state to detect divergence. But a new build may encode the same state
+//! differently, for example with a new field, and need not have another `VERSION` or build name for that. So digests
+//! must be equal only if this hash is equal too.
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, Read as _};
 use std::sync::LazyLock;
 
-/// The head of a program has the sizes of all its parts, and usually the linker's hash of their contents.
+/// Only the beginning of the executable is hashed. It has the sizes of all sections, and usually the linker's build id.
 const HEAD_BYTES: u64 = 64 << 10;
 
 /// If the file cannot be read, all builds with this release look alike.
-pub(super) static PROGRAM: LazyLock<u64> = LazyLock::new(|| {
+pub(super) static BUILD_HASH: LazyLock<u64> = LazyLock::new(|| {
     let mut hasher = DefaultHasher::new();
     (env!("CARGO_PKG_VERSION"), length_and_head().ok()).hash(&mut hasher);
     hasher.finish()

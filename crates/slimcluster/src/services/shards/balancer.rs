@@ -1,4 +1,12 @@
-//! The loops that take part in a set of shards: they keep its table current, and take and give up shards.
+//! The three background loops with which this process takes part in one set of shards.
+//!
+//! Each shard is a lock. Each process also holds a permit of a semaphore that marks it as a *candidate* for shards, or
+//! as a *reserve* if its node is drained. So the log lists all participants, and each of them computes the same quotas,
+//! without a coordinator.
+//!
+//! * [`Balancer::take_part`] holds that permit.
+//! * [`Balancer::follow_owners`] copies the owners from the replicated state into the local table.
+//! * [`Balancer::balance`] acquires and releases shards until this process has its quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,11 +29,11 @@ use crate::services::tasks::{Runner, TaskStage};
 use crate::spawn::boxed;
 
 /// Nodes that start together get this time to become candidates. Otherwise the first one would take all shards.
-const OTHERS_COME_WITHIN: Duration = Duration::from_millis(200);
+const STARTUP_WAIT: Duration = Duration::from_millis(200);
 /// How long the work on a shard may take to end when the shard moves.
-const ENDS_WITHIN: Duration = Duration::from_secs(3);
+const HANDOVER_GRACE: Duration = Duration::from_secs(3);
 /// The pause after a request that the cluster has refused.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct Balancer {
@@ -47,12 +55,12 @@ impl Balancer {
     async fn hold_a_permit(&self) {
         let cluster = &self.runner.cluster;
         let mut drained = cluster.shared().drained.subscribe();
-        // The others leave a candidate its part. So a node that cannot use shards must not be one: it may wait for its
-        // vote, or apply nothing.
+        // The others leave a quota of shards to each candidate. So a node must not become one before it is ready, or
+        // those shards would be unusable.
         cluster.watch_status().wait_for(|status| status.ready).await;
         loop {
             if cluster.catch_up().await.is_err() {
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
                 continue;
             }
             let part = if *drained.borrow_and_update() { Part::Reserves } else { Part::Candidates };
@@ -73,9 +81,10 @@ impl Balancer {
         let mut locks = cluster.services().locks.shard_changes();
         let mut status = shared.changes.subscribe();
         loop {
-            // A node that replays its log would show owners of the past. The copy is cheap, and frees the lock.
+            // Skip a node that still replays its log, because it would show owners of the past. The clone of the state
+            // is cheap, and releases its lock early.
             let is_current = shared.was_ready.load(Ordering::Relaxed);
-            if let Some(Ok(state)) = is_current.then(|| coordination.read_applied(Coordination::clone)) {
+            if is_current && let Ok(state) = coordination.read_applied(Coordination::clone) {
                 let before = table.known().owners.count();
                 table.set_owners(table.set.owners(&state), &shared.view.load().configuration);
                 self.report(before);
@@ -88,13 +97,14 @@ impl Balancer {
         }
     }
 
-    /// Shows a disagreement about the count like the failure of a task, and logs it once.
+    /// If other nodes use another shard count, shows that like the failure of a task, and logs it once.
     fn report(&self, count_before: u32) {
         let cluster = &self.runner.cluster;
         let known = self.table.known();
         let error = ShardError::of_count(&self.table, &known.owners).map(|error| error.to_string());
-        let new_error = error.clone().filter(|_| known.owners.count() != count_before);
-        self.runner.note(|progress| {
+        let has_count_changed = known.owners.count() != count_before;
+        let new_error = if has_count_changed { error.clone() } else { None };
+        self.runner.update_progress(|progress| {
             progress.stage = if error.is_some() { TaskStage::Failed } else { TaskStage::Runs };
             progress.last_error = error;
             progress.failures += u64::from(new_error.is_some());
@@ -111,11 +121,12 @@ impl Balancer {
         let process = &self.runner.cluster.services().owner;
         let is_first = table.wait_for(|owners| owners.is_candidate(process.current()).then(|| owners.is_empty())).await;
         if is_first {
-            sleep(OTHERS_COME_WITHIN).await;
+            sleep(STARTUP_WAIT).await;
         }
         let mut changes = table.owner_changes.subscribe();
         let mut tasks = JoinSet::new();
-        // A task ends when its sender is dropped. Its shard is not asked for again before that end.
+        // The task of each shard. Dropping its sender tells it to release the shard. The entry stays until the task has
+        // ended, so that the shard is not requested twice.
         let mut running: BTreeMap<u32, Option<oneshot::Sender<()>>> = BTreeMap::new();
         loop {
             let before: BTreeSet<u32> =
@@ -125,7 +136,7 @@ impl Balancer {
             for shard in wanted {
                 running.entry(shard).or_insert_with(|| {
                     let (end, unwanted) = oneshot::channel();
-                    tasks.spawn(boxed(self.clone().keep(shard, unwanted)));
+                    tasks.spawn(boxed(self.clone().own_shard(shard, unwanted)));
                     Some(end)
                 });
             }
@@ -140,13 +151,14 @@ impl Balancer {
     }
 
     /// Takes one shard, and keeps it until it is lost or unwanted. Returns its number.
-    async fn keep(self, number: u32, mut unwanted: oneshot::Receiver<()>) -> u32 {
+    async fn own_shard(self, number: u32, mut unwanted: oneshot::Receiver<()>) -> u32 {
         let table = &self.table;
         let usable = async {
             let guard = self.acquire(Part::Shard(number), 1).await;
             let token = Index(guard.fencing_token());
-            let counts = table.wait_for(|owners| table.set.may_use(owners, number, token).then_some(()));
-            guard.run(counts).await.ok().map(|()| guard)
+            // The lock alone is not enough: nodes with another shard count may still own the same keys (rule 52).
+            let becomes_owner = table.wait_for(|owners| table.set.may_use(owners, number, token).then_some(()));
+            guard.run(becomes_owner).await.ok().map(|()| guard)
         };
         let usable = tokio::select! {
             usable = usable => usable,
@@ -157,9 +169,10 @@ impl Balancer {
         table.set_own(number, Some(shard.clone()));
         tokio::select! {
             () = guard.lost() => {}
-            _ = unwanted => guard.grant().warn(),
+            _ = unwanted => guard.grant().ask_to_finish(),
         }
-        let _ = timeout(ENDS_WITHIN, guard.run_to_the_end(shard.all_work_ended())).await;
+        // Keep the lock while the work on the shard finishes, so that the next owner does not start too early.
+        let _ = timeout(HANDOVER_GRACE, guard.run_to_the_end(shard.all_work_ended())).await;
         table.set_own(number, None);
         number
     }
@@ -169,13 +182,13 @@ impl Balancer {
         loop {
             match cluster.semaphore(self.table.set.lock(part), permits).acquire().await {
                 Ok(guard) => return guard,
-                Err(error @ LockError::TooMany) => self.runner.note(|progress| {
+                Err(error @ LockError::TooMany) => self.runner.update_progress(|progress| {
                     progress.stage = TaskStage::Failed;
                     progress.last_error = Some(error.to_string());
                 }),
-                Err(error) => log!(DEBUG, node = cluster.node_name(), "{} wait: {error}", self.runner.name),
+                Err(error) => log!(DEBUG, node = cluster.node_name(), "the {} retry a lock: {error}", self.runner.name),
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 }

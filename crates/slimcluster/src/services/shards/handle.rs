@@ -1,4 +1,5 @@
-//! The handle of the shards of one name.
+//! [`Shards`], the application's handle of one named set of shards. It tells which node owns a key, and runs a task for
+//! each shard of this node. `balancer.rs` acquires and releases the shards.
 
 use std::fmt;
 use std::sync::Arc;

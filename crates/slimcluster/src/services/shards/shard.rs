@@ -1,4 +1,4 @@
-//! One shard that this process owns.
+//! [`Shard`], the application's handle of one shard that this process owns.
 
 use std::fmt;
 use std::ops::Deref;
@@ -14,7 +14,7 @@ pub struct Shard {
     hold: Hold,
     number: u32,
     count: u32,
-    /// Each piece of work has a receiver.
+    /// Counts the running work on this shard: each piece of work holds a receiver.
     workers: watch::Sender<()>,
 }
 
@@ -33,7 +33,7 @@ impl Shard {
         shard_of(key.as_ref(), self.count) == self.number
     }
 
-    /// An orderly move of the shard waits up to 3 s until all these values are dropped.
+    /// Returns a guard for a piece of work. A graceful move of the shard waits up to 3 s until all guards are dropped.
     pub(crate) fn work(&self) -> impl Send + use<> {
         self.workers.subscribe()
     }

@@ -1,4 +1,5 @@
-//! The owners of all shards of one name as this node knows them, and the shards that it owns itself.
+//! This node's routing table for one set of shards: the owner of each shard, and the shards that this node holds
+//! itself. `balancer.rs` keeps it current, so that a lookup needs no read of the replicated state.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -14,7 +15,8 @@ use crate::services::locks::Holder;
 pub(super) struct Table {
     pub name: String,
     pub set: ShardSet,
-    known: Latest<Arc<Known>>,
+    known: Latest<Arc<KnownOwners>>,
+    /// For each shard: its handle, while this node holds it.
     own: Box<[watch::Sender<Option<Shard>>]>,
     /// Counts the changes of `known` and `own`.
     pub changes: watch::Sender<u64>,
@@ -22,7 +24,8 @@ pub(super) struct Table {
     pub owner_changes: watch::Sender<()>,
 }
 
-pub(super) struct Known {
+/// The owners as of the last update.
+pub(super) struct KnownOwners {
     pub owners: Owners,
     /// The owner of each shard, as the application gets it.
     holders: Vec<Option<Arc<Holder>>>,
@@ -33,14 +36,17 @@ impl Table {
         Table {
             set: ShardSet::new(&name, count),
             name,
-            known: Latest::new(Arc::new(Known { owners: Owners::none(count), holders: vec![None; count as usize] })),
+            known: Latest::new(Arc::new(KnownOwners {
+                owners: Owners::none(count),
+                holders: vec![None; count as usize],
+            })),
             own: (0..count).map(|_| watch::Sender::new(None)).collect(),
             changes: watch::Sender::new(0),
             owner_changes: watch::Sender::new(()),
         }
     }
 
-    pub fn known(&self) -> Arc<Known> {
+    pub fn known(&self) -> Arc<KnownOwners> {
         self.known.load()
     }
 
@@ -68,24 +74,28 @@ impl Table {
             Arc::new(Holder { node, node_name, fencing_token: token.0 })
         };
         let holders = (0..owners.count()).map(|shard| owners.of(shard).map(holder)).collect();
-        self.known.store(Arc::new(Known { owners, holders }));
+        self.known.store(Arc::new(KnownOwners { owners, holders }));
         self.owner_changes.send_replace(());
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Waits until `look` finds something among the owners.
-    pub async fn wait_for<T>(&self, look: impl Fn(&Owners) -> Option<T>) -> T {
-        self.look_after(self.owner_changes.subscribe(), look).await
+    /// Waits until `check` returns a value for the current owners.
+    pub async fn wait_for<T>(&self, check: impl Fn(&Owners) -> Option<T>) -> T {
+        self.check_on_each_change(self.owner_changes.subscribe(), check).await
     }
 
-    /// Like [`Table::wait_for`], for a `look` that also reads the own shards.
-    pub async fn wait_for_own<T>(&self, look: impl Fn(&Owners) -> Option<T>) -> T {
-        self.look_after(self.changes.subscribe(), look).await
+    /// Like [`Table::wait_for`], for a `check` that also reads the own shards.
+    pub async fn wait_for_own<T>(&self, check: impl Fn(&Owners) -> Option<T>) -> T {
+        self.check_on_each_change(self.changes.subscribe(), check).await
     }
 
-    async fn look_after<T, C>(&self, mut changes: watch::Receiver<C>, look: impl Fn(&Owners) -> Option<T>) -> T {
+    async fn check_on_each_change<T, C>(
+        &self,
+        mut changes: watch::Receiver<C>,
+        check: impl Fn(&Owners) -> Option<T>,
+    ) -> T {
         loop {
-            if let Some(found) = look(&self.known().owners) {
+            if let Some(found) = check(&self.known().owners) {
                 return found;
             }
             // The sender lives in `self`.
@@ -94,7 +104,7 @@ impl Table {
     }
 }
 
-/// The tables of one node. A table holds its node, so the references are weak.
+/// The tables of one node. A table refers to its node through its shards, so strong references would form a cycle.
 #[derive(Default)]
 pub(in crate::services) struct Tables(Mutex<Vec<Weak<Table>>>);
 

@@ -1,4 +1,4 @@
-//! Reads the expression of a schedule, and finds its due times in its time zone.
+//! Parses the cron expression of a schedule, and finds its due times in its time zone.
 
 use croner::Cron;
 use croner::errors::CronError;
@@ -13,15 +13,17 @@ use crate::settings::clean;
 
 const FIELDS: [&str; 6] = ["second", "minute", "hour", "day of the month", "month", "day of the week"];
 
+/// A parsed cron expression.
 #[derive(Debug)]
-pub(crate) struct Times {
+pub(crate) struct CronTimes {
     text: String,
     cron: Cron,
     zone: TimeZone,
+    /// When this process parsed the expression.
     known_since: WallTime,
 }
 
-impl Times {
+impl CronTimes {
     /// Returns the problem if the expression cannot be read, or has no due time after `now`.
     pub fn read(expression: &str, now: WallTime) -> Result<Self, String> {
         let words: Vec<&str> = clean(expression).split_whitespace().collect();
@@ -36,7 +38,7 @@ impl Times {
         if let Some(advice) = unlike_vixie_cron(fields) {
             log!(WARN, "the schedule {:?} {advice}", words.join(" "));
         }
-        let times = Times { text: words.join(" "), cron, zone, known_since: now };
+        let times = CronTimes { text: words.join(" "), cron, zone, known_since: now };
         if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }
     }
 
@@ -57,7 +59,7 @@ impl Times {
     }
 }
 
-impl DueTimes for Times {
+impl DueTimes for CronTimes {
     fn text(&self) -> &str {
         &self.text
     }
@@ -92,16 +94,17 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let fields: Vec<String> =
         fields.iter().map(|field| field.split(',').map(from_start).collect::<Vec<_>>().join(",")).collect();
     let hour = fields.get(if fields.len() == 5 { 1 } else { 2 });
-    // A job for every hour keeps its pace when the clocks change. Any other time runs once, even if it is skipped or
-    // repeated.
+    // At a daylight saving change, an hourly job keeps running every hour. Any other time runs exactly once, even if
+    // the clock skips or repeats it.
     let is_hourly = hour.is_some_and(|hour| ["*", "*/1", "0-23"].contains(&hour.as_str()));
     let is_hourly = is_hourly || fields.iter().any(|field| field.eq_ignore_ascii_case("@hourly"));
     let rule = if is_hourly { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
     CronParser::builder().sloppy_ranges(true).fixed_time_rule(rule).build().parse(&fields.join(" "))
 }
 
-/// Vixie cron requires both day fields if one begins with `*/`. That rule would take runs from existing schedules, and
-/// the due times would depend on the build of the leader. So the user only gets advice.
+/// Returns a warning if Vixie cron would read the expression differently. It requires both day fields to match if one
+/// begins with `*/`, whereas one match is enough here. Adopting its rule would remove runs from existing schedules, and
+/// make the due times depend on the build of the leader.
 fn unlike_vixie_cron(fields: &[&str]) -> Option<String> {
     let ([_, _, day, _, weekday] | [_, _, _, day, _, weekday, ..]) = *fields else { return None };
     let is_open = |field: &str| matches!(field.split(',').next(), Some("*" | "?"));
@@ -139,7 +142,7 @@ mod tests {
 
     /// The next due times. A schedule waits for `next` and then runs `last`, so both must agree at every minute.
     fn runs(expression: &str, after: &str, count: usize) -> Vec<String> {
-        let times = Times::read(expression, at(after)).unwrap();
+        let times = CronTimes::read(expression, at(after)).unwrap();
         let all: Vec<WallTime> =
             std::iter::successors(times.next(at(after)), |due| times.next(*due)).take(count).collect();
         for pair in all.windows(2) {
@@ -224,7 +227,7 @@ mod tests {
             ("@reboot", "Invalid pattern: @reboot"),
             ("0 0 31 2 *", "this date never comes"),
         ] {
-            let found = Times::read(expression, at("2027-01-01T00:00:00Z")).unwrap_err();
+            let found = CronTimes::read(expression, at("2027-01-01T00:00:00Z")).unwrap_err();
             assert!(found.starts_with(problem), "{found}");
         }
     }

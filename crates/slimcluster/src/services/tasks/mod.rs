@@ -1,7 +1,8 @@
 //! Tasks that one node at a time runs.
 //!
 //! * `task` runs a task on the leader, or on the node that holds its lock. `runner` has its loops.
-//! * `on_loop` tells the leader tasks how long they may run; `state` has that tenure, and the progress of each task.
+//! * `on_loop` tells the leader tasks how long they may run; `state` has that lease (the *tenure*), and the progress of
+//!   each task.
 //! * `schedule` is a leader task that keeps its due times in keys; `cron` reads its expression.
 
 mod cron;

@@ -1,4 +1,7 @@
-//! The half of the tasks in the event loop. It turns the tenure of the core into a grant for the leader tasks.
+//! The part of the tasks that runs in the event loop.
+//!
+//! The core reports a *tenure*: the time for which this leader may run leader tasks, because no other node can have
+//! taken over. This file keeps a grant (the lease behind a `Hold`) in step with it.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +17,7 @@ pub(in crate::services) enum Request {
     LeaderTasks,
     /// All tasks have ended on this leader, which is stopping.
     TasksEnded,
-    /// The tenure ended before the event loop could make it longer.
+    /// The grant expired before the event loop could extend it.
     TenureLost,
 }
 
@@ -32,6 +35,7 @@ pub(in crate::services) fn on_request(request: Request) -> Input {
     }
 }
 
+/// Extends, creates or ends the grant of the leader tasks. `tenure` is `None` if this node may not run them.
 pub(in crate::services) fn on_tenure(tenure: Option<Tenure>, state: &TaskState, clock: Clock, inbox: &Inbox) {
     let before = state.tenure.borrow().clone();
     match (&before, tenure) {
@@ -40,7 +44,7 @@ pub(in crate::services) fn on_tenure(tenure: Option<Tenure>, state: &TaskState, 
                 let _ = inbox.push_for_service(Request::TenureLost);
             }
             if is_ending && grant.is_held() {
-                grant.warn();
+                grant.ask_to_finish();
                 if state.running.load(Ordering::SeqCst) == 0 {
                     // There is nothing to wait for. This request is handled in the next turn.
                     let _ = inbox.push_for_service(Request::TasksEnded);

@@ -1,4 +1,6 @@
-//! Runs a task each time that it is this node's turn, and begins it again after a failure.
+//! Runs an application's task whenever this node is responsible for it, and restarts it with exponential backoff after
+//! an error or a panic. The node is responsible while it has a hold: as the leader, by the task's lock, or as the owner
+//! of a shard.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -44,6 +46,7 @@ impl Runner {
         Runner { name, cluster: cluster.unowned() }
     }
 
+    /// Runs the task once in each *tenure*: each period in which this node is the leader and may run leader tasks.
     pub(super) async fn run_in_each_tenure(self, task: TaskFn<Hold>) {
         let mut tenures = self.cluster.services().tasks.tenure.subscribe();
         let mut last = None;
@@ -59,20 +62,21 @@ impl Runner {
     }
 
     pub(super) async fn run_with_lock(self, task: TaskFn<Hold>) {
-        let share = self.cluster.share(format!("{LOCKS}{}", self.name));
+        let task_lock = self.cluster.task_lock(format!("{LOCK_PREFIX}{}", self.name));
         loop {
-            let held = share.take().await;
+            let held = task_lock.take().await;
             held.keep_during(self.run_during(RunsAs::One, held.hold(), &|| task(held.hold().clone()))).await;
         }
     }
 
-    pub fn note(&self, change: impl FnOnce(&mut Progress)) {
+    /// Changes the progress that the status shows for this task.
+    pub fn update_progress(&self, change: impl FnOnce(&mut Progress)) {
         self.cluster.services().tasks.change(&self.name, change);
     }
 
     /// Returns when the hold is lost and the task has ended.
     pub async fn run_during(&self, runs_as: RunsAs, hold: &Hold, task: &(dyn Fn() -> TaskFuture + Sync)) {
-        let mut shown = ShownStage { runner: self, stage: TaskStage::Waits };
+        let mut shown = ReportedStage { runner: self, stage: TaskStage::Waits };
         self.run_until_done(runs_as, hold, task, &mut shown).await;
         hold.lost().await;
     }
@@ -82,45 +86,47 @@ impl Runner {
         runs_as: RunsAs,
         hold: &Hold,
         task: &(dyn Fn() -> TaskFuture + Sync),
-        shown: &mut ShownStage<'_>,
+        shown: &mut ReportedStage<'_>,
     ) {
         let node = self.cluster.node_name();
         let name = &self.name;
-        let say = |text: &str| match runs_as {
+        let log_event = |text: &str| match runs_as {
             // A thousand shards may move at the same time.
             RunsAs::Owner(shard) => log!(DEBUG, node, shard, "task {name:?} {text}"),
             RunsAs::Leader | RunsAs::One => log!(INFO, node, "task {name:?} {text}"),
         };
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF_MIN;
         let mut changes = self.cluster.shared().changes.subscribe();
-        // Until then, `read_local` would refuse.
+        // Wait until this node has caught up for the first time. Before that, the task's `read_local` would fail.
         while !self.cluster.shared().was_ready.load(Ordering::Relaxed) {
             if hold.run(changes.changed()).await.is_err() {
                 return;
             }
         }
         loop {
-            let running = (runs_as == RunsAs::Leader).then(|| Running::begin(&self.cluster));
-            // A leader that stops counts the running tasks after it has taken the hold.
+            let running = (runs_as == RunsAs::Leader).then(|| RunningLeaderTask::begin(&self.cluster));
+            // Check after counting the task. A leader that shuts down first revokes the hold, and then reads the count.
+            // So either it waits for this task, or the task does not begin.
             if !hold.is_held() {
                 return;
             }
-            say("begins");
+            log_event("begins");
             shown.enter(TaskStage::Runs);
             let began = Instant::now();
             let work = async { CatchPanics::begin(task)?.await };
             let Ok(result) = hold.run_to_the_end(work).await else {
-                return say("ends here, because another node may run it");
+                return log_event("was cancelled on this node: its hold is lost, so another node may run it");
             };
             drop(running);
+            // A run that lasted longer than the backoff resets it.
             if began.elapsed() > pause {
-                pause = PAUSE_MIN;
+                pause = BACKOFF_MIN;
             }
             match result {
-                _ if !hold.is_held() => return say("has ended here"),
+                _ if !hold.is_held() => return log_event("has ended on this node, which is giving it up"),
                 Ok(()) => {
                     shown.enter(TaskStage::Done);
-                    return say("is done");
+                    return log_event("is done");
                 }
                 Err(error) => {
                     let error = match runs_as {
@@ -130,7 +136,7 @@ impl Runner {
                     let text = format!("task {name:?} failed, and begins again in {pause:?}: {error}");
                     log!(ERROR, node, "{text}");
                     self.cluster.shared().note(text, None);
-                    self.note(|progress| {
+                    self.update_progress(|progress| {
                         (progress.failures, progress.last_error) = (progress.failures + 1, Some(error))
                     });
                     shown.enter(TaskStage::Failed);
@@ -139,41 +145,41 @@ impl Runner {
             if hold.sleep(pause).await.is_err() {
                 return;
             }
-            pause = (2 * pause).min(PAUSE_MAX);
+            pause = (2 * pause).min(BACKOFF_MAX);
         }
     }
 }
 
 /// The stage of one run, as the progress of its task counts it.
-struct ShownStage<'a> {
+struct ReportedStage<'a> {
     runner: &'a Runner,
     stage: TaskStage,
 }
 
-impl ShownStage<'_> {
+impl ReportedStage<'_> {
     fn enter(&mut self, stage: TaskStage) {
         let before = std::mem::replace(&mut self.stage, stage);
-        self.runner.note(|progress| progress.move_run(before, stage));
+        self.runner.update_progress(|progress| progress.move_run(before, stage));
     }
 }
 
-impl Drop for ShownStage<'_> {
+impl Drop for ReportedStage<'_> {
     fn drop(&mut self) {
         self.enter(TaskStage::Waits);
     }
 }
 
-/// Counts a running task. The last one that ends lets a stopping node go on.
-struct Running<'a>(&'a Cluster);
+/// Counts a running leader task. The last one that ends lets a node continue its shutdown.
+struct RunningLeaderTask<'a>(&'a Cluster);
 
-impl<'a> Running<'a> {
+impl<'a> RunningLeaderTask<'a> {
     fn begin(cluster: &'a Cluster) -> Self {
         cluster.services().tasks.running.fetch_add(1, Ordering::SeqCst);
-        Running(cluster)
+        RunningLeaderTask(cluster)
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningLeaderTask<'_> {
     fn drop(&mut self) {
         let tasks = &self.0.services().tasks;
         let is_last = tasks.running.fetch_sub(1, Ordering::SeqCst) == 1;
@@ -208,12 +214,12 @@ impl Drop for CatchPanics {
     fn drop(&mut self) {
         let work = self.0.take();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(work))) {
-            log!(ERROR, "a task was dropped, and {}", MachineError::panicked(panic));
+            log!(ERROR, "a task failed while it was being cancelled: {}", MachineError::panicked(panic));
         }
     }
 }
 
 /// The names of the locks behind [`Cluster::run_on_one`] begin with this.
-pub(super) const LOCKS: &str = "slimcluster/task/";
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(super) const LOCK_PREFIX: &str = "slimcluster/task/";
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);

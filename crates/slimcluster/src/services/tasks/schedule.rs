@@ -1,4 +1,7 @@
-//! Tasks that run at certain times, once for all nodes of a service.
+//! Cron schedules: tasks that run at certain times, once for the whole cluster.
+//!
+//! A schedule is a leader task. It stores its progress in the key-value store, so the next leader continues where the
+//! last one stopped. The core's `Schedule` decides each step, and this file carries it out.
 
 use std::fmt;
 use std::ops::Deref;
@@ -8,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
 
-use super::cron::Times;
+use super::cron::CronTimes;
 use super::runner::TaskFn;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
 use crate::cluster::Cluster;
@@ -19,6 +22,7 @@ use crate::services::keys::{Entry, WriteError};
 
 /// One due time of a schedule. It derefs to [`Hold`], which knows when another node may take over.
 #[derive(Clone)]
+#[doc(alias = "scheduled run")]
 pub struct Tick {
     hold: Hold,
     due: WallTime,
@@ -63,13 +67,13 @@ impl Cluster {
     }
 
     fn spawn_schedule(&self, name: String, cron: &str, task: TaskFn<Tick>) -> Result<Task, TaskError> {
-        let times = Times::read(cron, self.time().wall())
+        let times = CronTimes::read(cron, self.time().wall())
             .map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
-        let bytes_max = NAME_BYTES_MAX - PROGRESS.len();
+        let bytes_max = NAME_BYTES_MAX - PROGRESS_PREFIX.len();
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
-        let runner = Runner { name: name.clone(), times: Arc::new(times) };
+        let runner = ScheduleRunner { name: name.clone(), times: Arc::new(times) };
         let times = Arc::clone(&runner.times);
         let running = self.run_on_leader(name.clone(), move |hold| {
             let runner = runner.clone();
@@ -85,15 +89,16 @@ impl Cluster {
     /// # Errors
     /// The mistake, and the remedy.
     pub fn check_cron(cron: &str) -> Result<(), String> {
-        let times = Times::read(cron, WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default());
+        let times = CronTimes::read(cron, WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default());
         times.map(drop).map_err(|problem| format!("{problem}; for example, \"0 3 * * *\" is every day at 03:00 UTC"))
     }
 
     /// The last and the next run of a schedule, as far as this node knows.
     #[cfg(feature = "http")]
-    pub(crate) fn runs_of(&self, name: &str, times: &Times) -> [Option<WallTime>; 2] {
+    pub(crate) fn runs_of(&self, name: &str, times: &CronTimes) -> [Option<WallTime>; 2] {
         let kv = self.kv();
-        let schedule = continued([PROGRESS, PLAN].map(|keys| kv.get_local(&format!("{keys}{name}"))));
+        let schedule =
+            restore_schedule([PROGRESS_PREFIX, PLAN_PREFIX].map(|keys| kv.get_local(&format!("{keys}{name}"))));
         [schedule.last_run(times), schedule.next_run(times, self.time().wall())]
     }
 
@@ -101,13 +106,13 @@ impl Cluster {
     #[cfg(feature = "testing")]
     pub(crate) fn have_schedules_begun(&self) -> bool {
         let mut schedules = self.tasks().filter(|(_, progress)| progress.times.is_some());
-        schedules.all(|(name, _)| self.kv().get_local(&format!("{PROGRESS}{name}")).is_some())
+        schedules.all(|(name, _)| self.kv().get_local(&format!("{PROGRESS_PREFIX}{name}")).is_some())
     }
 
     /// Lets the leader run a schedule as soon as possible.
     #[cfg(feature = "http")]
     pub(crate) async fn request_run(&self, name: &str) -> Result<u64, WriteError> {
-        self.kv().put(&format!("{REQUEST}{name}"), "").await
+        self.kv().put(&format!("{REQUEST_PREFIX}{name}"), "").await
     }
 }
 
@@ -138,18 +143,18 @@ impl fmt::Debug for Tick {
 }
 
 #[derive(Clone)]
-struct Runner {
+struct ScheduleRunner {
     name: String,
-    times: Arc<Times>,
+    times: Arc<CronTimes>,
 }
 
-impl Runner {
+impl ScheduleRunner {
     async fn run(&self, hold: Hold, task: TaskFn<Tick>) -> Result<(), BoxError> {
         let [progress_key, plan_key, request_key] =
-            [PROGRESS, PLAN, REQUEST].map(|keys| format!("{keys}{}", self.name));
-        // Only the leader can write through this.
+            [PROGRESS_PREFIX, PLAN_PREFIX, REQUEST_PREFIX].map(|keys| format!("{keys}{}", self.name));
+        // This handle is fenced, so a former leader cannot overwrite the progress.
         let kv = hold.kv();
-        let mut schedule = continued([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
+        let mut schedule = restore_schedule([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
         let mut requests = kv.watch(&request_key);
         let mut has_ended_request = false;
         loop {
@@ -161,14 +166,16 @@ impl Runner {
                         write => write,
                     };
                     match progress().put(&plan_key, plan).await {
-                        // The progress replaces a value, so it still fits.
+                        // The store is full. Write the progress without the plan: it replaces a value, so it still
+                        // fits.
                         Err(WriteError::Full) => progress().await?,
                         written => written?,
                     };
                 }
                 Step::Run(due) => {
                     hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = None);
-                    // An earlier leader may have taken the request.
+                    // A due time that does not match the cron expression comes from a request, which an earlier leader
+                    // may have accepted.
                     let is_requested = has_ended_request || self.times.last(due) != Some(due);
                     task(Tick { hold: hold.clone(), due, is_requested }).await?;
                 }
@@ -181,6 +188,7 @@ impl Runner {
         }
     }
 
+    /// Warns that the system clock has jumped backwards.
     fn report(&self, hold: &Hold, set_back: Duration) {
         let shared = hold.cluster().shared();
         let seconds = set_back.as_secs();
@@ -192,13 +200,14 @@ impl Runner {
     }
 }
 
-fn continued(notes: [Option<Entry>; 2]) -> Schedule {
-    let [progress, plan] = notes.map(|note| note.map(|entry| entry.value));
+/// Restores a schedule from its two stored keys: the progress and the plan.
+fn restore_schedule(entries: [Option<Entry>; 2]) -> Schedule {
+    let [progress, plan] = entries.map(|stored| stored.map(|entry| entry.value));
     Schedule::new(progress.as_deref(), plan.as_deref())
 }
 
-// The keys of each schedule: its last due time, its expression, and the request of an operator. The first prefix is
-// the longest.
-const PROGRESS: &str = "slimcluster/schedule/";
-const PLAN: &str = "slimcluster/cron/";
-const REQUEST: &str = "slimcluster/run/";
+// The key prefixes of each schedule: for its last due time, its cron expression (the *plan*), and an operator's request
+// for a run. The first prefix is the longest.
+const PROGRESS_PREFIX: &str = "slimcluster/schedule/";
+const PLAN_PREFIX: &str = "slimcluster/cron/";
+const REQUEST_PREFIX: &str = "slimcluster/run/";

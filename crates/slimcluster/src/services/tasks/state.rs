@@ -1,4 +1,4 @@
-//! The tasks of this node and their progress, and the tenure in which it runs leader tasks.
+//! The registry of this node's background tasks, with the progress that `slimcluster tasks` shows for each one.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::cron::Times;
+use super::cron::CronTimes;
 use crate::services::grant::Grant;
 
 #[derive(Default)]
 pub(in crate::services) struct TaskState {
-    /// The present tenure of this node as the leader.
+    /// The lease under which this node runs leader tasks (its *tenure*). `None` unless it may run them now.
     pub(super) tenure: watch::Sender<Option<Grant>>,
     /// How many leader tasks run now.
     pub(super) running: AtomicUsize,
@@ -47,7 +47,7 @@ impl TaskState {
     }
 }
 
-/// How far a task is on this node.
+/// The state of one task on this node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub stage: TaskStage,
@@ -56,8 +56,8 @@ pub(crate) struct Progress {
     pub failures: u64,
     pub last_error: Option<String>,
     /// The due times, if the task is a schedule.
-    pub times: Option<Arc<Times>>,
-    /// How far the date went back since the last run of a schedule.
+    pub times: Option<Arc<CronTimes>>,
+    /// How far the system clock has jumped backwards since the last run of a schedule.
     pub set_back: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! Tasks that one node at a time runs: the leader, or the node with the fewest tasks.
+//! The public API for singleton tasks, which one node at a time runs: the leader, or the node with the fewest tasks.
 
 use std::fmt;
 use std::pin::Pin;
@@ -90,8 +90,8 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// If the node stops in order, [`Hold::lost`] returns first. The task then has 3 s to end, and the next leader
-    /// waits for that.
+    /// If the node shuts down gracefully, [`Hold::lost`] returns first. The task then has 3 s to end, and the next
+    /// leader waits for that.
     ///
     /// # Errors
     /// The name is invalid or in use on this node, or the node has no consensus or is stopping. Nothing runs.
@@ -163,7 +163,7 @@ impl Cluster {
         if !self.has_consensus() {
             return Err(TaskError::NoConsensus);
         }
-        let bytes_max = NAME_BYTES_MAX - super::runner::LOCKS.len();
+        let bytes_max = NAME_BYTES_MAX - super::runner::LOCK_PREFIX.len();
         if name.is_empty() || name.len() > bytes_max { Err(TaskError::Name { name, bytes_max }) } else { Ok(name) }
     }
 
@@ -181,25 +181,25 @@ impl Cluster {
         let mut loops: JoinSet<()> = loops(runner.clone()).into_iter().collect();
         let (stop, mut is_stopped) = watch::channel(false);
         let watch = RuntimeWatch::new(self, format!("the task {name:?}"));
-        let listed = Listed(runner);
+        let registered = RegisteredTask(runner);
         let runner = runtime.spawn(boxed(async move {
             tokio::select! {
                 // A dropped handle does not stop the task.
                 Ok(()) = async { is_stopped.wait_for(|stop| *stop).await.map(drop) } => {}
-                () = listed.0.cluster.stopped() => {}
+                () = registered.0.cluster.stopped() => {}
             }
             loops.shutdown().await;
             watch.end();
-            drop(listed);
+            drop(registered);
         }));
         Ok(Task { name, stop, runner })
     }
 }
 
 /// Frees the name of a task, also if its runtime is dropped. The application can then start it on another one.
-struct Listed(Runner);
+struct RegisteredTask(Runner);
 
-impl Drop for Listed {
+impl Drop for RegisteredTask {
     fn drop(&mut self) {
         self.0.cluster.services().tasks.remove(&self.0.name);
     }

@@ -1,4 +1,4 @@
-//! Keys over HTTP.
+//! The routes `/v1/kv`: get, put, delete and list the keys of the key-value store.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -22,12 +22,13 @@ use crate::services::keys::{KEY_BYTES_MAX, Page};
 use crate::{Cluster, Entry, Error, WriteError};
 
 const REVISION: HeaderName = HeaderName::from_static("x-revision");
-/// Tells a lost lock from a wrong revision.
+/// On a 409, this header is `lock` if the write failed because its lock is lost, and not because of the revision.
 const FAILED: HeaderName = HeaderName::from_static("x-failed");
-/// Whether keys follow after a page.
+/// Whether more keys follow after this page of a list.
 const MORE: HeaderName = HeaderName::from_static("x-more");
 const LISTED_MAX: usize = 1_000;
 
+/// The query of a write. With `lock` and `token`, it applies only while that lock is held with that fencing token.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Conditions {

@@ -1,4 +1,4 @@
-//! Client locks over HTTP.
+//! The routes `/v1/locks`: an HTTP client acquires, renews and releases client locks, or lists the locks that are held.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ struct TokenBody {
     token: u64,
 }
 
-/// The name of a lock may have slashes, so the last part of the path is the verb.
+/// Handles `POST /v1/locks/NAME/VERB`. The name of a lock may have slashes, so the last part of the path is the verb.
 pub(super) async fn change(
     State(cluster): State<Cluster>,
     Path(path): Path<String>,
@@ -73,7 +73,7 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: Long
         return Err(Invalid(format!("wait_ms {wait_ms} is refused: give up to {WAIT_MS_MAX}, and ask again")).into());
     }
     let locks = cluster.client_locks().map_err(Error::from)?;
-    // A client that may not wait can still get a lock that is free.
+    // If the server has no slot for another waiting request, still try once without waiting: the lock may be free.
     let (waiting, no_slot) = match (wait_ms > 0).then(|| long_wait.begin(&cluster)).transpose() {
         Ok(waiting) => (waiting, None),
         Err(reason) => (None, Some(reason)),
@@ -93,7 +93,7 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: Long
     })
 }
 
-/// Reads the owner and the token for a renewal or a release.
+/// Reads the owner and the fencing token for a renewal or a release.
 fn holder(name: &str, body: &Content) -> std::result::Result<(String, u64), Invalid> {
     let TokenBody { owner, token } = body.parse(r#"{"owner":"worker-1","token":7}"#)?;
     check_names(name, &owner)?;
@@ -103,7 +103,7 @@ fn holder(name: &str, body: &Content) -> std::result::Result<(String, u64), Inva
 pub(super) async fn list(State(cluster): State<Cluster>, _: NoParameters) -> Result<Response> {
     let locks = cluster.client_locks().map_err(Error::from)?;
     let Some(now) = locks.log_time().await? else {
-        return Ok(answers::not_applied("the leader did not tell the time"));
+        return Ok(answers::not_applied("the locks cannot be listed, because the log time is unknown: try again"));
     };
     let view = |HeldLock { name, owner, token, until }| json!({ "name": name, "owner": owner, "token": token, "remaining_ms": until.since(now).as_millis() as u64 });
     Ok(Json(locks.held(usize::MAX, |_| true)?.into_iter().map(view).collect::<Value>()).into_response())
@@ -113,7 +113,8 @@ fn check_names(lock: &str, owner: &str) -> std::result::Result<(), Invalid> {
     check_name("lock", lock, NAME_BYTES_MAX).and(check_name("owner", owner, NAME_BYTES_MAX))
 }
 
-/// A client with such a name could stop tasks, schedules, shards, queues or migrations.
+/// Refuses the names of the library's own locks and keys. With them, a client could stop tasks, schedules, shards,
+/// queues or migrations.
 pub(super) fn check_not_reserved(kind: &str, name: &str) -> std::result::Result<(), Invalid> {
     if name.starts_with("slimcluster/") {
         let remedy = "names that begin with slimcluster/ belong to the library, so give another one";

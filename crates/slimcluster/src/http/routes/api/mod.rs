@@ -41,7 +41,7 @@ impl Cluster {
     /// # Panics
     /// If `more` has a route of [`Cluster::api_router`], or `openapi` is no JSON.
     pub fn api_router_with<S: Clone + Send + Sync + 'static>(&self, more: Router, openapi: &str) -> Router<S> {
-        self.api_routes(more, description_with(openapi)).with_state(())
+        self.api_routes(more, merged_openapi(openapi)).with_state(())
     }
 
     fn api_routes(&self, more: Router, openapi: Bytes) -> Router {
@@ -57,7 +57,7 @@ impl Cluster {
             .route("/v1/locks", get(locks::list))
             .route("/v1/locks/{*name_and_verb}", post(locks::change))
             .route("/v1/members", get(list))
-            .route("/v1/leader", get(|_: NoParameters| async move { leading(&leader) }))
+            .route("/v1/leader", get(|_: NoParameters| async move { leader_response(&leader) }))
             .route("/v1/openapi.json", get(|_: NoParameters| async { ([(CONTENT_TYPE, "application/json")], openapi) }))
             .merge(more.with_state(()))
             .method_not_allowed_fallback(|method: Method| async move {
@@ -68,7 +68,8 @@ impl Cluster {
     }
 }
 
-fn description_with(openapi: &str) -> Bytes {
+/// Merges the OpenAPI document of an extension into ours.
+fn merged_openapi(openapi: &str) -> Bytes {
     let [mut all, added]: [Value; 2] = [OPENAPI, openapi]
         .map(|text| serde_json::from_str(text).unwrap_or_else(|error| panic!("`openapi` is no JSON: {error}")));
     add_missing(&mut all, added);
@@ -85,7 +86,7 @@ fn add_missing(all: &mut Value, added: Value) {
     }
 }
 
-fn leading(cluster: &Cluster) -> Response {
+fn leader_response(cluster: &Cluster) -> Response {
     match cluster.leader() {
         Some(leader) => {
             let id = leader.id.to_string();

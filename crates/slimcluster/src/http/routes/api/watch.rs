@@ -1,7 +1,8 @@
-//! A watch on keys over HTTP, as server-sent events.
+//! `GET /v1/watch`: streams the changes of keys as server-sent events.
 //!
-//! A client continues with the last id that it has got. So each id must describe the client's copy of the keys at that
-//! point of the stream. The id 0 stands for a copy with gaps: all changes repair it, or `compacted` replaces it.
+//! An event id is a revision. A client that reconnects resumes after the last id that it has received, so an id is sent
+//! only when the client has all changes up to that revision. During the initial list of keys, the id is 0. Resuming
+//! from 0 replays all changes, or begins again with the event `compacted`.
 
 use std::time::Duration;
 
@@ -17,18 +18,21 @@ use tokio::time::timeout;
 use super::keys::json_of;
 use crate::excerpt::Excerpt;
 use crate::http::input::{Invalid, Parameters};
-use crate::http::server::streams::{self, Closing, Slot, notice};
+use crate::http::server::streams::{self, ShutdownSignal, StreamSlot, notice};
 use crate::{Change, Cluster, Entry, Watch};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// A watcher learns this often how far it has come. Proxies end a connection that is silent for a minute.
-const TELL_EVERY: Duration = Duration::from_secs(15);
+/// An idle watch gets its current revision or a comment this often. Proxies close a connection that is idle for a
+/// minute.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
+/// The query of a watch.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wanted {
     #[serde(default)]
     prefix: String,
+    /// The event id after which the watch resumes.
     from: Option<String>,
     /// Each id also names the cluster: `REVISION@UUID`.
     #[serde(default)]
@@ -39,12 +43,13 @@ pub(super) async fn watch(
     State(cluster): State<Cluster>,
     Parameters(Wanted { prefix, from, full_ids }): Parameters<Wanted>,
     headers: HeaderMap,
-    closing: Closing,
+    closing: ShutdownSignal,
 ) -> Result<Response> {
     let wrong = |from: &str| Invalid(format!("from={} is refused: give a revision, or the last id", Excerpt(from)));
     let from = from.as_deref().map(|from| read_id(from).ok_or_else(|| wrong(from))).transpose()?;
-    let slot = Slot::take().map_err(|reason| streams::refused(&headers, reason))?;
-    // A browser that connects again sends the last id, beside the old address. No cluster has an unreadable id.
+    let slot = StreamSlot::take().map_err(|reason| streams::refused(&headers, reason))?;
+    // A browser reconnects to the same URL, and adds `Last-Event-ID`, which therefore overrides `from`. An unreadable
+    // id gets an empty cluster uuid. That matches no cluster, so the watch begins with `compacted`.
     let last = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let last = last.map(|id| id.to_str().ok().and_then(read_id).unwrap_or((0, Some(""))));
     if let (None, Some((revision, None))) = (last, from) {
@@ -58,9 +63,9 @@ pub(super) async fn watch(
             changes = changes.only_in(uuid);
         }
     }
-    let told = start.map(|(revision, _)| revision);
-    let is_list = start.is_none();
-    let watcher = Watcher { cluster, changes, full_ids, is_list, told, closing, _slot: slot };
+    let last_sent_id = start.map(|(revision, _)| revision);
+    let is_listing = start.is_none();
+    let watcher = Watcher { cluster, changes, full_ids, is_listing, last_sent_id, closing, _slot: slot };
     Ok(streams::events(stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) })))
 }
 
@@ -70,7 +75,8 @@ fn read_id(id: &str) -> Option<(u64, Option<&str>)> {
     Some((revision.parse().ok()?, uuid))
 }
 
-/// Refuses a revision of the future. If this node cannot tell now, the stream begins, and tells the client later.
+/// Refuses a revision that is higher than the current one. If this node cannot check that now, the stream begins
+/// anyway.
 async fn check_revision(cluster: &Cluster, from: u64) -> Result<(), Invalid> {
     match cluster.kv().present_revision().await {
         Some(present) if from > present => {
@@ -84,56 +90,66 @@ struct Watcher {
     cluster: Cluster,
     changes: Watch,
     full_ids: bool,
-    /// The present keys are under way. Their revisions say nothing about how far the watch has come.
-    is_list: bool,
-    /// The id that the client has.
-    told: Option<u64>,
-    closing: Closing,
-    _slot: Slot,
+    /// The initial list of keys is being sent. It is in the order of the keys, so their revisions cannot be event ids.
+    is_listing: bool,
+    /// The last event id that the client has received.
+    last_sent_id: Option<u64>,
+    closing: ShutdownSignal,
+    _slot: StreamSlot,
 }
 
 impl Watcher {
     async fn next(&mut self) -> Option<Event> {
         let change = tokio::select! {
-            change = timeout(TELL_EVERY, self.changes.next()) => change,
+            change = timeout(KEEPALIVE_INTERVAL, self.changes.next()) => change,
             () = self.closing.wait() => return None,
             () = self.cluster.stopping() => return None,
         };
+        // Nothing has changed for a while: send a keepalive, with the current revision if this node is known to be up
+        // to date.
         let Ok(change) = change else {
             let is_confirmed = self.changes.is_confirmed();
             let event = Event::default();
             return Some(if is_confirmed { self.with_id(event, self.changes.revision()) } else { event.comment("") });
         };
         let (event, revision) = match change? {
-            Change::Put(Entry { key, value, revision }) => (changed("put", &key, json_of(&value), revision), revision),
-            Change::Delete { key, revision } => (changed("delete", &key, Value::Null, revision), revision),
-            Change::Expire { key, revision } => (changed("expire", &key, Value::Null, revision), revision),
+            Change::Put(Entry { key, value, revision }) => {
+                (change_event("put", &key, json_of(&value), revision), revision)
+            }
+            Change::Delete { key, revision } => (change_event("delete", &key, Value::Null, revision), revision),
+            Change::Expire { key, revision } => (change_event("expire", &key, Value::Null, revision), revision),
             Change::Compacted => {
-                self.is_list = true;
-                self.told = None;
+                self.is_listing = true;
+                self.last_sent_id = None;
                 (notice("compacted", None), 0)
             }
             Change::Stale { reason } => return Some(notice("stale", Some(reason))),
             Change::Current => return Some(notice("current", None)),
         };
-        let whole = self.changes.revision();
-        let id = if self.is_list { Some(whole) } else { Some(revision).filter(|revision| *revision <= whole) };
+        // One write may change several keys under the same revision. Only its last event gets the id, so that a client
+        // which reconnects in between misses none of them.
+        let complete_revision = self.changes.revision();
+        let id = if self.is_listing {
+            Some(complete_revision)
+        } else {
+            Some(revision).filter(|revision| *revision <= complete_revision)
+        };
         Some(match id {
-            Some(revision) if id > self.told => self.with_id(event, revision),
+            Some(revision) if id > self.last_sent_id => self.with_id(event, revision),
             _ => event,
         })
     }
 
     fn with_id(&mut self, event: Event, revision: u64) -> Event {
-        self.told = Some(revision);
-        self.is_list = self.is_list && revision == 0;
-        match self.cluster.shared().view.load().status.uuid.filter(|_| self.full_ids) {
-            Some(uuid) => event.id(format!("{revision}@{uuid}")),
-            None => event.id(revision.to_string()),
+        self.last_sent_id = Some(revision);
+        self.is_listing = self.is_listing && revision == 0;
+        match self.cluster.shared().view.load().status.uuid {
+            Some(uuid) if self.full_ids => event.id(format!("{revision}@{uuid}")),
+            _ => event.id(revision.to_string()),
         }
     }
 }
 
-fn changed(name: &str, key: &str, value: Value, revision: u64) -> Event {
+fn change_event(name: &str, key: &str, value: Value, revision: u64) -> Event {
     Event::default().event(name).data(json!({ "key": key, "value": value, "revision": revision }).to_string())
 }

@@ -1,6 +1,7 @@
-//! The dashboard, `/cluster/ui`, and the stream with its content, `/cluster/live`.
+//! The dashboard, `/cluster/ui`, and the server-sent events that update it, `/cluster/live`.
 //!
-//! While somebody watches, this node asks all others for their `/cluster` once a second. All viewers share the answers.
+//! While a viewer is connected, this node requests `/cluster` from all others once a second. All viewers share the
+//! responses.
 
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,12 +21,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::access::Access;
 use super::ops::ClusterView;
-use crate::http::client::ask;
-use crate::http::server::streams::{self, Closing};
+use crate::http::client::request_once;
+use crate::http::server::streams::{self, ShutdownSignal};
 use crate::services::locks::HeldLock;
 use crate::{Cluster, EventKind, NodeId};
 
-/// The scripts form one module.
+/// The whole dashboard as one document. The scripts form one JavaScript module.
 const PAGE: &str = concat!(
     include_str!("page.html"),
     "<style>",
@@ -39,62 +40,65 @@ const PAGE: &str = concat!(
     include_str!("live.js"),
     "</script>\n</html>\n"
 );
-/// The page contains everything that it needs, and other sites cannot show it in a frame.
+/// The content security policy: the page loads nothing from elsewhere, and other sites cannot show it in a frame.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-/// People do not read faster.
-const EVERY: Duration = Duration::from_secs(1);
-/// The picture must not wait for a dead node.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(800);
-/// More nodes do not fit on a page. The others are shown as this node knows them.
-const ASKED_MAX: usize = 100;
+/// How often the dashboard is updated. People do not read faster.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout for another node's status. A dead node must not delay the next update.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
+/// The most nodes that are asked for their status. The others are shown as this node knows them.
+const POLLED_NODES_MAX: usize = 100;
 const LOCKS_MAX: usize = 100;
 /// Each viewer keeps an HTTP connection busy, and the service needs the others.
 const VIEWERS_MAX: usize = 32;
 
 pub(super) fn router(cluster: &Cluster) -> Router {
     let [operators, guests] = [(); 2].map(|()| Arc::new(Semaphore::new(VIEWERS_MAX)));
-    let picture = Arc::new(Picture { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
+    let dashboard = Arc::new(Dashboard { cluster: cluster.clone(), nodes: Mutex::default(), operators, guests });
     let page = ([(CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")], Html(PAGE));
-    Router::new()
-        .route("/cluster/ui", get(|| async { page }))
-        .route("/cluster/live", get(async move |closing: Closing, request: Request| live(picture, closing, &request)))
+    Router::new().route("/cluster/ui", get(|| async { page })).route(
+        "/cluster/live",
+        get(async move |closing: ShutdownSignal, request: Request| live(dashboard, closing, &request)),
+    )
 }
 
-/// The answers of all nodes to `GET /cluster`, this one first.
-struct Picture {
+/// The state that all viewers of the dashboard share.
+struct Dashboard {
     cluster: Cluster,
+    /// A cache of the responses of all nodes to `GET /cluster`, this node first, and when it was filled.
     nodes: Mutex<(Option<Instant>, Arc<[Value]>)>,
     /// Operators have slots of their own, so that viewers without the token cannot lock them out.
     operators: Arc<Semaphore>,
     guests: Arc<Semaphore>,
 }
 
-fn live(picture: Arc<Picture>, closing: Closing, request: &Request) -> Response {
+fn live(dashboard: Arc<Dashboard>, closing: ShutdownSignal, request: &Request) -> Response {
     // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
-    let sees_locks = Access::Clients.check(&picture.cluster, request).is_ok();
-    let slots = if sees_locks { &picture.operators } else { &picture.guests };
+    let sees_locks = Access::Clients.check(&dashboard.cluster, request).is_ok();
+    let slots = if sees_locks { &dashboard.operators } else { &dashboard.guests };
     let Ok(slot) = Arc::clone(slots).try_acquire_owned() else {
         let reason = format_args!("this node has {VIEWERS_MAX} viewers already: ask another node");
         return streams::refused(request.headers(), reason);
     };
-    let mut ticks = interval(EVERY);
+    let mut ticks = interval(UPDATE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let viewer = (picture, closing, ticks, slot);
-    let events = stream::unfold(viewer, move |(picture, mut closing, mut ticks, slot)| async move {
+    let viewer = (dashboard, closing, ticks, slot);
+    let events = stream::unfold(viewer, move |(dashboard, mut closing, mut ticks, slot)| async move {
         tokio::select! {
             _ = ticks.tick() => {}
             () = closing.wait() => return None,
-            () = picture.cluster.stopping() => return None,
+            () = dashboard.cluster.stopping() => return None,
         }
-        let data = picture.look(sees_locks).await;
-        Some((Event::default().data(data.to_string()), (picture, closing, ticks, slot)))
+        let data = dashboard.update(sees_locks).await;
+        Some((Event::default().data(data.to_string()), (dashboard, closing, ticks, slot)))
     });
     streams::events(events)
 }
 
-impl Picture {
-    async fn look(&self, sees_locks: bool) -> Value {
+impl Dashboard {
+    /// The JSON of one update.
+    async fn update(&self, sees_locks: bool) -> Value {
         let nodes = self.nodes().await;
         let locks = sees_locks.then(|| locks(&self.cluster)).flatten();
         json!({ "now": millis(SystemTime::now()), "nodes": &*nodes, "events": notes(&self.cluster), "locks": locks })
@@ -103,19 +107,20 @@ impl Picture {
     async fn nodes(&self) -> Arc<[Value]> {
         // Viewers who come at the same time wait for the same answers.
         let mut nodes = self.nodes.lock().await;
-        if nodes.0.is_none_or(|at| at.elapsed() >= EVERY / 2) {
+        if nodes.0.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL / 2) {
             // The age counts from the last answer. Otherwise, one slow node makes each waiting viewer ask again.
-            let answers = self.ask_all().await;
+            let answers = self.fetch_all().await;
             *nodes = (Some(Instant::now()), answers);
         }
         Arc::clone(&nodes.1)
     }
 
-    async fn ask_all(&self) -> Arc<[Value]> {
+    async fn fetch_all(&self) -> Arc<[Value]> {
         let own = json!(ClusterView::of(&self.cluster));
         let mut asked = JoinSet::new();
         let others = self.cluster.other_members().into_iter().filter(|member| member.is_present());
-        for (id, address) in others.filter_map(|member| Some((member.id, member.ops.or(member.http)?))).take(ASKED_MAX)
+        for (id, address) in
+            others.filter_map(|member| Some((member.id, member.ops.or(member.http)?))).take(POLLED_NODES_MAX)
         {
             asked.spawn(view_of(id, address));
         }
@@ -125,11 +130,11 @@ impl Picture {
     }
 }
 
-/// What another node says about itself, and how long its answer has taken.
+/// Fetches the status of another node, and adds the round-trip time.
 async fn view_of(id: NodeId, address: String) -> Option<Value> {
     let request = Request::get("/cluster").header(HOST, &address).body(Body::empty()).ok()?;
     let began = Instant::now();
-    let answer = ask(&address, request, ANSWERS_WITHIN).await.ok()?;
+    let answer = request_once(&address, request, STATUS_TIMEOUT).await.ok()?;
     // Another node may have the address by now.
     let mut view: Value =
         serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
@@ -142,6 +147,7 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
     Some(view)
 }
 
+/// The recent events of this node, such as leader changes.
 fn notes(cluster: &Cluster) -> Vec<Value> {
     let started = cluster.shared().started();
     let notes = cluster.shared().history.lock().unwrap_or_else(PoisonError::into_inner);
