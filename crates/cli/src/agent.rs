@@ -1,4 +1,5 @@
-//! A node for services in other languages. They use it over HTTP, or with a client of etcd.
+//! `slimcluster agent`: a standalone node for services in other languages. They use it over HTTP, or with an etcd
+//! client.
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -9,11 +10,11 @@ use slimcluster_backup::Backups;
 use slimcluster_options::{Options, Timing};
 use slimcluster_queue::Queues;
 
-use crate::etcd::Port;
+use crate::etcd::EtcdOptions;
 
 // The options that an agent has beside those of every node.
 #[derive(Args)]
-pub struct OwnOptions {
+pub struct AgentOptions {
     /// Requires the API token from HTTP clients on this host, too. Set it if a proxy or a sidecar runs on this host,
     /// because remote clients can then look local.
     #[arg(long, env = unless_empty("SLIMCLUSTER_REQUIRE_TOKEN"), value_parser = settings::flag)]
@@ -56,10 +57,10 @@ pub struct OwnOptions {
     timing: Timing,
 }
 
-/// Claims the variables of the options that no library reads.
-struct OwnVariables;
+/// Declares the environment variables that only the agent reads, so that the node does not warn of them as unknown.
+struct AgentVariables;
 
-impl Extension for OwnVariables {
+impl Extension for AgentVariables {
     fn variables(&self) -> &[&'static str] {
         &[
             "SLIMCLUSTER_ETCD",
@@ -74,7 +75,7 @@ impl Extension for OwnVariables {
     }
 }
 
-impl OwnOptions {
+impl AgentOptions {
     pub fn backups(&self) -> Result<Option<Backups>, StartError> {
         Backups::from_variables(|name| match name {
             "SLIMCLUSTER_BACKUP" => self.backup.clone(),
@@ -88,7 +89,7 @@ impl OwnOptions {
     }
 
     pub fn builder(&self, options: &Options) -> Result<ClusterBuilder, StartError> {
-        let builder = options.builder_with(&self.timing)?.with(OwnVariables);
+        let builder = options.builder_with(&self.timing)?.with(AgentVariables);
         let builder = self.backups()?.into_iter().fold(builder, ClusterBuilder::with);
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.zone.iter().cloned().fold(builder, ClusterBuilder::zone);
@@ -99,10 +100,10 @@ impl OwnOptions {
 }
 
 #[tokio::main]
-pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster::Result<()> {
+pub async fn serve(options: Options, own: AgentOptions, etcd: EtcdOptions) -> slimcluster::Result<()> {
     // Bind first, because a node that has joined would have to leave again.
-    let etcd = etcd.bind(own.require_token).map_err(of_etcd)?;
-    let cluster = own.builder(&options)?.start().await.map_err(with_variable)?;
+    let etcd = etcd.bind(own.require_token).map_err(explain_etcd_error)?;
+    let cluster = own.builder(&options)?.start().await.map_err(with_variable_name)?;
     if cluster.is_stopped() {
         // A signal has ended the wait for a restore.
         return Ok(());
@@ -126,13 +127,15 @@ pub async fn serve(options: Options, own: OwnOptions, etcd: Port) -> slimcluster
     http.and(etcd)
 }
 
-pub fn of_etcd(error: StartError) -> StartError {
-    let StartError::Address { address, problem } = error else { return with_variable(error) };
+/// Explains a start error of the etcd port, by naming the variable from which its address comes.
+pub fn explain_etcd_error(error: StartError) -> StartError {
+    let StartError::Address { address, problem } = error else { return with_variable_name(error) };
     StartError::Address { address, problem: format!("{problem}. The address comes from SLIMCLUSTER_ETCD") }
 }
 
-/// Names the agent's own settings by their variables. [`Options::serve`] prints the option if the user has typed it.
-pub fn with_variable(error: StartError) -> StartError {
+/// Replaces the library's name of a setting by its environment variable. [`Options::serve`] then prints the
+/// command-line option instead, if the user has typed that.
+pub fn with_variable_name(error: StartError) -> StartError {
     let StartError::Option { option, value, problem } = error else { return error };
     let option = match option {
         "build_name" => "SLIMCLUSTER_BUILD",

@@ -1,4 +1,5 @@
-//! `slimcluster compare`: shows which nodes have the same states as the asked one.
+//! `slimcluster compare`: shows whether the in-memory state machines of the other nodes equal those of the node at
+//! `--url`. A difference means that the replicas have diverged.
 
 use std::fmt::Write as _;
 
@@ -15,6 +16,7 @@ struct Comparison {
     states: Vec<State>,
 }
 
+/// The names of the other nodes, by how their copy of one state machine compares.
 #[derive(Deserialize)]
 struct State {
     machine: String,
@@ -35,7 +37,7 @@ pub fn run(node: &Node, json: bool) -> Result<(Vec<u8>, Result<(), Failure>), Fa
 impl Comparison {
     fn lines(&self) -> String {
         if self.states.is_empty() {
-            return format!("{} has no state machine in memory that a command has changed\n", self.node);
+            return format!("{} has nothing to compare: no command has changed a state machine in memory\n", self.node);
         }
         let mut lines = String::new();
         for State { machine, equal, differing, other_build, not_compared } in &self.states {

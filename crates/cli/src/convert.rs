@@ -1,4 +1,5 @@
-//! `slimcluster convert`: asks a node to convert a database, until that is done.
+//! `slimcluster convert`: makes the cluster convert a database of release 0.1.2 to the current storage engine. The
+//! request is idempotent, so this command repeats it until the node confirms the end.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,8 +9,9 @@ use serde_json::Value;
 use crate::node::{Failure, Node, encode};
 use crate::text::printable;
 
-const ASK_EVERY: Duration = Duration::from_millis(500);
-/// An election or a restart takes less time. A script must not hang on a cluster without a majority.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The command gives up after this long without an available cluster, so that a script does not hang. An election or a
+/// restart takes less time.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(60);
 
 /// Shows the progress on the standard error. Returns the confirmation of the node.
@@ -17,9 +19,11 @@ pub fn until_done(node: &Node, database: &str) -> Result<Value, Failure> {
     let path = format!("/admin/convert?name={}", encode(database));
     let mut shown = String::new();
     let mut available_at = Instant::now();
-    let mut may_run = false;
+    // Once a request may have started the conversion, a later failure has an unknown outcome (exit code 3).
+    let mut may_have_started = false;
     loop {
-        let unfinished = move |Failure { reason, is_unknown }| Failure { reason, is_unknown: is_unknown || may_run };
+        let unfinished =
+            move |Failure { reason, is_unknown }| Failure { reason, is_unknown: is_unknown || may_have_started };
         let answer = node.send("POST", &path, b"").map_err(unfinished)?;
         match answer.status {
             202 => available_at = Instant::now(),
@@ -31,11 +35,11 @@ pub fn until_done(node: &Node, database: &str) -> Result<Value, Failure> {
             }
             _ => return node.confirmed(&answer, &path, "converted"),
         }
-        may_run = true;
+        may_have_started = true;
         if shown != answer.text() {
             shown = answer.text();
             eprintln!("{}", printable(&shown));
         }
-        sleep(ASK_EVERY);
+        sleep(POLL_INTERVAL);
     }
 }

@@ -1,4 +1,5 @@
-//! The builds and releases of the members, and the versions of their state machines, as text.
+//! Formats the state of a rolling upgrade for `slimcluster status` and `members`: the build and release of each node,
+//! and the versions of their state machines.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +7,18 @@ use serde::Deserialize;
 
 use crate::text::printable;
 
-/// The names of more nodes with one build make a line hard to read.
+/// Above this many nodes with one build, a line shows their number instead of their names.
 const NAMED_MAX: usize = 5;
 
+/// The versions of one state machine, from `GET /cluster`.
 #[derive(Debug, Deserialize)]
 pub struct MachineView {
     name: String,
+    /// The version that the cluster uses.
     in_force: u32,
+    /// The lowest version that can still read the data.
     lowest_usable: u32,
-    /// Says whether one can go back.
+    /// A sentence that says whether a downgrade is possible.
     text: String,
     nodes: Vec<NodeVersion>,
 }
@@ -26,8 +30,9 @@ struct NodeVersion {
 }
 
 impl MachineView {
-    /// Only a node itself knows that it has saved a state of the new version.
-    pub fn or_stricter<'a>(&'a self, others: impl Iterator<Item = &'a MachineView>) -> &'a MachineView {
+    /// Returns the view of this state machine with the highest `lowest_usable`. The nodes' views differ, because only a
+    /// node itself knows that it has saved a state of the new version.
+    pub fn strictest<'a>(&'a self, others: impl Iterator<Item = &'a MachineView>) -> &'a MachineView {
         let same = others.filter(|other| other.name == self.name);
         same.fold(self, |known, other| if other.lowest_usable > known.lowest_usable { other } else { known })
     }
@@ -59,7 +64,7 @@ fn grouped<'a>(title: &str, missing: &str, members: impl Iterator<Item = (&'a st
 }
 
 /// One line for each machine.
-pub fn verdicts(machines: &[&MachineView]) -> String {
+pub fn downgrade_lines(machines: &[&MachineView]) -> String {
     machines.iter().map(|MachineView { name, text, .. }| printable(&format!("machine {name}: {text}")) + "\n").collect()
 }
 

@@ -1,4 +1,4 @@
-//! The options of the agent's port for clients of etcd, and the import from a running etcd.
+//! The etcd support of the CLI: the options with which an agent serves the etcd API, and `slimcluster import-etcd`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::values;
 
 #[derive(Args)]
 #[command(next_help_heading = "Clients of etcd")]
-pub struct Port {
+pub struct EtcdOptions {
     /// Serves the etcd v3 API at this address, such as 127.0.0.1:2379.
     #[arg(long, value_name = "ADDRESS:PORT", env = unless_empty("SLIMCLUSTER_ETCD"), value_parser = settings::text)]
     etcd: Option<String>,
@@ -43,7 +43,7 @@ pub struct Port {
     etcd_bytes_max: Option<u64>,
 }
 
-impl Port {
+impl EtcdOptions {
     pub fn bind(self, requires_token: bool) -> Result<Option<Server>, StartError> {
         let Some(address) = self.etcd else { return Ok(None) };
         if requires_token && self.etcd_user.is_none() && self.etcd_client_ca.is_none() {
@@ -67,7 +67,7 @@ impl Port {
 }
 
 #[derive(Args)]
-pub struct Move {
+pub struct ImportOptions {
     /// The source: the client URL of one etcd server.
     #[arg(long, value_name = "URL")]
     from: String,
@@ -101,7 +101,7 @@ pub struct Move {
 }
 
 #[tokio::main]
-pub async fn import(options: Move) -> Result<String, Failure> {
+pub async fn import(options: ImportOptions) -> Result<String, Failure> {
     let from =
         endpoint(&options.from, options.from_cacert, options.from_cert.zip(options.from_key), options.from_user)?;
     let to = endpoint(&options.to, options.to_cacert, options.to_cert.zip(options.to_key), options.to_user)?;
@@ -145,7 +145,7 @@ fn endpoint(
     Ok(endpoint)
 }
 
-/// This is no parser of clap, because the error of clap would show the password.
+/// Splits `NAME:PASSWORD`. This is not a value parser of clap, because clap's error would show the password.
 fn credentials(user: &str) -> Result<(&str, &str), String> {
     settings::clean(user).split_once(':').ok_or_else(|| "give the user as NAME:PASSWORD".to_owned())
 }

@@ -1,4 +1,4 @@
-//! The secret key of a cluster, and the token that is derived from it.
+//! `slimcluster key` and `slimcluster token`: generates a cluster key, and derives the API token from one.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use rand::rngs::SysRng;
 use slimcluster::for_cli;
 use slimcluster_seal::{Key, KeyName};
 
-/// Returns a new random key, as text, and the name that shows it in messages.
+/// Returns a new random cluster key as text, and its short name, which logs and the status show instead of the key.
 pub fn generate() -> Result<(String, KeyName), String> {
     let mut secret = [0; 32];
     SysRng.try_fill_bytes(&mut secret).map_err(|error| format!("the system gives no random numbers: {error}"))?;
@@ -15,7 +15,7 @@ pub fn generate() -> Result<(String, KeyName), String> {
     Ok((text, Key::new(&secret).name()))
 }
 
-/// Returns the token of the first key in the list.
+/// Returns the API token of the cluster key. During a key rotation, `key` is a list, and its first key counts.
 pub fn token(key: Option<String>, file: Option<PathBuf>) -> Result<String, String> {
     let ring = match (key, file) {
         (Some(key), _) => for_cli::keys(&key).map_err(|problem| format!("the key is refused: {problem}"))?,
@@ -28,7 +28,7 @@ pub fn token(key: Option<String>, file: Option<PathBuf>) -> Result<String, Strin
         (None, None) => return Err("no key: set SLIMCLUSTER_KEY or SLIMCLUSTER_KEY_FILE, as for a node".to_owned()),
     };
     let token = ring.keys().next().map(|key| key.admin_token() + "\n");
-    token.ok_or_else(|| "the list has no key".to_owned())
+    token.ok_or_else(|| "the list of cluster keys is empty: `slimcluster key` generates a key".to_owned())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The commands about keys and locks. They need a node that serves the routes under `/v1`, such as an agent.
+//! `slimcluster kv` and `slimcluster locks`. They need a node that serves the routes under `/v1`, such as an agent.
 
 use std::cell::Cell;
 use std::io::{self, Read as _, Write as _};
@@ -72,7 +72,7 @@ struct LockView {
 }
 
 /// The most keys of one request.
-const PAGE: usize = 1_000;
+const PAGE_KEYS_MAX: usize = 1_000;
 /// A node sends a line every 15 s, even without changes.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
@@ -81,7 +81,8 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
         KeyCommand::Get { key } => {
             let path = format!("/v1/kv/{}", encode(&key));
             let answer = node.send("GET", &path, b"")?;
-            match answer.revision.filter(|_| answer.status == 200) {
+            let revision = if answer.status == 200 { answer.revision } else { None };
+            match revision {
                 None => Err(node.refused(&answer, &path)),
                 Some(_) if !as_json => Ok(answer.body),
                 Some(revision) => {
@@ -97,7 +98,7 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
             let mut bytes = value.into_bytes();
             if bytes == b"-" {
                 bytes.clear();
-                io::stdin().read_to_end(&mut bytes).map_err(|error| format!("the standard input: {error}"))?;
+                io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read standard input: {error}"))?;
             }
             let ttl = ttl.map(|ttl| format!("ttl_ms={}", u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));
             write(node, "PUT", &key, ttl.into_iter().chain(condition(if_revision)), &bytes, as_json)
@@ -107,21 +108,21 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
             let mut entries = Vec::new();
             let mut after = String::new();
             loop {
-                let path = format!("/v1/kv?prefix={}&after={}&limit={PAGE}", encode(&prefix), encode(&after));
+                let path = format!("/v1/kv?prefix={}&after={}&limit={PAGE_KEYS_MAX}", encode(&prefix), encode(&after));
                 let page: Vec<Value> = node.get(&path)?;
-                let is_last = page.len() < PAGE;
+                let is_last = page.len() < PAGE_KEYS_MAX;
                 entries.extend(page);
                 let last = entries.last().and_then(|entry| entry["key"].as_str());
-                match last.filter(|_| !is_last) {
-                    Some(last) => after = last.to_owned(),
-                    None => break,
+                match last {
+                    Some(last) if !is_last => after = last.to_owned(),
+                    _ => break,
                 }
             }
             if as_json {
                 return Ok(line(&Value::Array(entries)));
             }
             let entries = entries.into_iter().filter_map(|entry| serde_json::from_value::<Entry>(entry).ok());
-            let rows = entries.map(|Entry { key, value, revision }| [key, revision.to_string(), shown(&value)]);
+            let rows = entries.map(|Entry { key, value, revision }| [key, revision.to_string(), value_text(&value)]);
             Ok(table(["KEY", "REVISION", "VALUE"], rows).into_bytes())
         }
         KeyCommand::Watch { prefix, from } => watch(node, &prefix, from, as_json),
@@ -169,7 +170,7 @@ fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<
         let text = match serde_json::from_str::<Entry>(&data) {
             Ok(_) if as_json => format!("{{\"event\":{event:?},{}", data.trim_start_matches('{')),
             Ok(Entry { key, value, revision }) => {
-                format!("{event} {} {revision} {}", printable(&key), printable(&shown(&value)))
+                format!("{event} {} {revision} {}", printable(&key), printable(&value_text(&value)))
             }
             Err(_) => match serde_json::from_str::<Value>(&data).unwrap_or_default()["reason"].as_str() {
                 Some(reason) if as_json => json!({ "event": event, "reason": reason }).to_string(),
@@ -199,8 +200,8 @@ pub fn locks(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
     Ok(table(["LOCK", "OWNER", "TOKEN", "ENDS IN"], rows).into_bytes())
 }
 
-/// A value is text, or base64 if it is not UTF-8.
-fn shown(value: &Value) -> String {
+/// Formats a value of the API, which is text, or an object with base64 if it is not UTF-8.
+fn value_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),

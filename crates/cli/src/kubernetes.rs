@@ -1,4 +1,5 @@
-//! Manifests for Kubernetes.
+//! `slimcluster k8s`: prints Kubernetes manifests. The templates are the manifests of the example service `counter`, in
+//! which this file replaces the name, the image and the sizes.
 
 use clap::Args;
 use slimcluster::settings::{bytes, clean};
@@ -7,7 +8,7 @@ use slimcluster::settings::{bytes, clean};
 const NAME_MAX: usize = 40;
 
 #[derive(Args)]
-pub struct Wanted {
+pub struct ManifestOptions {
     /// The container image of your service.
     #[arg(long, value_parser = image)]
     image: String,
@@ -32,25 +33,26 @@ fn memory_mib(text: &str) -> Result<u64, String> {
 fn name(text: &str) -> Result<String, String> {
     let text = clean(text);
     let is_label = text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    let is_right = text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.ends_with('-');
-    let wanted = "give up to 40 lower-case letters, digits and hyphens, beginning with a letter";
-    if is_label && is_right && text.len() <= NAME_MAX { Ok(text.to_owned()) } else { Err(wanted.to_owned()) }
+    let is_valid = text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.ends_with('-');
+    let remedy = "give up to 40 lower-case letters, digits and hyphens, beginning with a letter";
+    if is_label && is_valid && text.len() <= NAME_MAX { Ok(text.to_owned()) } else { Err(remedy.to_owned()) }
 }
 
 /// The name of an image, or a placeholder for a template.
 fn image(text: &str) -> Result<String, String> {
     let text = clean(text);
-    let is_right = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
-    if is_right { Ok(text.to_owned()) } else { Err("give one line of ASCII, such as example.org/shop:1.2".to_owned()) }
+    let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+    if is_valid { Ok(text.to_owned()) } else { Err("give one line of ASCII, such as example.org/shop:1.2".to_owned()) }
 }
 
 /// The manifest of the example, with another name, another image and other sizes.
-pub fn manifest(Wanted { image, name, without_disks, memory_mib }: &Wanted) -> String {
+pub fn manifest(ManifestOptions { image, name, without_disks, memory_mib }: &ManifestOptions) -> String {
     let example = match without_disks {
         true => include_str!("kubernetes/deployment.yaml"),
         false => include_str!("kubernetes/statefulset.yaml"),
     };
     let queue_mib = (memory_mib / if *without_disks { 16 } else { 8 }).min(1024);
+    // The template's own values mark the places to replace: its image, memory, volume size, queue size and name.
     let line = |line: &str| match line.split_once(": ") {
         Some((field, "counter:latest")) => format!("{field}: {}\n", scalar(image)),
         Some((field, "1Gi")) => format!("{field}: {}\n", quantity(*memory_mib)),
@@ -82,16 +84,19 @@ fn scalar(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn wanted(name: &str, image: &str) -> Wanted {
-        Wanted { image: image.to_owned(), name: name.to_owned(), without_disks: false, memory_mib: 1024 }
+    fn remedy(name: &str, image: &str) -> ManifestOptions {
+        ManifestOptions { image: image.to_owned(), name: name.to_owned(), without_disks: false, memory_mib: 1024 }
     }
 
     #[test]
     fn the_sizes_follow_the_memory() {
-        let example = || wanted("counter", "counter:latest");
+        let example = || remedy("counter", "counter:latest");
         assert_eq!(manifest(&example()), include_str!("kubernetes/statefulset.yaml"));
-        assert_eq!(manifest(&Wanted { without_disks: true, ..example() }), include_str!("kubernetes/deployment.yaml"));
-        let larger = manifest(&Wanted { memory_mib: memory_mib("2.5Gi").unwrap(), ..example() });
+        assert_eq!(
+            manifest(&ManifestOptions { without_disks: true, ..example() }),
+            include_str!("kubernetes/deployment.yaml")
+        );
+        let larger = manifest(&ManifestOptions { memory_mib: memory_mib("2.5Gi").unwrap(), ..example() });
         let lines = ["memory: 2560Mi\n", "storage: 10Gi\n", "value: 320Mi\n"];
         assert_eq!(lines.map(|line| larger.matches(line).count()), [2, 1, 1], "{larger}");
         assert!(memory_mib("512").is_err());
@@ -100,8 +105,8 @@ mod tests {
     #[test]
     fn the_manifest_is_about_the_service_of_the_user() {
         for without_disks in [false, true] {
-            let wanted = Wanted { without_disks, ..wanted("shop", "example.org/counter:2") };
-            let manifest = manifest(&wanted);
+            let remedy = ManifestOptions { without_disks, ..remedy("shop", "example.org/counter:2") };
+            let manifest = manifest(&remedy);
             assert!(manifest.contains("image: example.org/counter:2\n") && manifest.contains("name: shop-nodes\n"));
             assert_eq!(manifest.matches("counter").count(), 1, "{manifest}");
         }
@@ -112,7 +117,7 @@ mod tests {
     fn the_text_of_the_user_stays_text() {
         let images = ["shop:", "{{ .Values.image }}", "a #b", "a\"b\\", "*a", "1.0", "1:30", "No", "[a]", "a: b"];
         for (name, image) in ["no", "null", "y", "on", "true"].into_iter().cycle().zip(images) {
-            let manifest = manifest(&wanted(name, image));
+            let manifest = manifest(&remedy(name, image));
             // The parser of this test reads YAML 1.2, in which `no` is text anyway.
             assert!(!manifest.contains(&format!(": {name}\n  ")) || name == "true", "{manifest}");
             let set: serde_yaml_ng::Value = serde_yaml_ng::from_str(manifest.rsplit("---\n").next().unwrap()).unwrap();

@@ -1,4 +1,5 @@
-//! `slimcluster log`: shows a data directory that no running node uses, and changes nothing in it.
+//! `slimcluster log inspect` and `verify`: read the data directory of a stopped node, and check its Raft log, snapshots
+//! and databases for corruption. They change nothing.
 
 use std::fmt::Arguments;
 use std::io::{self, BufWriter, StdoutLock, Write as _};
@@ -16,25 +17,25 @@ use crate::recover::verify_database;
 use crate::text::mebibytes;
 
 /// The exit code for a directory that could not be read.
-const CANNOT_LOOK: u8 = 2;
+const EXIT_UNREADABLE: u8 = 2;
 
 /// Prints everything up to the first damage. Exits with 1 on damage, with 2 if the directory cannot be read.
 pub fn inspect(directory: &Path, as_json: bool) -> ExitCode {
-    look(directory, true, as_json)
+    read_and_print(directory, true, as_json)
 }
 
 /// Verifies everything and prints a short summary. The exit codes are those of [`inspect`].
 pub fn verify(directory: &Path, as_json: bool) -> ExitCode {
-    look(directory, false, as_json)
+    read_and_print(directory, false, as_json)
 }
 
-fn look(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode {
+fn read_and_print(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode {
     let disk = match StdDisk::open_read_only(directory) {
         Ok(disk) => Arc::new(disk),
         Err(error) => {
             let directory = directory.display();
             eprintln!("cannot open {directory}: {error}; give the directory in which a node keeps its data");
-            return ExitCode::from(CANNOT_LOOK);
+            return ExitCode::from(EXIT_UNREADABLE);
         }
     };
     let out = BufWriter::new(io::stdout().lock());
@@ -64,10 +65,10 @@ fn look(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode {
     let _ = printer.out.flush();
     match result {
         Ok(inspection) => match states {
-            Ok(states) => ExitCode::from(u8::from(!is_sound(&inspection, &states))),
+            Ok(states) => ExitCode::from(u8::from(!is_intact(&inspection, &states))),
             Err(error) => {
                 eprintln!("{error}");
-                ExitCode::from(CANNOT_LOOK)
+                ExitCode::from(EXIT_UNREADABLE)
             }
         },
         Err(ref error @ WalError::Damaged(ref damage)) => {
@@ -76,42 +77,48 @@ fn look(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode {
         }
         Err(WalError::InUse { directory }) => {
             eprintln!("{directory} is in use by a running node: stop it first, or look at a copy");
-            ExitCode::from(CANNOT_LOOK)
+            ExitCode::from(EXIT_UNREADABLE)
         }
         Err(error) => {
             eprintln!("{error}");
-            ExitCode::from(CANNOT_LOOK)
+            ExitCode::from(EXIT_UNREADABLE)
         }
     }
 }
 
-/// A database, or another state on disk.
-struct State {
+/// The result of verifying a database, or another on-disk state machine.
+struct VerifiedState {
     name: String,
     folder: String,
-    /// Its blocks were read. Only the program can read those of its own machines.
-    is_read: bool,
+    /// Its blocks were verified. That is possible only for a database, and not for the application's own state
+    /// machines.
+    is_verified: bool,
     damage: Option<String>,
 }
 
-fn verify_states(inspection: &Inspection) -> Result<Vec<State>, String> {
+fn verify_states(inspection: &Inspection) -> Result<Vec<VerifiedState>, String> {
     let mut states = Vec::new();
     for mut state in inspection.states.clone()? {
         let found = verify_database(&mut state, &std::env::temp_dir())?;
-        let is_read = found.is_some();
+        let is_verified = found.is_some();
         let damage = match (found, state.agreement) {
             (Some(Err(reason)), _) => Some(Flaw::Damaged(reason).to_string()),
-            // A sound node may stop during a transfer from its leader.
+            // These are not corruption: a healthy node may stop while it receives the state from its leader.
             (_, Agreement::Flawed(Flaw::InTransfer | Flaw::Ahead(_))) => None,
             (_, Agreement::Flawed(flaw)) => Some(flaw.to_string()),
             _ => None,
         };
-        states.push(State { name: state.name, folder: state.files.folder().display().to_string(), is_read, damage });
+        states.push(VerifiedState {
+            name: state.name,
+            folder: state.files.folder().display().to_string(),
+            is_verified,
+            damage,
+        });
     }
     Ok(states)
 }
 
-fn is_sound(inspection: &Inspection, states: &[State]) -> bool {
+fn is_intact(inspection: &Inspection, states: &[VerifiedState]) -> bool {
     inspection.snapshots.iter().all(|kept| kept.baseline.is_ok()) && states.iter().all(|state| state.damage.is_none())
 }
 
@@ -120,15 +127,15 @@ fn loss(damage: &Damage, last: Option<Index>) -> String {
     let lost = match (damage.file.rsplit('.').next().and_then(|name| name.split('-').next()), last) {
         (Some("identity"), _) => "The identity of the node is".to_owned(),
         (Some("hardstate"), _) => "The term and the vote are".to_owned(),
-        (Some("snapshot"), _) => "The state that the log continues is".to_owned(),
+        (Some("snapshot"), _) => "The snapshot that precedes the log is".to_owned(),
         (_, Some(last)) => format!("The entries after {last} are"),
         (_, None) => "All entries of the log are".to_owned(),
     };
-    format!("{lost} lost here. The other nodes, if there are any, have the acknowledged entries.")
+    format!("{lost} lost on this node. The other nodes, if there are any, have the acknowledged entries.")
 }
 
 /// Says how a node starts without the damaged snapshot of this name.
-fn substitute(inspection: &Inspection, damaged: &str) -> &'static str {
+fn snapshot_fallback(inspection: &Inspection, damaged: &str) -> &'static str {
     match inspection.snapshots.iter().rfind(|kept| kept.baseline.is_ok()) {
         Some(sound) if sound.name.as_str() < damaged => "a node uses the previous one",
         Some(_) => "a node uses the newer one",
@@ -187,14 +194,17 @@ impl Printer {
         self.line(format_args!("generation:  {}", identity.generation));
         let phase = match &identity.phase {
             Phase::Fresh => "fresh, part of no cluster".to_owned(),
-            Phase::Promised(set) => format!("promised to form a cluster of {}", names(set)),
+            Phase::Promised(set) => format!("in the bootstrap, has promised to form a cluster of {}", names(set)),
             Phase::Formed { uuid, founders } => format!("formed {uuid} with {}", names(founders)),
             Phase::JoinOnly { uuid } => format!("may only join {uuid}"),
         };
         self.line(format_args!("phase:       {phase}"));
         for abandoned in &identity.abandoned {
             let count = abandoned.set.len();
-            self.line(format_args!("abandoned:   a promise among {count} nodes, as {}", abandoned.node));
+            self.line(format_args!(
+                "abandoned:   an unfinished bootstrap among {count} nodes, under the id {}",
+                abandoned.node
+            ));
         }
     }
 
@@ -216,8 +226,8 @@ impl Printer {
         }
     }
 
-    /// `states` is `None` if they could not be read.
-    fn end(&mut self, inspection: &Inspection, states: Option<&[State]>) {
+    /// Prints the rest of the report. `states` is `None` if the on-disk state machines could not be read.
+    fn end(&mut self, inspection: &Inspection, states: Option<&[VerifiedState]>) {
         if self.prints_all {
             for segment in &inspection.segments {
                 let name = &segment.name;
@@ -252,20 +262,20 @@ impl Printer {
                     self.line(format_args!("snapshot:    {name}, {size}: the state after entry {index}, of {voters}"));
                 }
                 Err(offset) => {
-                    let what = substitute(inspection, name);
+                    let what = snapshot_fallback(inspection, name);
                     damaged.push(json!({ "file": name, "offset": offset, "what": what, "loss": null }));
                     self.line(format_args!("snapshot:    {name}, {size}: damaged at offset {offset}; {what}"));
                 }
             }
         }
-        for State { name, folder, is_read, damage } in states.into_iter().flatten() {
+        for VerifiedState { name, folder, is_verified, damage } in states.into_iter().flatten() {
             let finding = match damage {
                 Some(damage) => {
-                    let what = format!("{damage}; a node takes it from another one, or rebuilds it from the log");
+                    let what = format!("{damage}; the node fetches it from a peer, or rebuilds it from the log");
                     damaged.push(json!({ "file": folder, "offset": 0, "what": what, "loss": null }));
                     what
                 }
-                None if *is_read => "is sound".to_owned(),
+                None if *is_verified => "is sound".to_owned(),
                 None => "is not verified, because it has no files of a database".to_owned(),
             };
             self.line(format_args!("on disk:     the state of {name:?} {finding}"));
@@ -277,10 +287,10 @@ impl Printer {
         self.totals();
         if inspection.has_torn_tail {
             self.line(format_args!(
-                "torn tail:   bytes of a batch that was never acknowledged; the next start cuts them"
+                "torn tail:   bytes of a batch that was never acknowledged; the next start removes them"
             ));
         }
-        if states.is_some_and(|states| is_sound(inspection, states)) {
+        if states.is_some_and(|states| is_intact(inspection, states)) {
             self.line(format_args!("no damage"));
         }
     }

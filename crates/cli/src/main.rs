@@ -51,8 +51,8 @@ struct Arguments {
 
 const EXIT_CODES: &str = "Exit codes: 0 on success; 1 on failure, with the reason; 2 for invalid options; \
                           3 if a change may have been applied, or may still be; 4 if `status` finds the cluster at risk.";
-const OUTCOME_UNKNOWN: u8 = 3;
-const AT_RISK: u8 = 4;
+const EXIT_OUTCOME_UNKNOWN: u8 = 3;
+const EXIT_AT_RISK: u8 = 4;
 
 #[derive(Subcommand)]
 enum Command {
@@ -62,22 +62,22 @@ enum Command {
         #[command(flatten)]
         options: Box<Options>,
         #[command(flatten)]
-        own: Box<agent::OwnOptions>,
+        own: Box<agent::AgentOptions>,
         #[command(flatten)]
-        etcd: Box<etcd::Port>,
+        etcd: Box<etcd::EtcdOptions>,
     },
     /// Copies the keys and leases of a running etcd into a cluster of agents that run with --etcd. Stop all writes to
     /// the source etcd first.
-    ImportEtcd(Box<etcd::Move>),
+    ImportEtcd(Box<etcd::ImportOptions>),
     /// Runs your program as a local development cluster, in which you can kill, pause and partition nodes.
     Dev(dev::Options),
     #[command(flatten)]
-    Ask(Question),
+    Cluster(ClusterCommand),
     /// Checks whether a node with the given options would work on this host, without joining a cluster. Exit code 1 if
     /// a check fails.
-    Doctor(Box<doctor::Patient>),
+    Doctor(Box<doctor::DoctorArgs>),
     /// Prints Kubernetes manifests that run your service as a cluster of three nodes.
-    K8s(kubernetes::Wanted),
+    K8s(kubernetes::ManifestOptions),
     /// Prints a new random cluster key, which encrypts and authenticates the traffic between nodes. Give it to every
     /// node as SLIMCLUSTER_KEY, and keep it secret.
     Key,
@@ -131,39 +131,39 @@ enum Command {
 
 /// The commands for a running cluster. Any node can answer them.
 #[derive(Subcommand)]
-enum Question {
+enum ClusterCommand {
     /// Shows the cluster's status, starting with a one-line summary. Exit code 1 if the node at --url cannot accept
     /// writes, and 4 if it can but some node has a health problem.
-    Status(Asked),
+    Status(RequestOptions),
     /// Shows a continuously updated view of the cluster. Press q to quit.
-    Top(Asked),
+    Top(RequestOptions),
     /// Lists the nodes that are members of the cluster.
-    Members(Asked),
+    Members(RequestOptions),
     /// Lists the application's background tasks, the node that runs each task, and the last and next run of each
     /// schedule.
-    Tasks(Asked),
+    Tasks(RequestOptions),
     /// Runs a scheduled task on the leader now, in addition to its scheduled runs.
     Run {
         /// The name of the schedule, as listed by `slimcluster tasks`.
         name: String,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
     /// Lists the distributed locks that are currently held.
-    Locks(Asked),
+    Locks(RequestOptions),
     /// Reads, writes and watches keys in the cluster's key-value store.
     Kv {
         #[command(subcommand)]
         command: KeyCommand,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
     /// Manages job queues and their jobs. Without a subcommand, lists the queues.
     Queues {
         #[command(subcommand)]
         command: Option<QueueCommand>,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
     /// Shows or changes the voters: the nodes that elect the leader and count toward a majority.
     Voters {
@@ -175,32 +175,32 @@ enum Question {
         #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "target")]
         only: Vec<String>,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
     /// Removes a node that will not come back from the cluster's membership.
     Remove {
         /// The name or id of the node to remove.
         name: String,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
     /// Transfers the leadership to another voter.
     Transfer {
         /// The name of the voter that should become the leader.
         name: String,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
     /// Takes a node out of service: it fails its readiness probe, and gives up its tasks and the leadership. The node
     /// keeps running; restart it to put it back into service.
-    Drain(Whom),
+    Drain(TargetNode),
     /// Makes a node write a snapshot of its state now.
-    Snapshot(Whom),
+    Snapshot(TargetNode),
     /// Compares the state machines in memory on all nodes, also those that are too large for the automatic comparison.
     ///
     /// All nodes may stop applying commands at the same time while they encode their states. The exit code is 1 if a
     /// state differs, or if a node could not be compared.
-    Compare(Asked),
+    Compare(RequestOptions),
     /// Converts a database of release 0.1.2 to the current storage engine. No downgrade is possible afterwards.
     ///
     /// Upgrade all nodes first. The command waits until the conversion is complete, and is safe to run again.
@@ -208,20 +208,20 @@ enum Question {
         /// The name of the database.
         database: String,
         #[command(flatten)]
-        asked: Asked,
+        request: RequestOptions,
     },
 }
 
 #[derive(Args)]
-struct Whom {
+struct TargetNode {
     /// The name of the node; the node at --url by default.
     name: Option<String>,
     #[command(flatten)]
-    asked: Asked,
+    request: RequestOptions,
 }
 
 #[derive(Args)]
-struct Asked {
+struct RequestOptions {
     #[command(flatten)]
     node: Node,
     /// Prints JSON, for scripts.
@@ -258,12 +258,13 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(Failure { reason, is_unknown }) => {
             eprintln!("{reason}");
-            if is_unknown { ExitCode::from(OUTCOME_UNKNOWN) } else { ExitCode::FAILURE }
+            if is_unknown { ExitCode::from(EXIT_OUTCOME_UNKNOWN) } else { ExitCode::FAILURE }
         }
     }
 }
 
-/// The agent binds these ports before its node starts.
+/// Waits until the HTTP and etcd addresses exist on this host. The agent binds them before its node starts, so the
+/// node's own wait would come too late.
 fn wait_for_addresses(given: &ArgMatches) {
     for address in ["http", "etcd"].into_iter().filter_map(|option| given.get_raw(option)).flatten() {
         let text = address.to_string_lossy();
@@ -274,22 +275,22 @@ fn wait_for_addresses(given: &ArgMatches) {
 
 fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
     let text = match command {
-        Command::Ask(question) => return ask(question),
+        Command::Cluster(command) => return run_on_cluster(command),
         Command::Dev(options) => return Ok(dev::run(options)?),
         Command::Agent { options, own, etcd } => {
             return Ok(options.serve(|options| agent::serve(options, *own, *etcd)));
         }
         Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
-        Command::Doctor(patient) => return Ok(doctor::examine(&patient, given)),
+        Command::Doctor(args) => return Ok(doctor::examine(&args, given)),
         Command::Sql(options) => sql::run(options).map(|()| Vec::new())?,
         Command::Backup(options) => recover::backup(options)?.into_bytes(),
         Command::Restore(options) => recover::restore(options)?.into_bytes(),
         Command::Extract(options) => recover::extract(options)?.into_bytes(),
         Command::Recover { directories, dry_run } => recover::recover(&directories, dry_run)?.into_bytes(),
-        Command::K8s(wanted) => kubernetes::manifest(&wanted).into_bytes(),
+        Command::K8s(options) => kubernetes::manifest(&options).into_bytes(),
         Command::Key => {
             let (text, name) = key::generate()?;
-            eprintln!("Messages call this key {name}.");
+            eprintln!("Logs and `slimcluster status` show this key under the name {name}.");
             text.into_bytes()
         }
         Command::Token { key, key_file } => key::token(key, key_file)?.into_bytes(),
@@ -305,87 +306,103 @@ fn print(text: &[u8]) {
     let _ = io::stdout().write_all(text);
 }
 
-fn status(Asked { node, json }: &Asked) -> Result<ExitCode, Failure> {
+fn status(RequestOptions { node, json }: &RequestOptions) -> Result<ExitCode, Failure> {
     let answer = node.send("GET", "/cluster", b"")?;
     let own: ClusterView = node.read(&answer, "/cluster")?;
-    let mut all = if *json { vec![own] } else { own.and_others() };
-    // A node may have failed just now. The leader has noticed that while this command waited for it.
-    if let Some(Ok(newer)) = (!json && all[0].misses_answers(&all)).then(|| ClusterView::fetch(node)) {
+    let mut all = if *json { vec![own] } else { own.fetch_others() };
+    // If a node did not answer, it may have failed just now. Fetch the status again, because the leader has noticed
+    // that while this command waited.
+    if !json
+        && all[0].has_unresponsive_members(&all)
+        && let Ok(newer) = ClusterView::fetch(node)
+    {
         all[0] = newer;
     }
     print(&if *json { answer.body } else { all[0].status(&all).into_bytes() });
     match all[0].health(&all) {
         Health::Good => Ok(ExitCode::SUCCESS),
-        Health::AtRisk => Ok(ExitCode::from(AT_RISK)),
+        Health::AtRisk => Ok(ExitCode::from(EXIT_AT_RISK)),
         Health::Failing => Err("the node refuses writes now, for the reason above".to_owned().into()),
     }
 }
 
-fn view(Asked { node, json }: &Asked, show: &dyn Fn(&[ClusterView]) -> String) -> Result<Vec<u8>, Failure> {
+/// Fetches `GET /cluster`. Returns that JSON, or the text that `show` makes from the views of all nodes.
+fn view(
+    RequestOptions { node, json }: &RequestOptions,
+    show: &dyn Fn(&[ClusterView]) -> String,
+) -> Result<Vec<u8>, Failure> {
     let answer = node.send("GET", "/cluster", b"")?;
     let own: ClusterView = node.read(&answer, "/cluster")?;
-    Ok(if *json { answer.body } else { show(&own.and_others()).into_bytes() })
+    Ok(if *json { answer.body } else { show(&own.fetch_others()).into_bytes() })
 }
 
-fn ask(question: Question) -> Result<ExitCode, Failure> {
-    let change = |asked: &Asked, path: &str, field: &str, done: &str| {
-        let body = asked.node.confirmed(&asked.node.send("POST", path, b"")?, path, field)?;
-        Ok(if asked.json { text::line(&body) } else { format!("{done}\n").into_bytes() })
+fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
+    // Posts a change. The node confirms it with the JSON field `field`, and the user then sees `done`.
+    let change = |request: &RequestOptions, path: &str, field: &str, done: &str| {
+        let body = request.node.confirmed(&request.node.send("POST", path, b"")?, path, field)?;
+        Ok(if request.json { text::line(&body) } else { format!("{done}\n").into_bytes() })
     };
-    let text = match question {
-        Question::Status(asked) => return status(&asked),
-        Question::Compare(Asked { node, json }) => {
+    let text = match command {
+        ClusterCommand::Status(request) => return status(&request),
+        ClusterCommand::Compare(RequestOptions { node, json }) => {
             let (text, verdict) = compare::run(&node, json)?;
             print(&text);
             verdict.map(|()| Vec::new())
         }
-        Question::Top(Asked { node, json: true }) => top::print(&node).map(|()| Vec::new()),
-        Question::Top(Asked { node, .. }) => top::run(&node).map(|()| Vec::new()),
-        Question::Members(asked) => view(&asked, &|all| all[0].members(all)),
-        Question::Tasks(Asked { node, json: true }) => {
-            Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.and_others())))
+        ClusterCommand::Top(RequestOptions { node, json: true }) => top::print(&node).map(|()| Vec::new()),
+        ClusterCommand::Top(RequestOptions { node, .. }) => top::run(&node).map(|()| Vec::new()),
+        ClusterCommand::Members(request) => view(&request, &|all| all[0].members(all)),
+        ClusterCommand::Tasks(RequestOptions { node, json: true }) => {
+            Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.fetch_others())))
         }
-        Question::Tasks(asked) => view(&asked, &view::tasks),
-        Question::Run { name, asked } => {
-            change(&asked, &about("/admin/run", Some(name)), "requested", "the leader runs it as soon as possible")
-        }
-        Question::Voters { only, asked, .. } if !only.is_empty() => {
+        ClusterCommand::Tasks(request) => view(&request, &view::tasks),
+        ClusterCommand::Run { name, request } => change(
+            &request,
+            &with_name("/admin/run", Some(name)),
+            "requested",
+            "the leader runs it as soon as possible",
+        ),
+        ClusterCommand::Voters { only, request, .. } if !only.is_empty() => {
             let names: Vec<String> = only.iter().map(|name| format!("name={}", encode(name.trim()))).collect();
             let done = format!("the voters are now {}", only.join(", "));
-            change(&asked, &format!("/admin/voters?{}", names.join("&")), "voters", &done)
+            change(&request, &format!("/admin/voters?{}", names.join("&")), "voters", &done)
         }
-        Question::Voters { target: None, asked, .. } => view(&asked, &|all| all[0].voters(all)),
-        Question::Locks(asked) => keys::locks(&asked.node, asked.json),
-        Question::Queues { command, asked } => queues::run(&asked.node, command, asked.json),
-        Question::Kv { command, asked } => keys::run(&asked.node, command, asked.json),
-        Question::Voters { target: Some(target), asked, .. } => change(
-            &asked,
+        ClusterCommand::Voters { target: None, request, .. } => view(&request, &|all| all[0].voters(all)),
+        ClusterCommand::Locks(request) => keys::locks(&request.node, request.json),
+        ClusterCommand::Queues { command, request } => queues::run(&request.node, command, request.json),
+        ClusterCommand::Kv { command, request } => keys::run(&request.node, command, request.json),
+        ClusterCommand::Voters { target: Some(target), request, .. } => change(
+            &request,
             &format!("/admin/voters?target={target}"),
             "target",
             &format!("the number of voters to keep is now {target}"),
         ),
-        Question::Remove { name, asked } => {
-            change(&asked, &format!("/admin/remove?name={}", encode(&name)), "removed", &format!("{name} is removed"))
+        ClusterCommand::Remove { name, request } => {
+            change(&request, &format!("/admin/remove?name={}", encode(&name)), "removed", &format!("{name} is removed"))
         }
-        Question::Transfer { name, asked } => {
-            change(&asked, &format!("/admin/transfer?to={}", encode(&name)), "leader", &format!("{name} leads"))
+        ClusterCommand::Transfer { name, request } => {
+            change(&request, &format!("/admin/transfer?to={}", encode(&name)), "leader", &format!("{name} leads"))
         }
-        Question::Convert { database, asked } => {
-            let body = convert::until_done(&asked.node, &database)?;
-            Ok(if asked.json { text::line(&body) } else { format!("{database} runs on the present engine\n").into() })
+        ClusterCommand::Convert { database, request } => {
+            let body = convert::until_done(&request.node, &database)?;
+            Ok(if request.json { text::line(&body) } else { format!("{database} runs on the present engine\n").into() })
         }
-        Question::Drain(Whom { name, asked }) => {
-            change(&asked, &about("/admin/drain", name), "drained", "the node is drained: restart it to use it again")
-        }
-        Question::Snapshot(Whom { name, asked }) => {
-            change(&asked, &about("/admin/snapshot", name), "index", "the state is saved")
+        ClusterCommand::Drain(TargetNode { name, request }) => change(
+            &request,
+            &with_name("/admin/drain", name),
+            "drained",
+            "the node is drained: restart it to use it again",
+        ),
+        ClusterCommand::Snapshot(TargetNode { name, request }) => {
+            change(&request, &with_name("/admin/snapshot", name), "index", "the snapshot is written")
         }
     };
     print(&text?);
     Ok(ExitCode::SUCCESS)
 }
 
-fn about(path: &str, name: Option<String>) -> String {
+/// Adds the name of the target to a path, if there is one.
+fn with_name(path: &str, name: Option<String>) -> String {
     name.map_or(path.to_owned(), |name| format!("{path}?name={}", encode(&name)))
 }
 

@@ -1,4 +1,5 @@
-//! Requests to one node over HTTP.
+//! The CLI's HTTP client for one node. It turns each failure into a sentence with a remedy, and tracks whether a failed
+//! change may still have been applied (exit code 3).
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _};
 use std::sync::mpsc::{RecvTimeoutError, channel, sync_channel};
@@ -16,15 +17,16 @@ use ureq::{Agent, AsSendBody, Body, Timeout};
 use crate::text::printable;
 use crate::values;
 
-/// A node answers questions about itself at once.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-/// Longer than a node waits for a quorum (5 s by default) or for a drain (25 s), so that its own answer arrives.
-const CHANGES_WITHIN: Duration = Duration::from_secs(30);
-/// After this time, a user wants to know that something happens.
-const SILENT_FOR: Duration = Duration::from_secs(2);
-const CONNECTS_WITHIN: Duration = Duration::from_secs(3);
+/// The timeout of `GET /cluster`, which a node answers from memory.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of other requests. It is longer than a node waits for a quorum (5 s by default) or for a drain (25 s),
+/// so that the node's own answer arrives.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time without an answer, the user sees "waiting for ...".
+const WAIT_NOTICE_AFTER: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node may wait 5 s for a quorum before a stream begins.
-const BEGINS_WITHIN: Duration = Duration::from_secs(8);
+const STREAM_START_TIMEOUT: Duration = Duration::from_secs(8);
 /// The longest accepted answer. A cluster with thousands of nodes needs far less, and any machine has this much memory.
 const ANSWER_BYTES_MAX: u64 = 512 << 20;
 
@@ -68,7 +70,7 @@ impl Answer {
     }
 }
 
-/// A part of a path or query.
+/// Percent-encodes a part of a path or query.
 pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
@@ -91,26 +93,27 @@ impl Node {
         if answer.status != 200 {
             return Err(self.refused(answer, path));
         }
-        serde_json::from_slice(&answer.body).map_err(|error| self.foreign(path, &error.to_string()))
+        serde_json::from_slice(&answer.body).map_err(|error| self.not_a_node(path, &error.to_string()))
     }
 
     /// Reads the answer to a change. A node confirms the change with `field`, unlike other servers that say 200.
     pub fn confirmed(&self, answer: &Answer, path: &str, field: &str) -> Result<Value, Failure> {
         let body: Value = self.read(answer, path)?;
-        if body[field].is_null() { Err(self.foreign(path, &format!("missing field `{field}`"))) } else { Ok(body) }
+        if body[field].is_null() { Err(self.not_a_node(path, &format!("missing field `{field}`"))) } else { Ok(body) }
     }
 
-    fn foreign(&self, path: &str, why: &str) -> Failure {
+    /// The failure for a response that does not come from a SlimCluster node.
+    fn not_a_node(&self, path: &str, why: &str) -> Failure {
         format!("{}{path} does not answer as a SlimCluster node does: {}", self.url, printable(why)).into()
     }
 
-    /// One sentence with the address, the problem and the remedy.
+    /// Explains an error response in one sentence, with the address, the problem and the remedy.
     pub fn refused(&self, answer: &Answer, path: &str) -> Failure {
         let url = &self.url;
         let status = answer.status;
         let text = answer.text();
         let reason = match status {
-            200 | 201 | 203..=399 => return self.foreign(path, &format!("status {status}")),
+            200 | 201 | 203..=399 => return self.not_a_node(path, &format!("status {status}")),
             401 if self.token.is_some() => {
                 format!("{url} refuses this token: print it anew with `slimcluster token` and the key of this cluster")
             }
@@ -118,9 +121,7 @@ impl Node {
             400 if text.contains("unknown field") => format!("{url} runs an older release: upgrade it first ({text})"),
             404 if path == "/cluster" => format!("{url}{path} answers 404; is this a SlimCluster node?"),
             404 if path.starts_with("/v1/queues") => {
-                format!(
-                    "{url} lacks this route of queues: upgrade the agent, or merge queues.api_router() into the router"
-                )
+                format!("{url} lacks this queue route: upgrade the agent, or merge queues.api_router() into the router")
             }
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
@@ -130,8 +131,8 @@ impl Node {
                 format!("{url} refuses a request of this size: raise the limit of the proxy, or ask a node directly")
             }
             _ if answer.may_be_applied && status != 504 => {
-                let said = text.lines().next().filter(|line| line.len() == text.len()).unwrap_or("no reason");
-                format!("{url}{path} answers {status} ({said}); the change may have been applied, or may still be")
+                let detail = text.lines().next().filter(|line| line.len() == text.len()).unwrap_or("no reason");
+                format!("{url}{path} answers {status} ({detail}); the change may have been applied, or may still be")
             }
             _ if text.is_empty() || text.lines().count() > 1 => format!("{url}{path} answers {status}"),
             _ => format!("{url}: {text}"),
@@ -144,16 +145,16 @@ impl Node {
         let (done, waits) = channel::<()>();
         let url = self.url.clone();
         let notice = spawn(move || {
-            if waits.recv_timeout(SILENT_FOR) == Err(RecvTimeoutError::Timeout) {
+            if waits.recv_timeout(WAIT_NOTICE_AFTER) == Err(RecvTimeoutError::Timeout) {
                 eprintln!("waiting for {url} ...");
             }
         });
-        let patience = if path == "/cluster" { ANSWERS_WITHIN } else { CHANGES_WITHIN };
-        let answer = self.open(method, path, body, Some(patience)).and_then(|answer| {
+        let timeout = if path == "/cluster" { STATUS_TIMEOUT } else { REQUEST_TIMEOUT };
+        let answer = self.open(method, path, body, Some(timeout)).and_then(|answer| {
             let revision = answer.headers().get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
             let status = answer.status().as_u16();
             let mut read = Vec::new();
-            let may_be_applied = method != "GET" && leaves_doubt(&answer);
+            let may_be_applied = method != "GET" && is_outcome_unknown(&answer);
             let mut body = answer.into_body().into_reader().take(ANSWER_BYTES_MAX);
             body.read_to_end(&mut read).map_err(|error| self.failed(method != "GET", &error.into()))?;
             Ok(Answer { status, revision, body: read, may_be_applied })
@@ -188,7 +189,7 @@ impl Node {
         body: impl AsSendBody,
         within: Option<Duration>,
     ) -> Result<Response<Body>, ureq::Error> {
-        let config = Agent::config_builder().http_status_as_error(false).timeout_connect(Some(CONNECTS_WITHIN));
+        let config = Agent::config_builder().http_status_as_error(false).timeout_connect(Some(CONNECT_TIMEOUT));
         let agent = config.timeout_global(within).proxy(None).build().new_agent();
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
         if let Some(token) = &self.token {
@@ -206,18 +207,18 @@ impl Node {
         mut on_id: impl FnMut(&str),
     ) -> Result<impl Iterator<Item = Result<(String, String), Failure>>, Failure> {
         // ureq has no limit for a single read, so a thread reads. It ends at the first line that nobody takes.
-        let (tell_begin, begin) = channel();
-        let (tell, lines) = sync_channel(1);
+        let (begin_sender, begin) = channel();
+        let (line_sender, lines) = sync_channel(1);
         let node = self.clone();
         let path = path.to_owned();
         spawn(move || match node.stream(&path, "text/event-stream", None) {
-            Err(failure) => drop(tell_begin.send(Err(failure))),
+            Err(failure) => drop(begin_sender.send(Err(failure))),
             Ok(body) => {
-                let _ = tell_begin.send(Ok(()));
-                let _ = BufReader::new(body.into_reader()).lines().try_for_each(|line| tell.send(line));
+                let _ = begin_sender.send(Ok(()));
+                let _ = BufReader::new(body.into_reader()).lines().try_for_each(|line| line_sender.send(line));
             }
         });
-        begin.recv_timeout(BEGINS_WITHIN).map_err(|_| self.silent())??;
+        begin.recv_timeout(STREAM_START_TIMEOUT).map_err(|_| self.timeout_text())??;
         let mut name = String::new();
         Ok(std::iter::from_fn(move || {
             loop {
@@ -226,7 +227,7 @@ impl Node {
                     Ok(Err(error)) => {
                         return Some(Err(format!("{}: the connection has ended: {error}", self.url).into()));
                     }
-                    Err(RecvTimeoutError::Timeout) => return Some(Err(self.silent().into())),
+                    Err(RecvTimeoutError::Timeout) => return Some(Err(self.timeout_text().into())),
                     Err(RecvTimeoutError::Disconnected) => return None,
                 };
                 if let Some(new) = line.strip_prefix("event: ") {
@@ -246,7 +247,7 @@ impl Node {
     }
 
     fn body_of(&self, answer: Response<Body>, path: &str, kind: &str, is_change: bool) -> Result<Body, Failure> {
-        let may_be_applied = is_change && leaves_doubt(&answer);
+        let may_be_applied = is_change && is_outcome_unknown(&answer);
         let (head, mut body) = answer.into_parts();
         if head.status == 200 && body.mime_type() == Some(kind) {
             return Ok(body);
@@ -255,10 +256,12 @@ impl Node {
         Err(self.refused(&Answer { status: head.status.as_u16(), revision: None, body, may_be_applied }, path))
     }
 
-    fn silent(&self) -> String {
-        format!("{}: no answer in time; does the node stand still, or is it overloaded?", self.url)
+    fn timeout_text(&self) -> String {
+        format!("{}: no answer in time; is the node frozen or overloaded?", self.url)
     }
 
+    /// Explains an error of the connection. The outcome of a change is unknown unless the request was certainly not
+    /// sent.
     fn failed(&self, is_change: bool, error: &ureq::Error) -> Failure {
         let is_unsent = match error {
             ureq::Error::Http(error) => return format!("{}: {error}", self.url).into(),
@@ -271,15 +274,16 @@ impl Node {
         let is_unknown = is_change && !is_unsent;
         let reason = match error {
             _ if is_unknown => format!("{}: {error}; the change may have been applied, or may still be", self.url),
-            ureq::Error::Timeout(_) => self.silent(),
+            ureq::Error::Timeout(_) => self.timeout_text(),
             _ => format!("{}: {error}; is the node running, and is this the address of its HTTP server?", self.url),
         };
         Failure { reason: printable(&reason), is_unknown }
     }
 }
 
-/// Whether a change may have been applied. A proxy says 503, too, if the node dies after the change.
-fn leaves_doubt(answer: &Response<Body>) -> bool {
+/// Whether a change may have been applied in spite of this response. A 503 alone proves nothing, because a proxy also
+/// sends it if the node dies after the change.
+fn is_outcome_unknown(answer: &Response<Body>) -> bool {
     answer.status().as_u16() >= 502 && answer.headers().get("slimcluster-outcome").is_none_or(|it| it != "not-applied")
 }
 

@@ -1,4 +1,5 @@
-//! The commands about queues. The list needs only `GET /cluster`. The others need the routes under `/v1/queues`.
+//! `slimcluster queues`: lists and manages job queues. The list needs only `GET /cluster`. The subcommands need the
+//! routes under `/v1/queues`.
 
 use std::time::UNIX_EPOCH;
 
@@ -93,9 +94,9 @@ struct RowView {
     values: Vec<u64>,
 }
 
-/// More changes at a time than this would not be faster.
+/// How many requests `--all` sends in parallel. More would not be faster.
 const CHANGES_AT_ONCE: usize = 32;
-/// The limit of the routes.
+/// The most jobs that a node returns for one request.
 const PAGE_MAX: usize = 1_000;
 
 pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<Vec<u8>, Failure> {
@@ -128,9 +129,9 @@ pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<
             Ok(counted("cleared", body["cleared"].as_u64().unwrap_or_default(), as_json))
         }
         Jobs { filter, after, limit, .. } => {
-            show(node, &path(queue, &format!("/jobs?{}", filter.query())), *after, *limit as usize, as_json)
+            list_jobs(node, &path(queue, &format!("/jobs?{}", filter.query())), *after, *limit as usize, as_json)
         }
-        Dead { .. } => show(node, &path(queue, "/dead?"), 0, usize::MAX, as_json),
+        Dead { .. } => list_jobs(node, &path(queue, "/dead?"), 0, usize::MAX, as_json),
         Retry(jobs) => jobs.change(node, ["POST", "/retry", "retried"], as_json),
         Delete(jobs) => jobs.change(node, ["DELETE", "", "deleted"], as_json),
     }
@@ -175,9 +176,10 @@ fn list(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
     Ok(table(head, rows).into_bytes())
 }
 
-fn show(node: &Node, list: &str, after: u64, limit: usize, as_json: bool) -> Result<Vec<u8>, Failure> {
+/// Prints up to `limit` jobs after the id `after`. `list` is the path that lists them.
+fn list_jobs(node: &Node, list: &str, after: u64, limit: usize, as_json: bool) -> Result<Vec<u8>, Failure> {
     let mut jobs = Vec::new();
-    // One more job tells whether the list goes on.
+    // Fetch one more job, to learn whether the list goes on.
     for_each_page(node, list, after, limit.saturating_add(1), |page| {
         jobs.extend(page);
         Ok(())
@@ -191,15 +193,16 @@ fn show(node: &Node, list: &str, after: u64, limit: usize, as_json: bool) -> Res
     let rows = jobs.iter().map(|job| {
         let [id, key, state, attempt, owner, error] =
             ["id", "key", "state", "attempt", "owner", "error"].map(|field| text(&job[field]));
-        let [pushed, ready, started, expires] =
-            ["pushed_at_ms", "ready_at_ms", "started_at_ms", "expires_at_ms"].map(|field| when(&job[field], now_ms));
+        let [pushed, ready, started, expires] = ["pushed_at_ms", "ready_at_ms", "started_at_ms", "expires_at_ms"]
+            .map(|field| relative_time(&job[field], now_ms));
         [id, key, state, attempt, pushed, ready, started, expires, owner, error]
     });
     let head = ["ID", "KEY", "STATE", "ATTEMPTS", "PUSHED", "READY", "STARTED", "EXPIRES", "OWNER", "ERROR"];
     Ok((table(head, rows) + &more.unwrap_or_default()).into_bytes())
 }
 
-fn when(date_ms: &Value, now_ms: u64) -> String {
+/// A Unix time in milliseconds, relative to now.
+fn relative_time(date_ms: &Value, now_ms: u64) -> String {
     match date_ms.as_u64() {
         Some(date) if date > now_ms => format!("in {}", age((date - now_ms) / 1_000)),
         Some(date) => format!("{} ago", age((now_ms - date) / 1_000)),
@@ -234,6 +237,7 @@ impl Filter {
 }
 
 impl DeadJobs {
+    /// Retries or deletes the selected jobs. `verb` is the end of the path, and `done` the word for the result.
     fn change(&self, node: &Node, [method, verb, done]: [&str; 3], as_json: bool) -> Result<Vec<u8>, Failure> {
         // Returns whether the job was changed. With --all, another operator may have come first.
         let change = |id: u64| {

@@ -1,4 +1,5 @@
-//! The tables in the answer to `GET /cluster`.
+//! Reads the field `tables` of `GET /cluster`. Extensions list their objects there, such as databases and backup
+//! targets, each as a named row of numbers.
 
 use serde::Deserialize;
 
@@ -26,7 +27,7 @@ impl Tables {
     }
 
     /// The target of the backups.
-    pub fn place(&self) -> Option<&str> {
+    pub fn backup_target(&self) -> Option<&str> {
         self.rows("backup").next().map(|(_, row)| row.name.as_str())
     }
 
@@ -38,7 +39,9 @@ impl Tables {
                 0 => "none yet".to_owned(),
                 kept => format!("{} old, {}, {kept} kept", age(value("age_seconds")?), mebibytes(value("bytes")?)),
             };
-            let due = value("due_seconds").filter(|due| *due > 0).map(|due| format!("; one is due for {}", age(due)));
+            let due = value("due_seconds")
+                .filter(|due| *due > 0)
+                .map(|due| format!("; a backup has been due for {}", age(due)));
             let delay = self.rows("backup_log").find_map(|(_, log)| log.values.first());
             let log = delay.map(|delay| format!("; the log is {} behind", age(*delay))).unwrap_or_default();
             Some(format!("backup: {last} in {}{}{log}\n", printable(&row.name), due.unwrap_or_default()))

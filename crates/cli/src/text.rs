@@ -1,4 +1,4 @@
-//! Numbers and tables for people.
+//! Formats tables, numbers, sizes and durations for the terminal.
 
 /// A longer cell does not widen the other rows. `format!` panics at widths above 65,535.
 const PADDED_MAX: usize = 200;

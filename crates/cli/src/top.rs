@@ -18,15 +18,15 @@ use crate::node::{Failure, Node};
 use crate::text::{age, number, printable, table};
 use crate::view::{ClusterView, Health, tasks};
 
-/// How long a key may wait. The stream brings an update once a second.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const TRY_EVERY: Duration = Duration::from_secs(1);
-/// A node that misses five pictures stands still.
+/// How long the screen waits for a key press before it draws again. The stream brings an update once a second.
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+/// A node that misses five updates counts as unresponsive.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// As wide as the widest terminals.
+/// The length of the throughput chart. It is as wide as the widest terminals.
 const SAMPLES_MAX: usize = 500;
 
-/// A message of the stream `/cluster/live`.
+/// One update from the stream `/cluster/live`: the state of the whole cluster.
 #[derive(Deserialize)]
 struct Picture {
     now: u64,
@@ -53,10 +53,10 @@ struct Lock {
 #[derive(Default)]
 struct Screen {
     picture: Option<Picture>,
-    /// Why the picture is old.
+    /// Why no newer update has arrived.
     problem: Option<String>,
-    /// The committed entries per second.
-    pace: VecDeque<u64>,
+    /// The committed entries per second, the newest value first.
+    throughput: VecDeque<u64>,
 }
 
 /// Runs until the user presses `q`.
@@ -66,39 +66,40 @@ pub fn run(node: &Node) -> Result<(), Failure> {
     }
     // Wrong addresses and tokens get their message before the screen changes.
     drop(node.events(LIVE, SILENCE_MAX, |_| ())?);
-    let (tell, updates) = channel();
+    let (sender, updates) = channel();
     let node = node.clone();
-    spawn(move || watch(&node, &tell));
-    let mut terminal = ratatui::try_init().map_err(|error| format!("the terminal: {error}"))?;
+    spawn(move || watch(&node, &sender));
+    let mut terminal = ratatui::try_init().map_err(|error| format!("the terminal cannot be used: {error}"))?;
     let shown = show(&mut terminal, &updates);
     ratatui::restore();
-    shown.map_err(|error| format!("the terminal: {error}").into())
+    shown.map_err(|error| format!("the terminal cannot be used: {error}").into())
 }
 
-/// Prints each picture as a line of JSON, until the reader has gone.
+/// Prints each update as a line of JSON, until the reader has gone.
 pub fn print(node: &Node) -> Result<(), Failure> {
     follow(node, |_, data| writeln!(io::stdout(), "{data}").is_ok())
 }
 
 const LIVE: &str = "/cluster/live";
 
-/// Ends when nobody looks any more.
-fn watch(node: &Node, tell: &Sender<Result<Picture, String>>) {
-    while let Err(failure) = follow(node, |picture, _| tell.send(Ok(picture)).is_ok())
-        && tell.send(Err(failure.reason)).is_ok()
+/// Passes updates and errors to the screen, and reconnects after an error. Ends when the screen is gone.
+fn watch(node: &Node, sender: &Sender<Result<Picture, String>>) {
+    while let Err(failure) = follow(node, |picture, _| sender.send(Ok(picture)).is_ok())
+        && sender.send(Err(failure.reason)).is_ok()
     {
-        sleep(TRY_EVERY);
+        sleep(RECONNECT_PAUSE);
     }
 }
 
-/// Gives each picture and its JSON to `take`, until that returns `false`.
+/// Gives each update and its JSON to `take`, until that returns `false`.
 fn follow(node: &Node, take: impl Fn(Picture, &str) -> bool) -> Result<(), Failure> {
-    // A silent stream keeps its thread, so do not open one after another to a node that stands still.
+    // Check first that the node responds. Each silent stream keeps a thread, so reconnecting to a frozen node would
+    // leak threads.
     node.open("GET", "/livez", b"", Some(SILENCE_MAX))?;
     for event in node.events(LIVE, SILENCE_MAX, |_| ())? {
         let (_, data) = event?;
-        let picture =
-            serde_json::from_str(&data).map_err(|error| format!("{} has another version: {error}", node.url()))?;
+        let picture = serde_json::from_str(&data)
+            .map_err(|error| format!("{} sends unreadable updates: {error}; use the CLI of its release", node.url()))?;
         if !take(picture, &data) {
             return Ok(());
         }
@@ -109,9 +110,9 @@ fn follow(node: &Node, take: impl Fn(Picture, &str) -> bool) -> Result<(), Failu
 fn show(terminal: &mut ratatui::DefaultTerminal, updates: &Receiver<Result<Picture, String>>) -> io::Result<()> {
     let mut screen = Screen::default();
     loop {
-        updates.try_iter().for_each(|update| screen.hear(update));
+        updates.try_iter().for_each(|update| screen.on_update(update));
         terminal.draw(|frame| screen.draw(frame))?;
-        if event::poll(LOOK_EVERY)?
+        if event::poll(KEY_POLL_INTERVAL)?
             && let Event::Key(key) = event::read()?
             && key.kind == KeyEventKind::Press
             && (matches!(key.code, KeyCode::Char('q') | KeyCode::Esc)
@@ -123,7 +124,7 @@ fn show(terminal: &mut ratatui::DefaultTerminal, updates: &Receiver<Result<Pictu
 }
 
 impl Screen {
-    fn hear(&mut self, update: Result<Picture, String>) {
+    fn on_update(&mut self, update: Result<Picture, String>) {
         let picture = match update {
             Ok(picture) if !picture.nodes.is_empty() => picture,
             Ok(_) => return,
@@ -131,8 +132,8 @@ impl Screen {
         };
         if let Some(before) = &self.picture {
             let committed = picture.commit().saturating_sub(before.commit());
-            self.pace.push_front(committed * 1_000 / picture.now.saturating_sub(before.now).max(1));
-            self.pace.truncate(SAMPLES_MAX);
+            self.throughput.push_front(committed * 1_000 / picture.now.saturating_sub(before.now).max(1));
+            self.throughput.truncate(SAMPLES_MAX);
         }
         self.picture = Some(picture);
         self.problem = None;
@@ -149,7 +150,7 @@ impl Screen {
         let tasks = tasks(&picture.nodes);
         let locks = match &picture.locks {
             Some(locks) => table(["LOCK", "OWNER", "TOKEN"], locks.iter().map(Lock::row)),
-            None => "The locks need the token: --token\n".to_owned(),
+            None => "To see the locks, give the API token with --token\n".to_owned(),
         };
         let events = picture.events.iter().rev().map(|note| {
             let ago = age(picture.now.saturating_sub(note.at) / 1_000);
@@ -167,7 +168,7 @@ impl Screen {
             Constraint::Length(lines(&tasks).max(lines(&locks)).min(third)),
             Constraint::Min(1),
         ]);
-        let [top, middle, pace, below, last] = areas.areas(frame.area());
+        let [top, middle, throughput, below, last] = areas.areas(frame.area());
         let colour = match own.health(&picture.nodes) {
             Health::Good if problem.is_empty() => Color::Green,
             Health::AtRisk if problem.is_empty() => Color::Yellow,
@@ -175,9 +176,13 @@ impl Screen {
         };
         frame.render_widget(list(&(problem + &status), Style::new().bold().fg(colour)), top);
         frame.render_widget(list(&members, HEAD), middle);
-        let title = format!("LOG ENTRIES PER SECOND: {}", number(self.pace.front().copied().unwrap_or_default()));
-        let chart = Sparkline::default().data(&self.pace).direction(RenderDirection::RightToLeft).fg(Color::Green);
-        frame.render_widget(chart.block(Block::new().title(title.set_style(HEAD)).padding(Padding::bottom(1))), pace);
+        let title = format!("LOG ENTRIES PER SECOND: {}", number(self.throughput.front().copied().unwrap_or_default()));
+        let chart =
+            Sparkline::default().data(&self.throughput).direction(RenderDirection::RightToLeft).fg(Color::Green);
+        frame.render_widget(
+            chart.block(Block::new().title(title.set_style(HEAD)).padding(Padding::bottom(1))),
+            throughput,
+        );
         let [left, right] = Layout::horizontal([Constraint::Fill(1); 2]).areas(below);
         frame.render_widget(list(&tasks, HEAD), left);
         frame.render_widget(list(&locks, HEAD), right);

@@ -1,4 +1,5 @@
-//! The parsers of values that only this program has. All of them build on `slimcluster::settings`.
+//! The clap value parsers for paths, API tokens and node URLs. They build on `slimcluster::settings`, so they tolerate
+//! the same stray spaces and quotes as a node's own settings.
 
 use std::path::PathBuf;
 
@@ -9,7 +10,7 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().try_map(settings::path)
 }
 
-/// People copy a token together with its scheme.
+/// Removes a leading `Bearer`, because people copy it together with the token.
 pub fn token(text: &str) -> Result<String, String> {
     let token = settings::clean(text).to_lowercase();
     Ok(token.strip_prefix("bearer ").map_or(&*token, settings::clean).to_owned())

@@ -1,4 +1,7 @@
-//! Turns the nodes' answers to `GET /cluster` into text.
+//! Formats the nodes' responses to `GET /cluster` for `slimcluster status`, `members`, `voters`, `tasks` and `top`.
+//!
+//! A *view* is the response of one node. Some facts are known only to the node that they concern, so most functions
+//! also take `all`: the views of all nodes that responded.
 
 use std::collections::BTreeMap;
 
@@ -24,10 +27,12 @@ pub struct ClusterView {
     leader_seconds: Option<u64>,
     pub commit: u64,
     applied: u64,
+    /// Why the node is waiting or has stopped. `None` if it works.
     waiting: Option<String>,
     /// Releases 0.1.0 and 0.1.1 have neither this nor `tolerates`.
     #[serde(default)]
     problems: Vec<ProblemView>,
+    /// How many more voters may fail, according to the leader.
     tolerates: Option<usize>,
     critical_zones: Option<Vec<String>>,
     damage: Option<String>,
@@ -49,6 +54,8 @@ pub struct ClusterView {
     log: SizeView,
     snapshot: Option<SizeView>,
     receiving: Option<ReceivingView>,
+    /// The names of the cluster keys: the one that encrypts, all that are accepted, and those that peers have used
+    /// lately.
     key: Option<String>,
     #[serde(default)]
     keys_accepted: Vec<String>,
@@ -134,7 +141,7 @@ struct MemberView {
 
 impl MemberView {
     /// The address at which the member answers `GET /cluster`.
-    fn asked_at(&self) -> Option<&str> {
+    fn status_address(&self) -> Option<&str> {
         self.ops.as_deref().or(self.http.as_deref())
     }
 }
@@ -149,10 +156,11 @@ impl ClusterView {
         (self.role == "leader").then_some((self.term, &self.node.name))
     }
 
-    /// The views of all members with an HTTP server that answer. The first one is this view.
-    pub fn and_others(self) -> Vec<ClusterView> {
+    /// Fetches the views of all other members with an HTTP server. Returns this view first, and then those that
+    /// arrived.
+    pub fn fetch_others(self) -> Vec<ClusterView> {
         // Another program may have the address of a member by now. It gets no token, and its answer is ignored.
-        let others: Vec<Node> = self.others().filter_map(|member| member.asked_at().map(Node::new)).collect();
+        let others: Vec<Node> = self.others().filter_map(|member| member.status_address().map(Node::new)).collect();
         let views = ask_all(&others, ClusterView::fetch).into_iter().zip(self.others());
         let views: Vec<_> =
             views.filter_map(|(view, member)| view.ok().filter(|view| view.node.id == member.id)).collect();
@@ -165,46 +173,48 @@ impl ClusterView {
 
     /// The other members that should answer over HTTP.
     fn others(&self) -> impl Iterator<Item = &MemberView> {
-        let serving = self.members.iter().filter(|member| member.id != self.node.id && member.asked_at().is_some());
+        let serving =
+            self.members.iter().filter(|member| member.id != self.node.id && member.status_address().is_some());
         serving.filter(|member| matches!(&*member.state, "alive" | "suspect"))
     }
 
     /// The other members that should be among `all`, but are not.
-    fn silent(&self, all: &[ClusterView]) -> Vec<&MemberView> {
+    fn unresponsive(&self, all: &[ClusterView]) -> Vec<&MemberView> {
         self.others().filter(|member| all.iter().all(|view| view.node.id != member.id)).collect()
     }
 
-    pub fn misses_answers(&self, all: &[ClusterView]) -> bool {
-        !self.silent(all).is_empty()
+    pub fn has_unresponsive_members(&self, all: &[ClusterView]) -> bool {
+        !self.unresponsive(all).is_empty()
     }
 
     /// How many more voters may fail. `None` if there is no quorum.
-    fn spare(&self, all: &[ClusterView]) -> Option<usize> {
+    fn tolerated_failures(&self, all: &[ClusterView]) -> Option<usize> {
         // The votes may have moved while this node was down, so the voters that it knows prove nothing.
         self.leader.as_ref()?;
-        if let Some(spare) = self.tolerates {
-            return self.problems.iter().all(|problem| problem.kind != "no_quorum").then_some(spare);
+        if let Some(tolerated_failures) = self.tolerates {
+            return self.problems.iter().all(|problem| problem.kind != "no_quorum").then_some(tolerated_failures);
         }
-        // A node that came back with an empty disk is a learner, but its former self is still a voter.
+        // The leader has not said it, so count the living voters. A node that came back with an empty disk is a
+        // learner, and must not count for its former self, which is still a voter.
         let is_alive = |name: &&String| {
             !self.learners.contains(name)
                 && self.members.iter().any(|one| one.name == **name && one.state == "alive" && self.votes(one))
         };
-        let spare = self.voters.iter().filter(is_alive).count().checked_sub(self.voters.len() / 2 + 1)?;
+        let tolerated_failures = self.voters.iter().filter(is_alive).count().checked_sub(self.voters.len() / 2 + 1)?;
         // Gossip needs seconds to notice a crash. Meanwhile, the operator must not stop the next voter.
-        let doubtful = self.silent(all).iter().filter(|member| member.state == "alive" && self.votes(member)).count();
-        Some(spare.saturating_sub(doubtful))
+        let unresponsive_voters =
+            self.unresponsive(all).iter().filter(|member| member.state == "alive" && self.votes(member)).count();
+        Some(tolerated_failures.saturating_sub(unresponsive_voters))
     }
 
     /// `all` has the views of all nodes that answer.
     pub fn health(&self, all: &[ClusterView]) -> Health {
         let has_problem = |view: &ClusterView| view.waiting.is_some() || !view.problems.is_empty();
+        let lacks_a_voter =
+            || self.voters.len() > 1 && self.tolerated_failures(all) != Some((self.voters.len() - 1) / 2);
         if self.waiting.is_some() || self.problems.iter().any(|problem| problem.stops_writes) {
             Health::Failing
-        } else if has_problem(self)
-            || all.iter().any(has_problem)
-            || self.voters.len() > 1 && self.spare(all) != Some((self.voters.len() - 1) / 2)
-        {
+        } else if has_problem(self) || all.iter().any(has_problem) || lacks_a_voter() {
             Health::AtRisk
         } else {
             Health::Good
@@ -212,14 +222,14 @@ impl ClusterView {
     }
 
     /// Each problem of this node with its remedy.
-    fn complaints(&self) -> Vec<String> {
+    fn problem_lines(&self) -> Vec<String> {
         let problems = self.problems.iter().map(|ProblemView { text, remedy, .. }| format!("{text}. {remedy}"));
         problems.chain(self.waiting.clone().filter(|_| self.problems.is_empty())).collect()
     }
 
-    /// Each state machine as the node sees it that knows the most about its data.
+    /// For each state machine, the view that is strictest about a downgrade.
     fn machines<'a>(&'a self, all: &'a [ClusterView]) -> Vec<&'a MachineView> {
-        self.machines.iter().map(|own| own.or_stricter(all.iter().flat_map(|view| &view.machines))).collect()
+        self.machines.iter().map(|own| own.strictest(all.iter().flat_map(|view| &view.machines))).collect()
     }
 
     /// Returns one line about the cluster, one about this node, a few about builds and tasks, and another one for each
@@ -234,11 +244,13 @@ impl ClusterView {
             None => format!("no leader (term {})", self.term),
         });
         if !self.voters.is_empty() {
-            parts.extend(match self.spare(all) {
+            parts.extend(match self.tolerated_failures(all) {
                 None => vec!["no quorum".to_owned()],
                 Some(0) => vec!["quorum OK".to_owned(), "tolerates no failure".to_owned()],
                 Some(1) => vec!["quorum OK".to_owned(), "tolerates 1 failure".to_owned()],
-                Some(spare) => vec!["quorum OK".to_owned(), format!("tolerates {spare} failures")],
+                Some(tolerated_failures) => {
+                    vec!["quorum OK".to_owned(), format!("tolerates {tolerated_failures} failures")]
+                }
             });
         }
         let commit = all.iter().map(|view| view.commit).max().unwrap_or(self.commit);
@@ -270,33 +282,37 @@ impl ClusterView {
         let version = |id: &str| all.iter().find(|view| view.node.id == id)?.version.as_deref();
         text += &deployment::releases(expected.clone().map(|member| (&*member.name, version(&member.id))));
         text += &deployment::builds(expected.map(|member| (&*member.name, member.build.as_deref())));
-        text += &deployment::verdicts(&self.machines(all));
+        text += &deployment::downgrade_lines(&self.machines(all));
         text += &task_counts(all);
         text += &self.tables.backups();
-        let own = self.complaints();
-        text.extend(own.iter().map(|complaint| printable(complaint) + "\n"));
-        if self.health(all) == Health::AtRisk && all.iter().all(|view| view.complaints().is_empty()) && own.is_empty() {
+        let own = self.problem_lines();
+        text.extend(own.iter().map(|line| printable(line) + "\n"));
+        if self.health(all) == Health::AtRisk
+            && all.iter().all(|view| view.problem_lines().is_empty())
+            && own.is_empty()
+        {
             text += "a voter is missing: `slimcluster members` shows which one. Start it, and stop no other\n";
         }
         if self.voters.len() == 1 && self.autopilot.target <= 1 {
-            text += "one voter survives no failure: for that, run three nodes and `slimcluster voters 3`\n";
+            text += "one voter survives no failure: for failover, run three nodes and `slimcluster voters 3`\n";
         }
         if self.drained {
             text += "drained: restart this node to use it again\n";
         }
         for other in all.iter().filter(|other| other.node.name != self.node.name) {
             // All nodes repeat what the leader says about the voters.
-            let is_news = |complaint: &String| !own.contains(complaint) || other.waiting.is_some();
+            let is_new = |line: &String| !own.contains(line) || other.waiting.is_some();
             let reasons =
-                other.complaints().into_iter().filter(is_news).chain(other.drained.then(|| "drained".to_owned()));
+                other.problem_lines().into_iter().filter(is_new).chain(other.drained.then(|| "drained".to_owned()));
             text.extend(reasons.map(|why| printable(&format!("{}: {why}", other.node.name)) + "\n"));
         }
         for (name, damage) in all.iter().filter_map(|view| Some((&view.node.name, view.damage.as_ref()?))) {
             text += &(printable(&format!("{name}: {damage}")) + "\n");
         }
-        let silent: Vec<&str> = self.silent(all).iter().map(|member| &*member.name).collect();
-        if !silent.is_empty() {
-            text += &format!("no answer from {}: lag and tasks are unknown there\n", printable(&silent.join(", ")));
+        let unresponsive: Vec<&str> = self.unresponsive(all).iter().map(|member| &*member.name).collect();
+        if !unresponsive.is_empty() {
+            text +=
+                &format!("no answer from {}: lag and tasks are unknown there\n", printable(&unresponsive.join(", ")));
         }
         if let Some(ReceivingView { bytes, of }) = &self.receiving {
             text += &format!("receiving a snapshot: {} of {}\n", mebibytes(*bytes), mebibytes(*of));
@@ -316,15 +332,15 @@ impl ClusterView {
         let row = |member: &MemberView| {
             let is_leader = self.leader.as_ref() == Some(&member.name);
             let name = member.name.clone() + if is_leader { " (leader)" } else { "" };
-            let is_former = |other: &MemberView| other.name == member.name && other.state == "alive";
+            let is_replacement = |other: &MemberView| other.name == member.name && other.state == "alive";
             let vote = match &member.name {
                 // Another node has taken its place.
-                _ if member.state != "alive" && self.members.iter().any(is_former) => "-",
+                _ if member.state != "alive" && self.members.iter().any(is_replacement) => "-",
                 _ if self.votes(member) => "yes",
                 name if self.learners.contains(name) => "no",
                 _ => "-",
             };
-            let http = member.asked_at().unwrap_or("-").to_owned();
+            let http = member.status_address().unwrap_or("-").to_owned();
             let is_drained = all.iter().any(|view| view.drained && view.node.name == member.name);
             let state = member.state.clone() + if is_drained { ", drained" } else { "" };
             let build = member.build.clone().unwrap_or_else(|| "-".to_owned());
@@ -349,7 +365,7 @@ impl ClusterView {
             names => format!("chosen: {}\n", printable(&names.join(", "))),
         };
         let target = match self.autopilot.target {
-            0 => "the leader leaves them alone".to_owned(),
+            0 => "the leader does not change them automatically".to_owned(),
             target => format!("the leader keeps {target}"),
         };
         let next = all.iter().find_map(|view| view.autopilot.next.as_deref());

@@ -1,8 +1,9 @@
-//! `slimcluster dev`: runs the user's program as several nodes on this host, with keys that let them fail.
+//! `slimcluster dev`: runs the user's program as a local cluster. Keyboard shortcuts inject failures: they kill, pause
+//! or partition a node.
 //!
-//! `copies` has the processes, `relay` the network between them, `terminal` the keys.
+//! `processes` runs the nodes, `relay` is the network between them, and `terminal` reads the keyboard.
 
-mod copies;
+mod processes;
 mod relay;
 mod terminal;
 
@@ -21,21 +22,21 @@ use tokio::sync::{mpsc, watch};
 use crate::node::{Node, ask_all};
 use crate::text::printable;
 use crate::view::ClusterView;
-use copies::{CopyOutput, Instance, State};
+use processes::{NodeProcess, ProcessOutput, ProcessState};
 
-/// How often the nodes are asked who leads.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A node whose output is not shown in time waits.
-const LINES_WAITING: usize = 10_000;
-/// Colours of the terminal, one for each node.
+/// How often the nodes are asked for their leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The capacity of the channel for the nodes' output. A node blocks if it writes faster than the terminal shows it.
+const OUTPUT_LINES_MAX: usize = 10_000;
+/// ANSI colour codes, one for each node.
 const COLOURS: [u8; 9] = [36, 33, 35, 32, 34, 91, 96, 93, 95];
 
-const NO_LEADER: &str = "no leader is known. With a server of your own, call serve_ops with the variable OPS_ADDRESS";
+const NO_LEADER: &str = "no leader is known. If your program has its own HTTP server, call serve_ops at $OPS_ADDRESS";
 
 const HELP: &str = "\
-1-9  the keys are about this node           k  kill it, or start it again
-l    the keys are about the leader          r  restart it gracefully
-p    let it stand still, or go on           q  stop everything
+1-9  select this node                       k  kill it, or start it again
+l    select the leader                      r  restart it gracefully
+p    pause it, or resume it                 q  stop everything
 c    cut it off from the others, or not";
 
 #[derive(Args)]
@@ -54,94 +55,105 @@ pub struct Options {
     command: Vec<OsString>,
 }
 
-struct Dev {
-    copies: Vec<Instance>,
-    cut: relay::Cut,
-    /// The node that the keys are about. `None` after a choice that named none, so that no key hits the wrong one.
-    chosen: Option<usize>,
+/// The running local cluster.
+struct DevCluster {
+    processes: Vec<NodeProcess>,
+    partitioned: relay::Partitioned,
+    /// The node on which the keyboard shortcuts act. `None` after an invalid selection, so that no key hits the wrong
+    /// node.
+    selected: Option<usize>,
     leader: Option<usize>,
     has_colours: bool,
 }
 
 /// Runs until the user ends it.
 pub fn run(options: Options) -> Result<ExitCode, String> {
-    let temporary = tempfile::tempdir().map_err(|error| format!("a temporary directory: {error}"))?;
+    let temporary = tempfile::tempdir().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
     let data = options.data.clone().unwrap_or_else(|| temporary.path().to_owned());
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
     runtime.block_on(serve(&options, data))
 }
 
 async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
-    let (output, mut heard) = mpsc::channel(LINES_WAITING);
-    let cut = watch::Sender::new(Vec::new());
+    let (output, mut receiver) = mpsc::channel(OUTPUT_LINES_MAX);
+    let partitioned = watch::Sender::new(Vec::new());
     let count = usize::from(options.nodes);
+    // Each node needs three ports beside HTTP: its node port, its relay, and its port for operators.
     let ports = free_ports(3 * count)?;
     let (ports, others) = ports.split_at(count);
     let (relays, ops) = others.split_at(count);
     let relays: Vec<SocketAddr> = relays.iter().map(|port| (Ipv4Addr::LOCALHOST, *port).into()).collect();
-    let mut copies = Vec::new();
+    let mut processes = Vec::new();
     for (number, port) in ports.iter().enumerate() {
-        let http = options.http_port.checked_add(number as u16).ok_or("--http-port is too high")?;
+        let http = options.http_port.checked_add(number as u16).ok_or("--http-port is too high: give a lower port")?;
         let used = |error| format!("port {http} cannot be used: {error}; give another --http-port");
         TcpListener::bind((Ipv4Addr::LOCALHOST, http)).map_err(used)?;
         let data = data.join(format!("n{}", number + 1));
         let command = &options.command;
-        let mut copy = Instance::new(number, (*port, http, ops[number]), &relays, data, command, output.clone());
+        let mut process = NodeProcess::new(number, (*port, http, ops[number]), &relays, data, command, output.clone());
         if options.data.is_none() {
-            copy.allow_empty_start();
+            process.allow_empty_start();
         }
-        copies.push(copy);
+        processes.push(process);
     }
     let relays: Vec<_> = relays.into_iter().zip(ports.iter().copied()).collect();
-    relay::start(&relays, &cut).await.map_err(|error| format!("the network between the nodes: {error}"))?;
-    let mut dev = Dev { copies, cut, chosen: Some(0), leader: None, has_colours: io::stdout().is_terminal() };
+    relay::start(&relays, &partitioned)
+        .await
+        .map_err(|error| format!("cannot open the local relay ports between the nodes: {error}"))?;
+    let mut dev =
+        DevCluster { processes, partitioned, selected: Some(0), leader: None, has_colours: io::stdout().is_terminal() };
     let mut keys = terminal::keys()?;
-    dev.say(HELP);
+    dev.announce(HELP);
     for number in 0..count {
-        dev.copies[number].start()?;
-        dev.say(format_args!("{} gets the HTTP address {}", dev.copies[number].name, dev.copies[number].http));
-        dev.say(format_args!("{} gets OPS_ADDRESS={}", dev.copies[number].name, dev.copies[number].ops));
+        dev.processes[number].start()?;
+        dev.announce(format_args!(
+            "{} gets the HTTP address {}",
+            dev.processes[number].name, dev.processes[number].http
+        ));
+        dev.announce(format_args!("{} gets OPS_ADDRESS={}", dev.processes[number].name, dev.processes[number].ops));
     }
-    let mut leaders = watch_leader(dev.copies.iter().flat_map(|copy| [copy.http, copy.ops]).collect());
+    let mut leaders = watch_leader(dev.processes.iter().flat_map(|process| [process.http, process.ops]).collect());
     let failed = |error: io::Error| error.to_string();
     let mut interrupted = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut terminated = signal(SignalKind::terminate()).map_err(failed)?;
     // The terminal was closed.
     let mut hung_up = signal(SignalKind::hangup()).map_err(failed)?;
-    // A script need not have any.
+    // Standard input may end, as in a script.
     let mut has_keys = true;
     loop {
         if !has_keys && dev.none_runs() {
-            return Err("no node runs, and no key can start one".to_owned());
+            return Err("no node runs, and none can be restarted, because standard input is closed".to_owned());
         }
         tokio::select! {
-            Some(output) = heard.recv() => dev.hear(output).await,
+            Some(output) = receiver.recv() => dev.on_output(output).await,
             key = keys.pressed.recv(), if has_keys => match key {
                 Some('q') => break,
-                // A node cannot start while its program is rebuilt. The others keep running.
-                Some(key) => dev.press(key).await.unwrap_or_else(|reason| dev.say(reason)),
+                // A key may fail, for example while the program is being rebuilt. Show the error, and keep the other
+                // nodes running.
+                Some(key) => dev.on_key(key).await.unwrap_or_else(|reason| dev.announce(reason)),
                 None => has_keys = false,
             },
             Ok(()) = leaders.changed() => {
                 let (leader, text) = leaders.borrow_and_update().clone();
                 dev.leader = leader;
-                dev.say(text);
+                dev.announce(text);
             }
             _ = interrupted.recv() => break,
             _ = terminated.recv() => break,
             _ = hung_up.recv() => break,
         }
     }
-    dev.say("all nodes stop");
-    dev.copies.iter_mut().for_each(Instance::stop);
+    dev.announce("all nodes stop");
+    dev.processes.iter_mut().for_each(NodeProcess::stop);
     for number in 0..count {
-        dev.bury(number).await;
+        dev.report_exit(number).await;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-impl Dev {
-    fn say(&self, what: impl Display) {
+impl DevCluster {
+    /// Prints a message of this program, in bold to tell it from the output of the nodes.
+    fn announce(&self, what: impl Display) {
         let mut out = io::stdout().lock();
         for line in what.to_string().lines() {
             // The write fails if the reader has gone.
@@ -149,10 +161,10 @@ impl Dev {
         }
     }
 
-    async fn hear(&mut self, output: CopyOutput) {
+    async fn on_output(&mut self, output: ProcessOutput) {
         match output {
-            CopyOutput::Line(number, line) => {
-                let name = &self.copies[number].name;
+            ProcessOutput::Line(number, line) => {
+                let name = &self.processes[number].name;
                 let colour = COLOURS[number % COLOURS.len()];
                 let mut out = io::stdout().lock();
                 let _ = match self.has_colours {
@@ -160,103 +172,105 @@ impl Dev {
                     false => writeln!(out, "{name} │ {line}"),
                 };
             }
-            CopyOutput::Silent(number, id) if self.copies[number].id() == id => self.bury(number).await,
-            CopyOutput::Silent(..) => {}
+            ProcessOutput::Closed(number, id) if self.processes[number].id() == id => self.report_exit(number).await,
+            ProcessOutput::Closed(..) => {}
         }
     }
 
-    /// Says how a process has ended.
-    async fn bury(&mut self, number: usize) {
-        if let Some(how) = self.copies[number].ended().await {
-            self.say(format_args!("{} {how}", self.copies[number].name));
+    /// Waits for a process to exit, and prints how it has ended.
+    async fn report_exit(&mut self, number: usize) {
+        if let Some(how) = self.processes[number].wait_for_exit().await {
+            self.announce(format_args!("{} {how}", self.processes[number].name));
             if self.none_runs() {
-                self.say("no node runs: k starts one, q quits");
+                self.announce("no node runs: k starts one, q quits");
             }
         }
     }
 
     fn none_runs(&self) -> bool {
-        self.copies.iter().all(|copy| copy.state == State::Ended)
+        self.processes.iter().all(|process| process.state == ProcessState::Ended)
     }
 
-    async fn press(&mut self, key: char) -> Result<(), String> {
+    async fn on_key(&mut self, key: char) -> Result<(), String> {
         let number = match key {
             'l' => self.leader,
             key => key.to_digit(10).and_then(|digit| (digit as usize).checked_sub(1)),
         };
         if key == 'l' || key.is_ascii_digit() {
-            self.chosen = number.filter(|number| *number < self.copies.len());
+            self.selected = number.filter(|number| *number < self.processes.len());
             let unknown = || if key == 'l' { NO_LEADER.to_owned() } else { format!("there is no node {key}") };
-            self.say(format_args!("the keys are about {}", self.copies[self.chosen.ok_or_else(unknown)?].name));
+            self.announce(format_args!("{} is selected", self.processes[self.selected.ok_or_else(unknown)?].name));
             return Ok(());
         }
-        let chosen = self.chosen.ok_or("no node is chosen: press its number, or l")?;
-        let copy = &mut self.copies[chosen];
-        let done = match (key, copy.state) {
-            ('k' | 'r', State::Ended) => {
-                copy.start()?;
+        let selected = self.selected.ok_or("no node is selected: press its number, or l for the leader")?;
+        let process = &mut self.processes[selected];
+        let done = match (key, process.state) {
+            ('k' | 'r', ProcessState::Ended) => {
+                process.start()?;
                 "starts"
             }
             ('k', _) => {
-                copy.kill();
+                process.kill();
                 "is killed"
             }
             ('r', _) => {
-                copy.stop();
-                self.bury(chosen).await;
-                self.copies[chosen].start()?;
+                process.stop();
+                self.report_exit(selected).await;
+                self.processes[selected].start()?;
                 "starts again"
             }
-            ('p', State::Ended) => "does not run",
+            ('p', ProcessState::Ended) => "does not run",
             ('p', state) => {
-                copy.pause();
-                if state == State::Runs { "stands still" } else { "goes on" }
+                process.toggle_pause();
+                if state == ProcessState::Running { "is paused" } else { "is resumed" }
             }
             ('c', _) => {
-                copy.is_cut = !copy.is_cut;
-                let port = copy.port;
-                let is_cut = copy.is_cut;
-                self.cut.send_modify(|cut| {
-                    cut.retain(|other| *other != port);
-                    cut.extend(is_cut.then_some(port));
+                process.is_partitioned = !process.is_partitioned;
+                let port = process.port;
+                let is_partitioned = process.is_partitioned;
+                self.partitioned.send_modify(|partitioned| {
+                    partitioned.retain(|other| *other != port);
+                    partitioned.extend(is_partitioned.then_some(port));
                 });
-                if is_cut { "is cut off from the others" } else { "reaches the others again" }
+                if is_partitioned { "is cut off from the others" } else { "reaches the others again" }
             }
             _ => {
-                self.say(HELP);
+                self.announce(HELP);
                 return Ok(());
             }
         };
-        self.say(format_args!("{} {done}", self.copies[chosen].name));
+        self.announce(format_args!("{} {done}", self.processes[selected].name));
         Ok(())
     }
 }
 
-/// Tells each change of the leader: its number, and a sentence. Each entry of `nodes` has two addresses.
+/// Polls the nodes, and reports each change of the leader: its number, and a sentence. `nodes` has two addresses in a
+/// row for each node: its HTTP port and its port for operators.
 fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, String)> {
-    let (said, heard) = watch::channel((None, String::new()));
+    let (sender, receiver) = watch::channel((None, String::new()));
     std::thread::spawn(move || {
         let nodes: Vec<Node> = nodes.iter().map(|http| Node::new(&http.to_string())).collect();
-        while !said.is_closed() {
+        while !sender.is_closed() {
             let views = ask_all(&nodes, ClusterView::fetch);
-            // A former leader may not know yet that there is another one.
+            // A former leader may not know yet that there is another one, so the highest term wins.
             let leaders = (0..).zip(&views).filter_map(|(number, view)| Some((view.as_ref().ok()?.leads()?, number)));
             let line = match leaders.max() {
                 Some(((term, name), number)) => (Some(number / 2), format!("{} leads in term {term}", printable(name))),
                 None => (None, "there is no leader".to_owned()),
             };
             if views.iter().any(Result::is_ok) {
-                said.send_if_modified(|before| std::mem::replace(before, line.clone()) != line);
+                sender.send_if_modified(|before| std::mem::replace(before, line.clone()) != line);
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(LEADER_POLL_INTERVAL);
         }
     });
-    heard
+    receiver
 }
 
-/// Returns ports that are free for TCP and UDP. They are below the range for outgoing connections, so that none takes
-/// the port of a node that is down.
+/// Returns ports that are free for TCP and UDP. They are below the ephemeral range, so that no outgoing connection
+/// takes the port of a node that is down.
 fn free_ports(count: usize) -> Result<Vec<u16>, String> {
+    // Begin at a place that depends on the process id, so that two clusters which start together get different ports.
     let begin = std::process::id() % 333 * 30;
     let ports = (begin..begin + 10_000).map(|at| 20_000 + (at % 10_000) as u16);
     let is_free = |port: &u16| {

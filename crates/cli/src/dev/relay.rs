@@ -1,4 +1,5 @@
-//! A relay in front of each node port, so that a node can be cut off without root.
+//! A TCP and UDP proxy in front of each node port of `slimcluster dev`. The nodes reach each other only through these
+//! relays, so dropping a node's traffic here simulates a network partition, without root or firewall rules.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,26 +13,26 @@ use tokio::sync::watch;
 const DATAGRAM_BYTES_MAX: usize = 65_536;
 
 /// The ports of the nodes that are cut off.
-pub type Cut = watch::Sender<Vec<u16>>;
+pub type Partitioned = watch::Sender<Vec<u16>>;
 
 /// Starts a relay for each node: the address at which others reach it, and its node port.
-pub async fn start(copies: &[(SocketAddr, u16)], cut: &Cut) -> io::Result<()> {
+pub async fn start(nodes: &[(SocketAddr, u16)], partitioned: &Partitioned) -> io::Result<()> {
     let mut sockets = Vec::new();
-    for (address, port) in copies {
-        tokio::spawn(pass_streams(TcpListener::bind(address).await?, *port, cut.subscribe()));
+    for (address, port) in nodes {
+        tokio::spawn(relay_streams(TcpListener::bind(address).await?, *port, partitioned.subscribe()));
         sockets.push((*port, UdpSocket::bind(address).await?));
     }
     let sockets: Arc<[_]> = sockets.into();
     for at in 0..sockets.len() {
-        tokio::spawn(pass_datagrams(Arc::clone(&sockets), at, cut.subscribe()));
+        tokio::spawn(relay_datagrams(Arc::clone(&sockets), at, partitioned.subscribe()));
     }
     Ok(())
 }
 
-async fn pass_streams(listener: TcpListener, to: u16, cut: watch::Receiver<Vec<u16>>) {
+async fn relay_streams(listener: TcpListener, to: u16, partitioned: watch::Receiver<Vec<u16>>) {
     loop {
         let Ok((mut dialler, _)) = listener.accept().await else { continue };
-        let mut cut = cut.clone();
+        let mut partitioned = partitioned.clone();
         tokio::spawn(async move {
             let passed = async {
                 let mut node = TcpStream::connect((Ipv4Addr::LOCALHOST, to)).await?;
@@ -40,22 +41,23 @@ async fn pass_streams(listener: TcpListener, to: u16, cut: watch::Receiver<Vec<u
             // Both connections end with this task.
             tokio::select! {
                 _ = passed => {}
-                _ = cut.wait_for(|cut| cut.contains(&to)) => {}
+                _ = partitioned.wait_for(|partitioned| partitioned.contains(&to)) => {}
             }
         });
     }
 }
 
-/// Each node sees the others at the addresses of their relays, as behind a router.
-async fn pass_datagrams(sockets: Arc<[(u16, UdpSocket)]>, at: usize, cut: watch::Receiver<Vec<u16>>) {
+/// Relays the datagrams for one node. Each leaves from the socket of its sender's relay, so a node sees the others at
+/// the addresses of their relays, as behind NAT.
+async fn relay_datagrams(sockets: Arc<[(u16, UdpSocket)]>, at: usize, partitioned: watch::Receiver<Vec<u16>>) {
     let (to, socket) = &sockets[at];
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
-        // An error tells that an earlier datagram did not arrive.
+        // An error only reports that an earlier datagram did not arrive.
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
         let sender = sockets.iter().find(|(port, _)| *port == from.port());
-        let is_cut = [*to, from.port()].iter().any(|port| cut.borrow().contains(port));
-        if let Some((_, sender)) = sender.filter(|_| !is_cut) {
+        let is_partitioned = [*to, from.port()].iter().any(|port| partitioned.borrow().contains(port));
+        if !is_partitioned && let Some((_, sender)) = sender {
             // A datagram may be lost.
             let _ = sender.send_to(&buffer[..length], (Ipv4Addr::LOCALHOST, *to)).await;
         }

@@ -1,4 +1,4 @@
-//! Whether a node could open its data directory. The directory stays as it is.
+//! The check of `slimcluster doctor` whether a node could open its data directory. The directory stays as it is.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,20 +8,20 @@ use slimcluster::{NodeId, Storage as _, Wal};
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::{StdDisk, WalError, inspect_usable};
 
-use super::machine::nearest;
+use super::host::nearest_existing;
 use super::report::Finding;
 
-/// Without `cluster_ids`, the data of any cluster is fine.
+/// `cluster_ids` are the ids whose data the node would accept. If it is empty, the data of any cluster is fine.
 pub fn examine(directory: &Path, cluster_ids: &[String]) -> Finding {
     let shown = directory.display().to_string();
     if directory.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-        return new_log(directory);
+        return try_new_log(directory);
     }
     // A node opens the files for writing, so this finds those of another user.
     let disk = StdDisk::open(directory).map_err(|error| format!("{shown} cannot be opened as a directory: {error}"))?;
     let found = match inspect_usable(Arc::new(disk)) {
         Ok(inspection) => inspection.identity.cluster_id,
-        Err(WalError::NoStore { .. }) => return new_log(directory),
+        Err(WalError::NoStore { .. }) => return try_new_log(directory),
         Err(error) => return Err(error.to_string()),
     };
     match cluster_ids.first().cloned() {
@@ -33,11 +33,13 @@ pub fn examine(directory: &Path, cluster_ids: &[String]) -> Finding {
 }
 
 /// Creates a log on the same disk, and removes it.
-fn new_log(directory: &Path) -> Finding {
+fn try_new_log(directory: &Path) -> Finding {
     let shown = directory.display();
-    let trial = tempfile::tempdir_in(nearest(directory))
+    let trial = tempfile::tempdir_in(nearest_existing(directory))
         .map_err(|error| format!("{shown}: {error}; give a directory that can be written"))?;
     let options = OpenOptions { cluster_id: "doctor".to_owned(), node: NodeId(1), store: StoreId(1) };
-    Wal::at(trial.path()).open(&options).map_err(|error| format!("no log can begin in {shown}: {error}"))?;
+    Wal::at(trial.path())
+        .open(&options)
+        .map_err(|error| format!("a Raft log cannot be created in {shown}: {error}"))?;
     Ok(format!("the node begins without data in {shown}"))
 }

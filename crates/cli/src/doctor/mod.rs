@@ -1,15 +1,16 @@
-//! Says what a node would do on this machine, with the node's own code. Each problem comes with its remedy.
+//! `slimcluster doctor`: checks whether a node would work on this host, by running the node's own startup code without
+//! joining a cluster. Each problem comes with its remedy.
 //!
-//! * `patient` reads the options of an agent.
+//! * `args` reads the options of an agent.
 //! * `start` tries its settings and sockets, and `data` its data directory.
-//! * `machine` has the checks that a start does not make.
+//! * `host` checks the host's limits, disk, clock and network, which a start does not.
 //! * `report` collects and prints the findings.
 
+mod args;
 mod data;
-mod machine;
-mod patient;
+mod host;
 mod report;
 mod start;
 
-pub use patient::{Patient, with_options_of_the_agent};
+pub use args::{DoctorArgs, with_options_of_the_agent};
 pub use start::examine;

@@ -1,4 +1,5 @@
-//! The findings of the doctor.
+//! Collects the findings of `slimcluster doctor`, and prints them as a table or as JSON. Any failed check gives exit
+//! code 1.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! Goes through the start of an agent, and joins no cluster.
+//! Runs the checks of `slimcluster doctor`. Their core is a dry run (a *rehearsal*) of an agent's start: it reads the
+//! settings, binds the ports and resolves the seeds, but joins no cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,33 +11,33 @@ use slimcluster_backup::{BackupError, Backups};
 use slimcluster_options::{Options, with_options};
 use slimcluster_wal::file_system::{Caveat, caveat};
 
-use super::patient::{Patient, as_agent, stand_ins};
+use super::args::{DoctorArgs, parse_as_agent, placeholders};
 use super::report::Report;
-use super::{data, machine};
+use super::{data, host};
 use crate::Command;
-use crate::agent::{of_etcd, with_variable};
+use crate::agent::{explain_etcd_error, with_variable_name};
 
-pub fn examine(patient: &Patient, given: &ArgMatches) -> ExitCode {
+pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
     let mut report = Report::default();
-    report.add("open files", machine::open_files());
+    report.add("open files", host::open_files());
     let cluster_ids = start(given, &mut report).unwrap_or_else(|problem| {
         report.add("settings", Err(problem));
         Vec::new()
     });
-    let missing: Vec<String> = stand_ins(given).iter().map(|(option, _)| format!("--{option}")).collect();
+    let missing: Vec<String> = placeholders(given).iter().map(|(option, _)| format!("--{option}")).collect();
     if !missing.is_empty() {
         report.note("settings", format!("an agent also needs {}, which were not checked", missing.join(", ")));
     }
     let mut ephemeral = given.get_raw("ephemeral").into_iter().flatten();
     let has_disk = !ephemeral.any(|text| settings::flag(&text.to_string_lossy()) == Ok(true));
-    let directory = given.get_one::<String>("data").filter(|_| has_disk).map(PathBuf::from);
+    let directory = if has_disk { given.get_one::<String>("data").map(PathBuf::from) } else { None };
     if let Some(directory) = &directory {
         report.add("data", data::examine(directory, if given.contains_id("cluster") { &cluster_ids } else { &[] }));
     }
     if has_disk {
         let directory = directory.unwrap_or_else(std::env::temp_dir);
-        report.add("disk", machine::disk(&directory));
-        match caveat(machine::nearest(&directory)) {
+        report.add("disk", host::disk(&directory));
+        match caveat(host::nearest_existing(&directory)) {
             Some(caveat @ Caveat::LocalLock(_)) => {
                 report.add("disk", Err(format!("{}: {caveat}", directory.display())))
             }
@@ -44,34 +45,37 @@ pub fn examine(patient: &Patient, given: &ArgMatches) -> ExitCode {
             None => {}
         }
     }
-    report.add("clock", machine::clock(&patient.node));
-    report.print(patient.json)
+    report.add("clock", host::clock(&args.node));
+    report.print(args.json)
 }
 
 /// Returns the cluster ids whose data the node opens, or why it refuses its settings.
 #[tokio::main(flavor = "current_thread")]
 async fn start(given: &ArgMatches, report: &mut Report) -> Result<Vec<String>, String> {
-    let Command::Agent { options, own, etcd } = as_agent(given)? else { return Ok(Vec::new()) };
+    let Command::Agent { options, own: agent_options, etcd } = parse_as_agent(given)? else { return Ok(Vec::new()) };
     // These ports stay bound to the end, because two options may name the same one.
     let http = std::net::TcpListener::bind(slimcluster::for_cli::bindable(options.http));
     let refused = |error| format!("{} cannot be bound: {error}; give another address with --http", options.http);
     report.add("http", http.as_ref().map(|_| format!("{} is free", options.http)).map_err(refused));
-    let etcd = etcd.bind(own.require_token).map_err(of_etcd).transpose();
+    let etcd = etcd.bind(agent_options.require_token).map_err(explain_etcd_error).transpose();
     if let Some(etcd) = &etcd {
         report.add("etcd", etcd.as_ref().map(|_| "clients of etcd can be served".to_owned()).map_err(with_options));
     }
-    if let Some(backups) = own.backups().map_err(said)? {
+    if let Some(backups) = agent_options.backups().map_err(error_text)? {
         report.add("backups", last_backup(&backups).await.map_err(|error| error.to_string()));
-        report.note("service", "unlike an agent, it makes backups only through slimcluster_backup::start".to_owned());
+        report.note(
+            "service",
+            "an agent makes backups by itself, but your own program must call slimcluster_backup::start".to_owned(),
+        );
     }
-    let builder = own.builder(&options).map_err(said)?;
-    rehearse(builder, &options, report).await.map_err(said)
+    let builder = agent_options.builder(&options).map_err(error_text)?;
+    rehearse(builder, &options, report).await.map_err(error_text)
 }
 
 async fn last_backup(backups: &Backups) -> Result<String, BackupError> {
     Ok(match backups.list().await?.pop() {
-        Some(newest) => format!("the newest one is {}, and the key opens it", newest.contents?.name),
-        None => "their target can be read, and has none yet".to_owned(),
+        Some(newest) => format!("the newest backup is {}, and the backup key decrypts it", newest.contents?.name),
+        None => "the backup target can be read, and has no backup yet".to_owned(),
     })
 }
 
@@ -79,45 +83,49 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
     let (rehearsal, warnings) = slimcluster::for_cli::rehearse(builder).await;
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;
-    report.add("settings", Ok("a node accepts them".to_owned()));
+    report.add("settings", Ok("a node accepts these settings".to_owned()));
     report.add("memory", rehearsal.memory);
     let protocols = if options.transport == "quic" { "UDP" } else { "TCP and UDP" };
     match rehearsal.bound {
         Ok(address) => report.add("ports", Ok(format!("{address} is free for {protocols}"))),
-        // A node joins its group after it has bound its port.
-        Err(StartError::Address { address, problem }) if is_group(&address) => {
+        // A node joins its multicast group after it has bound its port. So the port itself is fine.
+        Err(StartError::Address { address, problem }) if is_multicast(&address) => {
             report.add("ports", Ok(format!("port {} is free for {protocols}", options.port)));
             report.add("multicast", Err(format!("{address} does not work here: {problem}")));
         }
         Err(StartError::Address { address, problem }) => {
             report.add("ports", Err(format!("{address} cannot be bound: {problem}. Change the host, or give --port")));
         }
-        Err(error) => report.add("ports", Err(said(error))),
+        Err(error) => report.add("ports", Err(error_text(error))),
     }
     if let Some(advertised) = rehearsal.advertised {
         let text = |address| format!("other nodes must reach this one at {address}");
-        report.add("advertise", advertised.map(text).map_err(said));
+        report.add("advertise", advertised.map(text).map_err(error_text));
     }
     let mut finds_others = rehearsal.seeds.iter().any(|(_, found)| found.is_ok());
     if let Some((group, echo)) = rehearsal.multicast {
         finds_others |= echo.is_ok();
         let wrong = |error| format!("{group} does not work: {error}; give --seeds instead, as in most containers");
-        report.add("multicast", echo.map(|()| format!("this machine hears what it sends to {group}")).map_err(wrong));
+        report.add(
+            "multicast",
+            echo.map(|()| format!("this host receives the multicast that it sends to {group}")).map_err(wrong),
+        );
     }
     for (seed, found) in rehearsal.seeds {
         match found {
+            // One seed that does not resolve is harmless while there is another way to find the cluster.
             Err(problem) if finds_others => report.note("seed", problem),
-            found => report.add("seed", found.and_then(|addresses| machine::way_to(&seed, &addresses))),
+            found => report.add("seed", found.and_then(|addresses| host::route_to(&seed, &addresses))),
         }
     }
     Ok(rehearsal.cluster_ids)
 }
 
 /// The words that the agent would print.
-fn said(error: StartError) -> String {
-    with_options(&with_variable(error))
+fn error_text(error: StartError) -> String {
+    with_options(&with_variable_name(error))
 }
 
-fn is_group(address: &str) -> bool {
+fn is_multicast(address: &str) -> bool {
     address.parse().is_ok_and(|address: SocketAddr| address.ip().is_multicast())
 }

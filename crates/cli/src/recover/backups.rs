@@ -1,4 +1,5 @@
-//! `slimcluster backup` and `restore`.
+//! `slimcluster backup` and `restore`: their options, and the work on a single backup file. `targets.rs` and
+//! `listing.rs` do the work on a backup target.
 
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -11,18 +12,19 @@ use slimcluster_backup::Restore;
 use slimcluster_wal::backup::{Backup, BackupError};
 
 use super::ownership::keeping_owners;
-use super::places::Moment;
-use super::progress::Metered;
-use super::{NEXT_STEPS, STOPS_FORMER, cannot, listing, persist, places, progress, said, scratch};
+use super::progress::ProgressReader;
+use super::targets::RestorePoint;
+use super::{FORMER_CLUSTER_NOTICE, NEXT_STEPS, cannot, error_text, listing, persist, progress, scratch, targets};
 use crate::node::{Failure, Node, encode};
 use crate::text::printable;
 use crate::values;
 use crate::view::ClusterView;
 
 /// A scheduled backup must not hang forever.
-const BACKED_UP_WITHIN: Duration = Duration::from_secs(3_600);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// The progress of a download is updated after this many bytes.
 const STEP_BYTES: u64 = 4 << 20;
-const ASKS_FIRST: &str = "The node first asks its seeds. If the original cluster has a leader, the restored node \
+const SEEDS_NOTE: &str = "The node first asks its seeds. If the original cluster has a leader, the restored node \
                           exits. But it replaces a cluster that was itself restored within ten minutes before.\n";
 
 #[derive(Args)]
@@ -64,7 +66,7 @@ pub struct RestoreOptions {
     #[arg(value_parser = values::path())]
     directory: PathBuf,
     #[command(flatten)]
-    moment: Moment,
+    point: RestorePoint,
     /// Restores as a cloned cluster with this cluster id, for example for staging. The original cluster may keep
     /// running.
     #[arg(long = "as", value_name = "CLUSTER", value_parser = slimcluster::settings::text)]
@@ -82,11 +84,11 @@ pub struct RestoreOptions {
 pub fn backup(options: BackupOptions) -> Result<String, Failure> {
     let BackupOptions { file, now, list, verify, from, name, json, node } = options;
     match (file, from) {
-        _ if now => await_backup(&node),
+        _ if now => backup_now(&node),
         (Some(file), _) if verify && file.is_file() => Ok(verify_file(&file, json)?),
-        (Some(file), Some(place)) => Ok(places::fetch(&place, name.as_deref(), &file)?),
-        (Some(file), None) if !list && !verify => save(&node, &file),
-        (place, _) => Ok(listing::list(place.as_deref(), name.as_deref(), verify, json).map(|()| String::new())?),
+        (Some(file), Some(target)) => Ok(targets::fetch(&target, name.as_deref(), &file)?),
+        (Some(file), None) if !list && !verify => download(&node, &file),
+        (target, _) => Ok(listing::list(target.as_deref(), name.as_deref(), verify, json).map(|()| String::new())?),
     }
 }
 
@@ -96,71 +98,74 @@ pub fn restore(options: RestoreOptions) -> Result<String, String> {
 }
 
 fn restore_directory(options: RestoreOptions) -> Result<String, String> {
-    let is_file = !places::is_place(&options.file) && !options.moment.is_given();
-    let (cluster_id, contents) = if is_file { restore_file(&options)? } else { restore_place(&options)? };
+    let is_file = !targets::is_target(&options.file) && !options.point.is_given();
+    let (cluster_id, contents) = if is_file { restore_file(&options)? } else { restore_target(&options)? };
     let next_steps = match options.copy.filter(|name| *name != cluster_id) {
         Some(name) => {
             format!("Start a node of the cluster {name:?} with it. It runs the copied jobs and schedules too.\n")
         }
-        None if options.force => format!("{NEXT_STEPS}{STOPS_FORMER}"),
-        None => format!("{NEXT_STEPS}{ASKS_FIRST}"),
+        None if options.force => format!("{NEXT_STEPS}{FORMER_CLUSTER_NOTICE}"),
+        None => format!("{NEXT_STEPS}{SEEDS_NOTE}"),
     };
     Ok(format!("{} holds {contents}, as the only voter.\n{next_steps}", options.directory.display()))
 }
 
 /// Returns the id of the original cluster, and a description of the restored state.
-fn restore_place(options: &RestoreOptions) -> Result<(String, String), String> {
-    let RestoreOptions { file, directory, moment, copy, force, replace } = options;
+fn restore_target(options: &RestoreOptions) -> Result<(String, String), String> {
+    let RestoreOptions { file, directory, point, copy, force, replace } = options;
     if !force && copy.is_none() {
         eprintln!("This first waits up to a minute for a heartbeat of the cluster. --force skips that.");
     }
     let restore = copy.iter().fold(Restore::to(directory), Restore::cluster_id);
     let restore = if *replace { restore.replace() } else { restore };
-    let reached = places::restore(file, moment.clone(), if *force { restore.force() } else { restore })?;
-    Ok((reached.cluster_id.clone(), places::described(&reached)))
+    let reached = targets::restore(file, point.clone(), if *force { restore.force() } else { restore })?;
+    Ok((reached.cluster_id.clone(), targets::described(&reached)))
 }
 
-/// Like [`restore_place`]. A file has no heartbeat, so only the restored node looks for the original cluster.
+/// Like [`restore_target`]. A file has no heartbeat, so only the restored node looks for the original cluster.
 fn restore_file(options: &RestoreOptions) -> Result<(String, String), String> {
     let RestoreOptions { file, directory, copy, force, replace, .. } = options;
     let is_new = !directory.exists();
-    if !StagedRestore::is_blank(directory).map_err(said)? && !replace {
+    if !StagedRestore::is_blank(directory).map_err(error_text)? && !replace {
         let error = BackupError::NotEmpty { directory: directory.display().to_string() };
-        return Err(format!("{error}. --replace sets its files aside"));
+        return Err(format!("{error}. --replace moves its files into a subdirectory"));
     }
-    let was_begun = StagedRestore::mark(directory, true).map_err(said)?;
-    // A refused file leaves everything as it was.
+    // The mark keeps a node from starting on this directory if the restore is interrupted.
+    let was_begun = StagedRestore::mark(directory, true).map_err(error_text)?;
+    // Verify the file first. If it is refused, undo the mark, so that everything stays as it was.
     let backup = Backup::open_with(file, progress("verified")).inspect_err(|_| {
         if StagedRestore::mark(directory, was_begun).is_ok() && is_new {
             let _ = std::fs::remove_dir(directory);
         }
     });
-    let head = backup.map_err(said)?.head;
-    let export = Metered::open(file).map_err(|error| cannot("read", file, error))?;
+    let head = backup.map_err(error_text)?.head;
+    let export = ProgressReader::open(file).map_err(|error| cannot("read", file, error))?;
+    // Without --force, the restored node first checks that the original cluster no longer runs.
     let stage = if *force { StagedRestore::with_log } else { StagedRestore::unforced };
-    let staged = stage(directory, &head.name, copy.as_deref(), export, []).map_err(said)?;
-    if *replace { staged.replace() } else { staged.commit() }.map_err(said)?;
+    let staged = stage(directory, &head.name, copy.as_deref(), export, []).map_err(error_text)?;
+    if *replace { staged.replace() } else { staged.commit() }.map_err(error_text)?;
     let contents = format!("the state of {:?} after entry {}", head.cluster_id, head.baseline.last.index);
     Ok((head.cluster_id, contents))
 }
 
-fn await_backup(node: &Node) -> Result<String, Failure> {
+/// `backup --now`: makes the cluster write a backup to its target, and waits for the result.
+fn backup_now(node: &Node) -> Result<String, Failure> {
     let tables = ClusterView::fetch(node)?.tables;
-    let place = tables.place().ok_or_else(|| {
+    let target = tables.backup_target().ok_or_else(|| {
         format!("{} makes no backups: set SLIMCLUSTER_BACKUP, and use slimcluster_backup::start", node.url())
     })?;
-    let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(place)), "", false)?;
+    let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(target)), "", false)?;
     let last = BufReader::new(answer.into_reader()).lines().map_while(Result::ok).find(|line| !line.is_empty());
     let last: Value = last.and_then(|line| line.parse().ok()).unwrap_or_default();
     match (last["backup"].as_str(), last["error"].as_str()) {
-        (Some(name), _) => Ok(printable(&format!("the backup {name} in {place} is written and checked")) + "\n"),
+        (Some(name), _) => Ok(printable(&format!("the backup {name} in {target} is written and checked")) + "\n"),
         (_, Some(error)) => Err(printable(error).into()),
         _ => Err(format!("{} has stopped before the backup was made: ask another node", node.url()).into()),
     }
 }
 
 fn verify_file(file: &Path, as_json: bool) -> Result<String, String> {
-    let head = Backup::open_with(file, progress("verified")).map_err(said)?.head;
+    let head = Backup::open_with(file, progress("verified")).map_err(error_text)?.head;
     let name = file.display().to_string();
     let index = head.baseline.last.index.0;
     Ok(match as_json {
@@ -171,13 +176,14 @@ fn verify_file(file: &Path, as_json: bool) -> Result<String, String> {
     })
 }
 
-fn save(node: &Node, file: &Path) -> Result<String, Failure> {
-    if places::is_place(file) {
+/// Downloads a backup from a node. An existing file is replaced only after the new one is verified.
+fn download(node: &Node, file: &Path) -> Result<String, Failure> {
+    if targets::is_target(file) {
         let remedy = "name a file. `slimcluster backup --now` lets the nodes write to their target";
         return Err(format!("cannot write {}: {remedy}", file.display()).into());
     }
     let mut new = scratch::file_beside(file).map_err(|error| cannot("write", file, error))?;
-    let body = node.stream("/admin/backup", "application/octet-stream", Some(BACKED_UP_WITHIN))?;
+    let body = node.stream("/admin/backup", "application/octet-stream", Some(DOWNLOAD_TIMEOUT))?;
     let total = body.content_length().unwrap_or(0);
     let show = progress("received");
     let mut body = body.into_reader();
@@ -190,7 +196,7 @@ fn save(node: &Node, file: &Path) -> Result<String, Failure> {
         }
         show(bytes, total);
     }
-    let head = Backup::open_with(new.path(), progress("verified")).map_err(said)?.head;
+    let head = Backup::open_with(new.path(), progress("verified")).map_err(error_text)?.head;
     persist(new, file)?;
     let file = file.display();
     let index = head.baseline.last.index;

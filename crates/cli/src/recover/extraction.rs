@@ -1,4 +1,9 @@
-//! `slimcluster extract`: one state on disk becomes an ordinary file.
+//! `slimcluster extract`: writes one database or other on-disk state machine to an ordinary file.
+//!
+//! * A backup file contains an image of the state, which is copied out.
+//! * A data directory has the database's files, which may lag behind the log. They are copied, and the later commands
+//!   of the log are replayed on the copy.
+//! * A backup target is first restored into a temporary data directory.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,12 +24,12 @@ use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
 use tempfile::NamedTempFile;
 
-use super::places::{self, Moment};
 use super::replay::for_each_command;
-use super::{cannot, folder_of, progress, said, scratch};
+use super::targets::{self, RestorePoint};
+use super::{cannot, error_text, folder_of, progress, scratch};
 use crate::values;
 
-const OTHER_SOURCE: &str = "Name the directory of another node, or a backup";
+const OTHER_SOURCE_REMEDY: &str = "Name the directory of another node, or a backup";
 
 #[derive(Args)]
 pub struct ExtractOptions {
@@ -38,13 +43,13 @@ pub struct ExtractOptions {
     #[arg(value_parser = values::path())]
     file: PathBuf,
     #[command(flatten)]
-    moment: Moment,
+    point: RestorePoint,
 }
 
 pub fn extract(
-    ExtractOptions { backup: ref source, ref machine, ref file, moment }: ExtractOptions,
+    ExtractOptions { backup: ref source, ref machine, ref file, point }: ExtractOptions,
 ) -> Result<String, String> {
-    let unwritten = |error| cannot("write", file, error);
+    let write_error = |error| cannot("write", file, error);
     if file.exists() {
         return Err(format!("cannot write {}: File exists; choose another name", file.display()));
     }
@@ -52,14 +57,17 @@ pub fn extract(
     for suffix in ["-wal", "-journal"] {
         let other = PathBuf::from(OsString::from_iter([file.as_os_str(), suffix.as_ref()]));
         if other.metadata().is_ok_and(|other| other.len() > 0) {
-            return Err(format!("{} exists, and would spoil the new file: choose another name", other.display()));
+            return Err(format!(
+                "{} exists, and SQLite would corrupt the new file with it: choose another name",
+                other.display()
+            ));
         }
     }
-    let mut new = scratch::file_beside(file).map_err(unwritten)?;
-    let (last, note) = if moment.is_given() || is_place(source) {
-        let scratch = scratch::folder_beside(file).map_err(unwritten)?;
-        let reached = places::restore(source, moment, Restore::to(scratch.path()).force())?;
-        let note = format!("That entry has the date {}.\n", places::date(reached.time));
+    let mut new = scratch::file_beside(file).map_err(write_error)?;
+    let (last, note) = if point.is_given() || is_target(source) {
+        let scratch = scratch::folder_beside(file).map_err(write_error)?;
+        let reached = targets::restore(source, point, Restore::to(scratch.path()).force())?;
+        let note = format!("That entry has the date {}.\n", targets::date(reached.time));
         from_directory(scratch.path(), source, machine, new.path())?;
         // The restore has added an entry of its own.
         (Index(reached.index), note)
@@ -69,61 +77,66 @@ pub fn extract(
     } else {
         (from_backup(source, machine, &mut new)?, String::new())
     };
-    new.persist_noclobber(file).map_err(|error| unwritten(error.error))?;
-    fs::File::open(folder_of(file)).and_then(|folder| folder.sync_all()).map_err(unwritten)?;
+    new.persist_noclobber(file).map_err(|error| write_error(error.error))?;
+    fs::File::open(folder_of(file)).and_then(|folder| folder.sync_all()).map_err(write_error)?;
     Ok(format!("{} holds the state of {machine:?} after entry {last}\n{note}", file.display()))
 }
 
-/// A data directory may have a folder named `backups` too.
-fn is_place(path: &Path) -> bool {
+/// Whether the path is a backup target. A data directory may have a folder named `backups` too, but also has an
+/// identity file.
+fn is_target(path: &Path) -> bool {
     let is_of_node = |entry: fs::DirEntry| entry.file_name().to_string_lossy().ends_with("identity");
     match path.read_dir() {
         Ok(entries) => path.join("backups").is_dir() && !entries.flatten().any(is_of_node),
-        Err(_) => !path.exists() && places::is_place(path),
+        Err(_) => !path.exists() && targets::is_target(path),
     }
 }
 
 fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<Index, String> {
-    let backup = Backup::open_with(path, progress("read")).map_err(said)?;
+    let backup = Backup::open_with(path, progress("read")).map_err(error_text)?;
     position_of(machine, &backup.machines_on_disk(), path)?;
-    backup.extract(machine, &mut *new).map_err(said)?;
-    let unwritten = |error| cannot("write", new.path(), error);
-    if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_of_database(&image)).map_err(said)? {
-        new.as_file().set_len(bytes).map_err(unwritten)?;
+    backup.extract(machine, &mut *new).map_err(error_text)?;
+    let write_error = |error| cannot("write", new.path(), error);
+    if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_of_database(&image)).map_err(error_text)? {
+        new.as_file().set_len(bytes).map_err(write_error)?;
     }
-    new.as_file().sync_all().map_err(unwritten)?;
+    new.as_file().sync_all().map_err(write_error)?;
     Ok(backup.head.baseline.last.index)
 }
 
-/// The image of a database begins with its ordinary file, also during a conversion.
+/// The length of the SQLite file with which the image of a database begins, also during a conversion. `None` for the
+/// image of another state machine.
 fn bytes_of_database(image: &StdFile) -> Result<Option<u64>, DiskError> {
     Ok(bytes_in_image(image)?.or(old_bytes_in_image(image)?))
 }
 
 /// Replaces the file `new` by the database, with the commands that only the log has. Errors name `source`.
 fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) -> Result<Index, String> {
-    let unwritten = |error| cannot("write", new, error);
+    let write_error = |error| cannot("write", new, error);
     let history = open(directory)?;
     let states = history.states.as_ref()?;
     let names: Vec<&str> = states.iter().map(|state| state.name.as_str()).collect();
     let position = position_of(machine, &names, source);
-    let scratch = scratch::folder_beside(new).map_err(unwritten)?;
+    let scratch = scratch::folder_beside(new).map_err(write_error)?;
     let (store, is_ahead) = match position {
-        Ok(at) => beginning(states[at].clone(), history.last, scratch.path())?,
+        Ok(at) => replay_base(states[at].clone(), history.last, scratch.path())?,
         // A database that is younger than the backup has no files.
         Err(_) => (None, false),
     };
-    let mut copy = PlainCopy::new(StdFolder::open(scratch.path()).map_err(said)?, store.as_ref()).map_err(said)?;
+    let mut copy =
+        PlainCopy::new(StdFolder::open(scratch.path()).map_err(error_text)?, store.as_ref()).map_err(error_text)?;
     let stored = store.map_or(Index(0), |store| store.last.index);
     if !is_ahead {
+        // A database of release 0.1.2 replicates SQL statements, which this program cannot run. Replay works only after
+        // its conversion to replicated database pages.
         let mut has_pages = stored > Index(0);
         let apply = |bytes: &[u8]| match command_of_pages(bytes)? {
             Some(command) => {
                 has_pages = true;
-                copy.apply(command).map_err(said)
+                copy.apply(command).map_err(error_text)
             }
             None if has_pages => Ok(()),
-            None => Err(format!("it is from before the conversion of the database. {OTHER_SOURCE}")),
+            None => Err(format!("it predates `slimcluster convert` of this database. {OTHER_SOURCE_REMEDY}")),
         };
         let replayed = for_each_command(&history, machine, stored, apply);
         if !has_pages {
@@ -131,20 +144,21 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
         }
         replayed?;
     }
-    copy.finish().map_err(said)?;
+    copy.finish().map_err(error_text)?;
     let finished = scratch.path().join(MAIN_FILE);
-    fs::set_permissions(&finished, Permissions::from_mode(0o600)).map_err(unwritten)?;
-    fs::rename(finished, new).map_err(unwritten)?;
+    fs::set_permissions(&finished, Permissions::from_mode(0o600)).map_err(write_error)?;
+    fs::rename(finished, new).map_err(write_error)?;
     Ok(if is_ahead { stored } else { history.last })
 }
 
-/// Returns `None` for a statement or a step of a conversion. A database on pages ignores both.
+/// Decodes a command that changes database pages. Returns `None` for an SQL statement of release 0.1.2 or a step of the
+/// conversion, which a converted database ignores too.
 fn command_of_pages(bytes: &[u8]) -> Result<Option<Command>, String> {
     let names = |bytes: &[u8]| rmp_serde::from_slice::<BTreeMap<String, IgnoredAny>>(bytes).unwrap_or_default();
     match rmp_serde::from_slice::<Entry>(bytes).map(Command::from) {
         Ok(command) => Ok(Some(command).filter(|it| it.note.is_empty() || names(&it.note).contains_key("Events"))),
         Err(_) if names(bytes).len() == 1 && !names(bytes).contains_key(VARIANT) => Ok(None),
-        Err(error) => Err(said(error)),
+        Err(error) => Err(error_text(error)),
     }
 }
 
@@ -154,21 +168,22 @@ fn open(directory: &Path) -> Result<History, String> {
         WalError::InUse { directory } => {
             format!("{directory} is in use by a node: stop it, or run `slimcluster backup` and extract from that file")
         }
-        WalError::Damaged(damage) => format!("the log is not usable, because {damage}. {OTHER_SOURCE}"),
-        error => said(error),
+        WalError::Damaged(damage) => format!("the log is not usable, because {damage}. {OTHER_SOURCE_REMEDY}"),
+        error => error_text(error),
     })
 }
 
-/// The store to copy, and whether it is ahead of the log with this `end`. Without a store, the log has all commands.
-fn beginning(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Option<StoppedStore>, bool), String> {
+/// Returns the database files on which the replay begins, and whether they are ahead of the log, which ends at `end`.
+/// Without files, the replay begins with an empty database, because the log has all its commands.
+fn replay_base(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Option<StoppedStore>, bool), String> {
     let name = state.name.clone();
     let found = match StoppedStore::open(&state.files, scratch) {
         Ok(Some(store)) => Ok(store),
         Err(DiskError::Damaged(reason)) => Err(reason),
-        Err(error) => return Err(said(error)),
+        Err(error) => return Err(error_text(error)),
         Ok(None) => {
             return Err(format!(
-                "{name:?} is no database on pages, or its files are lost: start the cluster, run \
+                "{name:?} is no database of the current storage engine, or its files are lost: start the cluster, run \
                  `slimcluster backup`, and extract from that file"
             ));
         }
@@ -176,13 +191,13 @@ fn beginning(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Opti
     state.judge_by_files(found.as_ref().map(|store| store.last).map_err(String::clone));
     match state.agreement {
         Agreement::Agrees | Agreement::Unlabelled => Ok((Some(found?), false)),
-        // The image of another node has only committed commands.
+        // These files were received from another node, so they contain only committed commands.
         Agreement::Flawed(Flaw::Ahead(_)) => Ok((Some(found?), true)),
         Agreement::Rebuildable => match found {
             Ok(store) if store.last.index > end => Ok((Some(store), true)),
             _ => Ok((None, false)),
         },
-        Agreement::Flawed(flaw) => Err(format!("the state of {name:?} on disk {flaw}. {OTHER_SOURCE}")),
+        Agreement::Flawed(flaw) => Err(format!("the state of {name:?} on disk {flaw}. {OTHER_SOURCE_REMEDY}")),
     }
 }
 

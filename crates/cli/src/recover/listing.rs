@@ -1,4 +1,5 @@
-//! `slimcluster backup --list` and `--verify` for a target.
+//! `slimcluster backup --list` and `--verify`: shows the backups in a backup target, and the time spans of the shipped
+//! log that point-in-time recovery can reach.
 
 use std::io;
 use std::path::Path;
@@ -6,20 +7,20 @@ use std::path::Path;
 use serde_json::{Value, json};
 use slimcluster_backup::{Contents, Span, StoredBackup, StoredLog};
 
-use super::places::{date, open};
-use super::said;
+use super::error_text;
+use super::targets::{date, open};
 use crate::text::{age, mebibytes, number, printable, table};
 
 /// Prints the backups, or the one with this name. With `verifies`, it reads them, and fails unless all are good.
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn list(
-    place: Option<&Path>,
+    target: Option<&Path>,
     name: Option<&str>,
     verifies: bool,
     as_json: bool,
 ) -> Result<(), String> {
-    let backups = open(place)?;
-    let mut all = backups.list().await.map_err(said)?;
+    let backups = open(target)?;
+    let mut all = backups.list().await.map_err(error_text)?;
     let has_number = |backup: &StoredBackup, number| backup.name.starts_with(&format!("{number:0>6}-"));
     all.retain(|backup| name.is_none_or(|name| backup.name == name || has_number(backup, name)));
     for backup in all.iter_mut().filter(|backup| verifies && backup.contents.is_ok()) {
@@ -27,13 +28,13 @@ pub(super) async fn list(
     }
     if all.iter().any(|backup| backup.contents.is_err()) {
         // The cluster may have removed old backups meanwhile.
-        let present = backups.list().await.map_err(said)?;
+        let present = backups.list().await.map_err(error_text)?;
         all.retain(|backup| backup.contents.is_ok() || present.iter().any(|other| other.name == backup.name));
     }
     let log = match (name, verifies) {
         (Some(_), _) => StoredLog::default(),
-        (None, true) => backups.verify_log().await.map_err(said)?,
-        (None, false) => backups.list_log().await.map_err(said)?,
+        (None, true) => backups.verify_log().await.map_err(error_text)?,
+        (None, false) => backups.list_log().await.map_err(error_text)?,
     };
     let good = if verifies { "good" } else { "whole" };
     let head = ["BACKUP", "AGE", "CLUSTER", "NODE", "ENTRY", "SIZE", "SENT", "STATE"];
@@ -44,10 +45,11 @@ pub(super) async fn list(
     crate::print(text.as_bytes());
     match all.iter().filter(|backup| backup.contents.is_err()).count() {
         0 if all.is_empty() && verifies => Err("there is no such backup: check the target, and the name".to_owned()),
-        0 if !log.flaws.is_empty() => Err(
-            "some moments cannot be restored, for the reasons above. `slimcluster backup --now` protects the present"
-                .to_owned(),
-        ),
+        0 if !log.flaws.is_empty() => {
+            Err("some moments cannot be restored, for the reasons above. Run `slimcluster backup --now` to save the \
+             current state"
+                .to_owned())
+        }
         0 if all.is_empty() && !as_json => {
             eprintln!("There is no backup{}: check the target.", name.map(|it| format!(" {it:?}")).unwrap_or_default());
             Ok(())
@@ -57,7 +59,7 @@ pub(super) async fn list(
     }
 }
 
-/// The moments that `--at` reaches, and the flaws.
+/// A table of the time spans that `restore --at` can reach, and a line for each gap or damage in the shipped log.
 pub(super) fn spans(log: &StoredLog) -> String {
     let row = |it: &Span| [date(it.from), date(it.to), mebibytes(it.bytes), it.base.clone(), it.history.to_string()];
     let spans = table(["LOG FROM", "TO", "SIZE", "BASE", "HISTORY"], log.spans.iter().map(row));
@@ -65,15 +67,16 @@ pub(super) fn spans(log: &StoredLog) -> String {
     if log.spans.is_empty() { flaws } else { format!("\n{spans}{flaws}") }
 }
 
-/// The output stays one list of backups, so the newest one carries the log.
+/// Adds the shipped log to the JSON of the newest backup, so that the output stays a plain list of backups.
 fn with_log(mut backups: Vec<Value>, log: &StoredLog) -> Value {
     let object = |it: &Span| {
         let history = it.history.to_string();
         json!({ "from": date(it.from), "to": date(it.to), "bytes": it.bytes, "base": it.base, "history": history })
     };
     let spans: Value = log.spans.iter().map(object).collect();
-    let flaws: Value = log.flaws.iter().map(said).collect();
-    if let Some(newest) = backups.last_mut().filter(|_| *log != StoredLog::default()) {
+    let flaws: Value = log.flaws.iter().map(error_text).collect();
+    let has_log = *log != StoredLog::default();
+    if has_log && let Some(newest) = backups.last_mut() {
         newest["log"] = json!({ "spans": spans, "flaws": flaws });
     }
     backups.into()

@@ -1,20 +1,22 @@
-//! `slimcluster recover`, `backup`, `restore` and `extract`: the data continues from one surviving store or a file.
+//! Disaster recovery: `slimcluster recover`, `backup`, `restore` and `extract`.
 //!
-//! * `survivors` compares the surviving stores for `recover`, and makes the best one the only voter.
-//! * `backups` has `backup` and `restore`. `places` runs them on a backup target.
+//! * `survivors` compares the surviving data directories for `recover`, and makes the best one the only voter.
+//! * `backups` has `backup` and `restore`. `targets` runs them on a backup target, and `listing` lists and verifies
+//!   one.
 //! * `extraction` turns an on-disk state into an ordinary file. For that, `replay` finds the state machine's commands
 //!   in the log of a stopped node.
 //! * `ownership` lets a service open the files that root has written.
+//! * `times` parses `--at`, `progress` shows progress, and `scratch` removes temporary files after a signal.
 
 mod backups;
 mod extraction;
 mod listing;
 mod ownership;
-mod places;
 mod progress;
 mod replay;
 mod scratch;
 mod survivors;
+mod targets;
 mod times;
 
 use std::fmt::Display;
@@ -34,9 +36,9 @@ pub use survivors::{recover, verify_database};
 
 const NEXT_STEPS: &str = "\
 Start a node with it first, then the others with empty directories. They join by themselves.
-Only if you still run release 0.1.2: a start with a later build rules out a downgrade to it.
+If you still run release 0.1.2: once a later release has started on this directory, you cannot go back to 0.1.2.
 ";
-const STOPS_FORMER: &str =
+const FORMER_CLUSTER_NOTICE: &str =
     "Each node of the former cluster stops when it meets this one, even if that cluster still works.\n";
 
 fn folder_of(file: &Path) -> &Path {
@@ -65,6 +67,6 @@ fn cannot(verb: &str, path: &Path, error: std::io::Error) -> String {
     format!("cannot {verb} {}: {error}", path.display())
 }
 
-fn said(error: impl Display) -> String {
+fn error_text(error: impl Display) -> String {
     error.to_string()
 }

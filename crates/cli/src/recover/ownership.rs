@@ -5,7 +5,7 @@
 //! one that only root can enter.
 //!
 //! The service's user controls the directory, and must not get root to hand over any other file. So the walk opens each
-//! entry relative to its parent, follows no symbolic link, and leaves a file with a second name alone.
+//! entry relative to its parent, follows no symbolic link, and skips files with several hard links.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,10 +19,10 @@ use super::folder_of;
 
 /// Our own folders are less deep.
 const DEPTH_MAX: usize = 16;
-const OPEN: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+const OPEN_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
-/// A tree whose files of root go to another user.
-struct Handover {
+/// A directory tree in which root's files get another owner.
+struct OwnerChange {
     top: PathBuf,
     /// This run creates `top`. Otherwise only our own names in it count, because an operator may mistype the path.
     is_new: bool,
@@ -30,7 +30,8 @@ struct Handover {
     group: u32,
 }
 
-/// Runs `work`, which may write into `directories`. Also a failed or an earlier, interrupted run may have left files.
+/// Runs `work`, which may write into `directories`, and then corrects the owners. It does so after a failure too,
+/// because a failed or an earlier, interrupted run may have left files.
 pub(super) fn keeping_owners(
     directories: &[PathBuf],
     work: impl FnOnce() -> Result<String, String>,
@@ -38,8 +39,8 @@ pub(super) fn keeping_owners(
     if !rustix::process::geteuid().is_root() {
         return work();
     }
-    let handovers: Vec<Handover> = directories.iter().filter_map(|directory| Handover::of(directory)).collect();
-    let new_of_root: Vec<_> = directories.iter().filter(|it| !it.exists() && Handover::of(it).is_none()).collect();
+    let changes: Vec<OwnerChange> = directories.iter().filter_map(|directory| OwnerChange::of(directory)).collect();
+    let new_of_root: Vec<_> = directories.iter().filter(|it| !it.exists() && OwnerChange::of(it).is_none()).collect();
     let mut result = work();
     if let Ok(text) = &mut result {
         for directory in new_of_root {
@@ -47,9 +48,9 @@ pub(super) fn keeping_owners(
             *text += &format!("The new directory belongs to root. If the service has another user, run `{command}`.\n");
         }
     }
-    for handover in handovers {
-        if let Err(error) = handover.run() {
-            let Handover { top, user, group, .. } = handover;
+    for change in changes {
+        if let Err(error) = change.run() {
+            let OwnerChange { top, user, group, .. } = change;
             let (Ok(text) | Err(text)) = result;
             let command = format!("chown -R {user}:{group} {}", top.display());
             result = Err(format!("{}\nSome files still belong to root ({error}). Run `{command}`", text.trim_end()));
@@ -58,9 +59,9 @@ pub(super) fn keeping_owners(
     result
 }
 
-impl Handover {
+impl OwnerChange {
     /// `None` if the service runs as root anyway. A new directory takes the owner of its parent.
-    fn of(directory: &Path) -> Option<Handover> {
+    fn of(directory: &Path) -> Option<OwnerChange> {
         let missing = directory.ancestors().take_while(|path| *path != Path::new("") && !path.exists()).last();
         let (top, model) = missing.map_or((directory, directory), |top| (top, folder_of(top)));
         let mut candidates = vec![model.metadata().ok()?];
@@ -68,38 +69,40 @@ impl Handover {
             let entries = fs::read_dir(directory).into_iter().flatten().flatten();
             let ours: Vec<_> = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_own_name)).collect();
             let files: Vec<_> = ours.iter().filter_map(|entry| entry.metadata().ok()).collect();
-            // This service runs as root. In a container without capabilities, it could not open another user's files.
-            let has_half_a_restore = ours.iter().any(|it| it.file_name().to_string_lossy().starts_with("restore."));
-            if !files.is_empty() && files.iter().all(|file| file.uid() == 0) && !has_half_a_restore {
+            // If root owns all existing files, the service runs as root, and must keep them: in a container without
+            // capabilities, it could not open another user's files. The files of an interrupted restore prove nothing.
+            let has_interrupted_restore =
+                ours.iter().any(|it| it.file_name().to_string_lossy().starts_with("restore."));
+            if !files.is_empty() && files.iter().all(|file| file.uid() == 0) && !has_interrupted_restore {
                 return None;
             }
             // With the `fsGroup` of Kubernetes, the volume belongs to root, and only the files to the service.
             candidates.extend(files);
         }
         let owned = candidates.into_iter().find(|metadata| metadata.uid() != 0)?;
-        Some(Handover { top: top.to_owned(), is_new: missing.is_some(), user: owned.uid(), group: owned.gid() })
+        Some(OwnerChange { top: top.to_owned(), is_new: missing.is_some(), user: owned.uid(), group: owned.gid() })
     }
 
     fn run(&self) -> io::Result<()> {
         // If this fails, the work has refused the path too.
-        let Ok(top) = rustix::fs::open(&self.top, OPEN | OFlags::DIRECTORY, Mode::empty()) else { return Ok(()) };
+        let Ok(top) = rustix::fs::open(&self.top, OPEN_FLAGS | OFlags::DIRECTORY, Mode::empty()) else { return Ok(()) };
         let top = File::from(top);
-        if self.is_new { self.hand_over(&top, DEPTH_MAX) } else { self.hand_over_entries(&top, is_own_name, DEPTH_MAX) }
+        if self.is_new { self.chown_tree(&top, DEPTH_MAX) } else { self.chown_entries(&top, is_own_name, DEPTH_MAX) }
     }
 
-    fn hand_over(&self, file: &File, depth: usize) -> io::Result<()> {
+    fn chown_tree(&self, file: &File, depth: usize) -> io::Result<()> {
         let metadata = file.metadata()?;
         if metadata.is_dir() && depth > 0 {
-            self.hand_over_entries(file, |name| name != "." && name != "..", depth - 1)?;
+            self.chown_entries(file, |name| name != "." && name != "..", depth - 1)?;
         }
-        let is_only_here = metadata.is_dir() || metadata.is_file() && metadata.nlink() == 1;
-        if metadata.uid() == 0 && is_only_here {
+        let has_no_other_link = metadata.is_dir() || metadata.is_file() && metadata.nlink() == 1;
+        if metadata.uid() == 0 && has_no_other_link {
             fchown(file, Some(self.user), Some(self.group))?;
         }
         Ok(())
     }
 
-    fn hand_over_entries(&self, folder: &File, is_wanted: fn(&str) -> bool, depth: usize) -> io::Result<()> {
+    fn chown_entries(&self, folder: &File, is_wanted: fn(&str) -> bool, depth: usize) -> io::Result<()> {
         for entry in Dir::read_from(folder)? {
             let entry = entry?;
             let name = entry.file_name();
@@ -108,7 +111,7 @@ impl Handover {
             }
             let kind = FileType::from_raw_mode(statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?.st_mode);
             if matches!(kind, FileType::RegularFile | FileType::Directory) {
-                self.hand_over(&openat(folder, name, OPEN, Mode::empty())?.into(), depth)?;
+                self.chown_tree(&openat(folder, name, OPEN_FLAGS, Mode::empty())?.into(), depth)?;
             }
         }
         Ok(())

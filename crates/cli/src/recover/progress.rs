@@ -1,4 +1,4 @@
-//! Says on standard error how far long work has come: with a bar in a terminal, and otherwise with lines.
+//! Shows the progress of a long backup or restore on standard error: as a bar in a terminal, and otherwise as lines.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read, stderr};
@@ -16,13 +16,13 @@ struct Meter {
     has_bar: bool,
 }
 
-/// The result takes the bytes that are done, and all bytes.
+/// Returns a callback that takes the bytes that are done, and the total. `verb` begins each line.
 pub(super) fn progress(verb: &'static str) -> Box<dyn Fn(u64, u64) + Send + Sync> {
     let meter = Mutex::new(Meter { shown: Instant::now(), has_bar: false });
     let is_terminal = stderr().is_terminal();
-    Box::new(move |bytes, of| {
+    Box::new(move |bytes, total| {
         let mut meter = meter.lock().unwrap_or_else(PoisonError::into_inner);
-        if bytes == of {
+        if bytes == total {
             return meter.clear();
         }
         if meter.shown.elapsed() < if is_terminal { BAR_EVERY } else { LINE_EVERY } {
@@ -30,31 +30,33 @@ pub(super) fn progress(verb: &'static str) -> Box<dyn Fn(u64, u64) + Send + Sync
         }
         meter.shown = Instant::now();
         meter.has_bar = is_terminal;
-        let of = of.max(bytes);
-        let text = format!("{verb} {} of {} MiB", bytes >> 20, of >> 20);
+        let total = total.max(bytes);
+        let text = format!("{verb} {} of {} MiB", bytes >> 20, total >> 20);
         match is_terminal {
-            true => eprint!("{CLEAR_LINE}[{:BAR_WIDTH$}] {text}", "#".repeat((bytes * BAR_WIDTH as u64 / of) as usize)),
+            true => {
+                eprint!("{CLEAR_LINE}[{:BAR_WIDTH$}] {text}", "#".repeat((bytes * BAR_WIDTH as u64 / total) as usize))
+            }
             false => eprintln!("{text}"),
         }
     })
 }
 
 /// A file that shows how far it is read.
-pub(super) struct Metered {
+pub(super) struct ProgressReader {
     file: File,
     done: u64,
     bytes: u64,
     show: Box<dyn Fn(u64, u64) + Send + Sync>,
 }
 
-impl Metered {
+impl ProgressReader {
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
-        Ok(Metered { bytes: file.metadata()?.len(), file, done: 0, show: progress("read") })
+        Ok(ProgressReader { bytes: file.metadata()?.len(), file, done: 0, show: progress("read") })
     }
 }
 
-impl Read for Metered {
+impl Read for ProgressReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read(buffer)?;
         self.done += count as u64;

@@ -1,7 +1,9 @@
-//! Finds the commands that a stopped node would give to one machine on disk, if its whole log were committed.
+//! Replays the log of a stopped node for `slimcluster extract`. It finds the commands that the node would apply to one
+//! on-disk state machine, if its whole log were committed.
 //!
-//! A log also holds duplicates and refused commands. So it runs through a [`Host`], with a stand-in for each machine
-//! of the application. The built-in machine is real, because its locks decide about fenced commands.
+//! A log also holds duplicates and refused commands. So it runs through a real [`Host`], which filters them as a node
+//! does, with a stub for each state machine of the application. The built-in state machine is real, because its locks
+//! decide whether a fenced command applies.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use slimcluster_core::storage::Reply;
 use slimcluster_core::{Generation, GroupId, Index, NodeId};
 use slimcluster_wal::History;
 
-use super::said;
+use super::error_text;
 
 /// Limits the entries and the commands in memory.
 const FETCH_BYTES: usize = 4 << 20;
@@ -33,15 +35,15 @@ pub(super) fn for_each_command(
     let mut host = Host::new(NodeId(0), Generation(0), Arc::new(history.snapshots.clone()), u64::MAX);
     let built_in = Typed::<Coordination>::new();
     host.judge_fences_by(Box::new(built_in.clone()));
-    host.register(BUILT_IN, Box::new(built_in)).map_err(said)?;
-    host.restore(history.baseline.clone()).map_err(said)?;
-    host.register(machine, Box::new(StandIn(Some(sender)))).map_err(said)?;
+    host.register(BUILT_IN, Box::new(built_in)).map_err(error_text)?;
+    host.restore(history.baseline.clone()).map_err(error_text)?;
+    host.register(machine, Box::new(StubMachine(Some(sender)))).map_err(error_text)?;
     while host.applied() < history.last {
         let first = host.applied().next();
-        host.apply(history.reader.fetch(GroupId::DEFAULT, first, history.last, FETCH_BYTES).map_err(said)?.runs);
-        work_off(&mut host)?;
+        host.apply(history.reader.fetch(GroupId::DEFAULT, first, history.last, FETCH_BYTES).map_err(error_text)?.runs);
+        apply_all(&mut host)?;
         if host.applied() < first {
-            return Err(format!("the log lacks entry {first}"));
+            return Err(format!("the log lacks entry {first}: use the directory of another node, or a backup"));
         }
         for (index, bytes) in commands.try_iter().filter(|(index, _)| *index > after) {
             apply(&bytes).map_err(|reason| format!("entry {index} cannot be applied: {reason}"))?;
@@ -50,10 +52,13 @@ pub(super) fn for_each_command(
     Ok(())
 }
 
-fn work_off(host: &mut Host) -> Result<(), String> {
+/// Applies all entries that the host has, and registers a stub for each state machine that it meets.
+fn apply_all(host: &mut Host) -> Result<(), String> {
     while let Some(applied) = host.step(Budget { entries_max: usize::MAX, bytes_max: usize::MAX }) {
         match applied.waiting {
-            Some(Waiting::Unregistered(name)) => host.register(name, Box::new(StandIn(None))).map_err(said)?,
+            Some(Waiting::Unregistered(name)) => {
+                host.register(name, Box::new(StubMachine(None))).map_err(error_text)?
+            }
             Some(Waiting::Halted(reason)) => return Err(reason),
             None => {}
         }
@@ -61,10 +66,10 @@ fn work_off(host: &mut Host) -> Result<(), String> {
     Ok(())
 }
 
-/// Passes its commands on, or ignores them.
-struct StandIn(Option<Sender<(Index, Vec<u8>)>>);
+/// A state machine that sends its commands to the channel, or ignores them if it has none.
+struct StubMachine(Option<Sender<(Index, Vec<u8>)>>);
 
-impl Machine for StandIn {
+impl Machine for StubMachine {
     fn inline(&self) -> bool {
         true
     }

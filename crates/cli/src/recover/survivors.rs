@@ -1,4 +1,8 @@
-//! `slimcluster recover`: compares the surviving stores, and makes the best one the only voter.
+//! `slimcluster recover`: continues a cluster that has permanently lost its majority.
+//!
+//! It reads the data directories of the surviving nodes, and makes the one with the most up-to-date log the only voter.
+//! The others are emptied, and their old files are kept in a subdirectory. It refuses if the survivors can still form a
+//! majority, or if a database of the best one does not match its log, because no peer could repair it afterwards.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,9 +18,9 @@ use slimcluster_wal::{
 };
 
 use super::ownership::keeping_owners;
-use super::{NEXT_STEPS, STOPS_FORMER, cannot, fresh_ids, random, said};
+use super::{FORMER_CLUSTER_NOTICE, NEXT_STEPS, cannot, error_text, fresh_ids, random};
 
-/// A sound store of a node. Its directory stays locked.
+/// The readable data directory of a node. It stays locked while this value lives.
 struct Survivor {
     disk: Arc<dyn Disk>,
     identity: Identity,
@@ -35,8 +39,8 @@ fn continue_with_best(directories: &[PathBuf], is_dry_run: bool) -> Result<Strin
     let mut survivors = Vec::new();
     let mut text = String::new();
     for directory in directories {
-        let (survivor, holds) = examine(directory, is_dry_run)?;
-        text += &format!("{}: {holds}\n", directory.display());
+        let (survivor, description) = examine(directory, is_dry_run)?;
+        text += &format!("{}: {description}\n", directory.display());
         survivors.extend(survivor);
     }
     // The log that would win an election has every committed entry that any of these logs has.
@@ -59,15 +63,15 @@ fn continue_with_best(directories: &[PathBuf], is_dry_run: bool) -> Result<Strin
     if best.is_flawed() {
         return Err(text + &refusal(best, others));
     }
-    // The node corrects its name when it leads.
+    // The name is only a placeholder if the log lacks it. The node corrects its name when it leads.
     let name = best.name().unwrap_or("survivor");
     let lost = best.voters(|id| !survives(id));
-    text += &format!("{directory} holds most. Writes after entry {last} are lost, if {lost} had any.\n");
+    text += &format!("{directory} has the most recent log. Writes after entry {last} are lost, if {lost} had any.\n");
     if is_dry_run {
         return Ok(text + "Nothing was changed. Without --dry-run, it becomes the only voter.\n");
     }
     let opened = Wal::open(Arc::clone(&best.disk), Options::default(), &best.identity.cluster_id, fresh_ids()?);
-    let next_steps = continue_alone(opened.map_err(said)?.0, &best.states, name, &directory)?;
+    let next_steps = make_only_voter(opened.map_err(error_text)?.0, &best.states, name, &directory)?;
     for other in others {
         give_up(Arc::clone(&other.disk)).map_err(|error| format!("{text}{next_steps}{error}"))?;
         text += &format!("{} now counts as empty. Its files are in a folder given-up-N.\n", other.disk.describe());
@@ -76,13 +80,14 @@ fn continue_with_best(directories: &[PathBuf], is_dry_run: bool) -> Result<Strin
 }
 
 /// Makes the store the only voter. Returns the next steps of the operator.
-fn continue_alone(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
+fn make_only_voter(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
     let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(said)?;
-    Ok(format!("{directory} is now the only voter of the cluster {uuid}.\n{NEXT_STEPS}{STOPS_FORMER}"))
+    let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(error_text)?;
+    Ok(format!("{directory} is now the only voter of the cluster {uuid}.\n{NEXT_STEPS}{FORMER_CLUSTER_NOTICE}"))
 }
 
-/// Names a better node than `best`. A shorter log loses writes, so only the operator may choose it.
+/// Explains why `best` cannot be used, and suggests another node. A shorter log loses writes, so only the operator may
+/// choose it.
 fn refusal(best: &Survivor, others: &[Survivor]) -> String {
     let is_named = |id: NodeId| others.iter().chain([best]).any(|survivor| survivor.identity.node == id);
     let unnamed = best.voters(|id| !is_named(id));
@@ -96,7 +101,7 @@ fn refusal(best: &Survivor, others: &[Survivor]) -> String {
         None => format!("Name the directory of another voter ({unnamed}), or use `slimcluster restore` with a backup"),
     };
     format!(
-        "{} holds most, but a state on disk does not agree with its log. Nothing was changed.\n{remedy}.\n\
+        "{} has the most recent log, but a state on disk does not agree with its log. Nothing was changed.\n{remedy}.\n\
          If the state may be sound, start its node once with this build, stop it with SIGTERM, and try again",
         best.disk.describe()
     )
@@ -113,9 +118,9 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
         Err(WalError::InUse { directory }) => {
             return Err(format!("{directory} is in use by a node, which you must stop first, or is named twice"));
         }
-        inspection => inspection.map_err(said)?,
+        inspection => inspection.map_err(error_text)?,
     };
-    // Entry 1 is the founding, which every node has from the start.
+    // Entry 1 is the initial configuration, which every node has from the start. Data begins with entry 2.
     let (&Phase::Formed { uuid, .. }, 2..) = (&identity.phase, log.last().index.0) else {
         return Ok((None, "a new node without data".to_owned()));
     };
@@ -130,13 +135,14 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
     let cluster = &survivor.identity.cluster_id;
     let LogId { index, term } = last;
     let voters = survivor.voters(|_| true);
-    let holds = format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
+    let description =
+        format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
     let states: String = survivor.states.iter().map(describe).collect();
-    Ok((Some(survivor), holds + &states))
+    Ok((Some(survivor), description + &states))
 }
 
-/// Judges a database of slimcluster-vfs by its files, and returns their last command or their damage. Returns `None`
-/// for other machines, about which only the label tells anything.
+/// Verifies the files of a replicated SQLite database, and returns their last command or their damage. Returns `None`
+/// for other state machines, whose files only the application can read.
 pub fn verify_database(state: &mut StateOnDisk, scratch: &Path) -> Result<Option<Result<LogId, String>>, String> {
     let found = match StoppedStore::open(&state.files, scratch) {
         Ok(None) => return Ok(None),
@@ -166,6 +172,8 @@ impl Survivor {
         self.states.iter().any(|state| matches!(state.agreement, Agreement::Flawed(_)))
     }
 
+    /// Whether an on-disk state lacks its *label*: the metadata that tells this command which log entry the state has
+    /// reached.
     fn is_unlabelled(&self) -> bool {
         self.states.iter().any(|state| state.agreement == Agreement::Unlabelled)
     }

@@ -1,4 +1,5 @@
-//! Reads a time as people paste it from a log or a terminal. A form with two meanings is refused.
+//! Parses the time of `--at` for point-in-time recovery, in the forms that people paste from a log or a terminal. An
+//! ambiguous time is refused.
 
 use std::time::SystemTime;
 
@@ -21,21 +22,21 @@ const FORMS: [&str; 11] = [
     "%d/%b/%Y:%H:%M:%S%.f",    // access logs
     "%Y/%m/%d %H:%M:%S%.f",    // the error log of nginx, Go
 ];
-/// The hours of the abbreviations that have one meaning. BST, CDT, CST, IST and PST have several.
+/// The UTC offsets, in hours, of the unambiguous zone abbreviations. BST, CDT, CST, IST and PST have several meanings.
 #[rustfmt::skip]
 const ZONES: [(&str, i8); 23] = [
     ("Z", 0), ("UTC", 0), ("GMT", 0), ("WET", 0), ("WEST", 1), ("CET", 1), ("CEST", 2), ("EET", 2), ("EEST", 3),
     ("SAST", 2), ("MSK", 3), ("HKT", 8), ("JST", 9), ("KST", 9), ("AEST", 10), ("AEDT", 11), ("NZST", 12),
     ("NZDT", 13), ("EDT", -4), ("EST", -5), ("MDT", -6), ("MST", -7), ("PDT", -7),
 ];
-/// The night in which the clocks change has some times twice.
+/// Refuses a local time that a daylight saving change repeats or skips.
 static EXACT: DateTimeParser = DateTimeParser::new().disambiguation(Disambiguation::Reject);
 
 /// A time with its zone, a Unix time, or one such as `10m ago`.
 pub(super) fn parse(typed: &str) -> Result<SystemTime, String> {
     let typed = settings::clean(typed);
     let text = typed.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(typed);
-    let found = iso(text).or_else(|| ago(text)).or_else(|| unix(text)).map_or_else(|| in_words(text), Ok);
+    let found = iso(text).or_else(|| ago(text)).or_else(|| unix(text)).map_or_else(|| local_with_zone(text), Ok);
     found.and_then(|time| time.try_into().map_err(|_| "is out of range")).map_err(|problem| {
         format!(
             "{typed:?} {problem}: give one such as 2027-01-31T14:02:59Z, \"2027-01-31 15:02:59 +01:00\" or \"10m ago\""
@@ -63,7 +64,7 @@ fn unix(text: &str) -> Option<Timestamp> {
 }
 
 /// Takes the zone out, wherever it stands, and reads the rest as a local time.
-fn in_words(text: &str) -> Result<Timestamp, &'static str> {
+fn local_with_zone(text: &str) -> Result<Timestamp, &'static str> {
     // Go adds its monotonic clock, systemd the age, and JavaScript the long name of the zone.
     let text = [" m=", "; "].iter().find_map(|mark| text.split_once(mark)).map_or(text, |(time, _)| time);
     let text = text.split_once(" (").filter(|(time, _)| time.contains(" GMT")).map_or(text, |(time, _)| time);

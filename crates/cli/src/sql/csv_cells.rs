@@ -1,4 +1,5 @@
-//! Writes a value as a field of CSV, and reads it back. CSV has no types, so the declared type of the column decides.
+//! Converts between SQL values and CSV fields, for the output and the import of `slimcluster sql`. CSV has no types, so
+//! the declared type of the column decides.
 
 use slimcluster_script::{is_among, quoted};
 
@@ -7,10 +8,12 @@ use super::remote::Cell;
 
 /// Begins a row that has only `NULL`s. Spreadsheets save empty rows, so an import leaves those out.
 pub const NULL_ROW: &str = "\\N";
-const NUMBERS: &str = "int integer tinyint smallint mediumint bigint serial bigserial numeric decimal number money";
+/// The declared types that mean a number, separated by spaces.
+const NUMERIC_TYPES: &str =
+    "int integer tinyint smallint mediumint bigint serial bigserial numeric decimal number money";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Type {
+pub enum ColumnType {
     Text,
     Number,
     /// A number, or a date.
@@ -21,62 +24,67 @@ pub enum Type {
     Any,
 }
 
-impl Type {
-    pub fn of(declared: &str) -> Type {
+impl ColumnType {
+    pub fn of(declared: &str) -> ColumnType {
         let has_word = |words| declared.split(|it: char| !it.is_ascii_alphabetic()).any(|it| is_among(it, words));
         match () {
-            () if ["CHAR", "CLOB", "TEXT"].iter().any(|it| declared.to_uppercase().contains(it)) => Type::Text,
-            () if has_word("bool boolean bit") => Type::Boolean,
-            () if has_word("real float double") => Type::Real,
-            () if is_among(declared, "numeric") => Type::Numeric,
-            () if has_word(NUMBERS) => Type::Number,
-            () => Type::Any,
+            () if ["CHAR", "CLOB", "TEXT"].iter().any(|it| declared.to_uppercase().contains(it)) => ColumnType::Text,
+            () if has_word("bool boolean bit") => ColumnType::Boolean,
+            () if has_word("real float double") => ColumnType::Real,
+            () if is_among(declared, "numeric") => ColumnType::Numeric,
+            () if has_word(NUMERIC_TYPES) => ColumnType::Number,
+            () => ColumnType::Any,
         }
     }
 
     fn is_numeric(self) -> bool {
-        !matches!(self, Type::Text | Type::Any)
+        !matches!(self, ColumnType::Text | ColumnType::Any)
     }
 
-    /// As in a spreadsheet, an apostrophe marks a text that would be run, or that stands among numbers.
-    fn needs_mark(self, text: &str) -> bool {
+    /// Whether a text needs a leading apostrophe, as in a spreadsheet. That prevents formula injection, and marks a
+    /// text in a numeric column.
+    fn needs_apostrophe(self, text: &str) -> bool {
         let start = text.trim_start_matches('\'').trim_start_matches(' ');
         self.is_numeric() || start.starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
     }
 
     pub fn write(self, text: &str) -> String {
-        let text = if self.needs_mark(text) { format!("'{text}") } else { text.to_owned() };
-        if needs_quotes(&text) || self == Type::Any && exact_number(&text).is_some() {
+        let text = if self.needs_apostrophe(text) { format!("'{text}") } else { text.to_owned() };
+        if needs_quotes(&text) || self == ColumnType::Any && exact_number(&text).is_some() {
             quoted(&text, '"')
         } else {
             text
         }
     }
 
-    /// Returns the remedy if the field does not fit. A file that `quotes_all` fields says nothing by its quotes.
+    /// Parses a field, or returns the remedy if it does not fit the type. Quotes usually mark a text, but not in a file
+    /// that quotes every field (`quotes_all`).
     pub fn read(self, field: &Field, quotes_all: bool, separator: char) -> Result<Cell, &'static str> {
         let text = field.text.as_str();
-        let is_text = field.is_quoted && (!quotes_all || self == Type::Text);
-        if let Some(text) = text.strip_prefix('\'').filter(|rest| self.needs_mark(rest)) {
+        let is_text = field.is_quoted && (!quotes_all || self == ColumnType::Text);
+        if let Some(text) = text.strip_prefix('\'').filter(|rest| self.needs_apostrophe(rest)) {
             return Ok(Cell::Text(text.to_owned()));
         }
-        if let Some(hex) = blob(text).filter(|_| !is_text) {
+        if !is_text && let Some(hex) = blob(text) {
             return Ok(Cell::Blob { hex: hex.to_owned() });
         }
         match self {
             _ if self.is_numeric() => self.number(text.trim(), separator),
             _ if text.is_empty() && !field.is_quoted => Ok(Cell::Null),
-            Type::Any if !field.is_quoted => Ok(exact_number(text).unwrap_or_else(|| Cell::Text(text.to_owned()))),
+            ColumnType::Any if !field.is_quoted => {
+                Ok(exact_number(text).unwrap_or_else(|| Cell::Text(text.to_owned())))
+            }
             _ => Ok(Cell::Text(text.to_owned())),
         }
     }
 
-    /// SQLite would store `1,5` as text, and count it as 1.
+    /// Parses a field of a numeric column strictly. SQLite would store `1,5` as text, and compute with it as 1.
     fn number(self, text: &str, separator: char) -> Result<Cell, &'static str> {
-        let [yes, no] = if self == Type::Boolean { ["true t yes y on", "false f no n off"] } else { ["true", "false"] };
+        let [yes, no] =
+            if self == ColumnType::Boolean { ["true t yes y on", "false f no n off"] } else { ["true", "false"] };
         let digits = text.trim_start_matches(['-', '+']);
         let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
-        // Spreadsheets use semicolons where a point separates thousands.
+        // Spreadsheets use semicolons in locales where `1.234` means 1234.
         let may_be_thousands = separator == ';'
             && !digits.starts_with('0')
             && digits
@@ -86,14 +94,16 @@ impl Type {
             _ if text.is_empty() => Ok(Cell::Null),
             _ if is_among(text, yes) || is_among(text, no) => Ok(Cell::Integer(is_among(text, yes).into())),
             (Ok(number), _) => Ok(Cell::Integer(number)),
-            (_, Ok(_)) if self != Type::Real && is_digits(digits) => Err("it would lose digits, so use a text column"),
+            (_, Ok(_)) if self != ColumnType::Real && is_digits(digits) => {
+                Err("it would lose digits, so use a text column")
+            }
             (_, Ok(_)) if may_be_thousands => {
-                Err("its point may separate thousands, so save the file with commas between its cells")
+                Err("the dot may be a thousands separator, so save the file with commas between its cells")
             }
             (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
             // SQLite has no type for dates, and suggests `NUMERIC` for them.
-            _ if self == Type::Numeric && begins_with_date(text) => Ok(Cell::Text(text.to_owned())),
-            _ if self == Type::Boolean => Err("write true or false, or import into a new table"),
+            _ if self == ColumnType::Numeric && begins_with_date(text) => Ok(Cell::Text(text.to_owned())),
+            _ if self == ColumnType::Boolean => Err("write true or false, or import into a new table"),
             _ => Err("write numbers like -1234.5, or import into a new table"),
         }
     }
@@ -105,7 +115,7 @@ pub fn needs_quotes(text: &str) -> bool {
 }
 
 /// Whether the date functions of SQLite would not read this. Numbers may be Julian days or Unix times.
-pub fn is_odd_date(text: &str) -> bool {
+pub fn is_unreadable_date(text: &str) -> bool {
     if let Ok(number) = text.parse::<f64>() {
         return !(2e6..3e6).contains(&number) && number < 1e8;
     }

@@ -1,11 +1,12 @@
-//! Turns a CSV file into the steps that add its rows to a table.
+//! Imports a CSV file: matches its header to the columns of a table, and turns each row into an `INSERT` step of the
+//! request to the node.
 
 use std::collections::BTreeSet;
 
 use serde_json::json;
 use slimcluster_script::{begins_with, quoted, words};
 
-use super::csv_cells::{NULL_ROW, Type, is_odd_date, needs_quotes};
+use super::csv_cells::{ColumnType, NULL_ROW, is_unreadable_date, needs_quotes};
 use super::csv_rows::{Field, SEPARATORS, rows_of, separator_of};
 use super::import::{Content, Source};
 use super::remote::{Cell, Remote, add_step};
@@ -13,29 +14,30 @@ use super::request::Request;
 use super::script::{Item, Sql};
 use crate::node::Failure;
 
-const COLUMNS: &str = "SELECT name, type, iif(hidden, 'generated', iif(\"notnull\", 'required', '')) \
+/// Lists the columns of a table: name, declared type, and whether the column is generated or `NOT NULL`.
+const COLUMNS_QUERY: &str = "SELECT name, type, iif(hidden, 'generated', iif(\"notnull\", 'required', '')) \
                        FROM pragma_table_xinfo(?) WHERE hidden <> 1";
 
 #[derive(Clone)]
 struct Column {
     name: String,
-    kind: Type,
+    kind: ColumnType,
     role: Role,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Plain,
-    /// An empty cell is an empty text.
+    /// A `NOT NULL` text column, in which an empty cell becomes an empty text.
     RequiredText,
     /// SQLite takes any text there, but computes and sorts only with dates such as `2024-01-31`.
     Date,
     Generated,
     /// pandas and R number their rows, in a first column without a name.
-    Counter,
+    RowNumber,
 }
 
-/// `before` are the earlier items of the same request.
+/// Adds the steps that import `source` to `request`. `before` are the earlier items of the same request.
 pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: &[Item]) -> Result<(), Failure> {
     let Content::Csv { table, text } = &source.content else { return Ok(()) };
     let known = columns_of_table(remote, table, request, before)?;
@@ -47,10 +49,13 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     let columns = if source.is_by_position { by_position(&head, &known)? } else { by_name(&head, &known)? };
     let names: Vec<_> = columns.iter().filter(|it| it.is_stored()).map(|it| quoted(&it.name, '"')).collect();
     let table = quoted(table, '"');
+    // Only the first row's step carries the SQL. The later steps have only parameters, and reuse it.
     let mut insert =
         Some(format!("INSERT INTO {table} ({}) VALUES ({})", names.join(", "), vec!["?"; names.len()].join(", ")));
-    // An old node begins no transaction by itself.
-    remote.is_old.then(|| request.add(&Sql::own("SAVEPOINT csv")));
+    // A node of release 0.1.3 begins no transaction by itself.
+    if remote.is_old_node {
+        request.add(&Sql::own("SAVEPOINT csv"));
+    }
     if known.is_empty() {
         request.add(&Sql::own(&format!("CREATE TABLE IF NOT EXISTS {table} ({} TEXT)", names.join(" TEXT, "))));
     }
@@ -73,12 +78,12 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
         if filled == 1 && fields[0].text == NULL_ROW && !fields[0].is_quoted {
             fields[0].text.clear();
         }
-        if columns[0].role == Role::Counter {
-            counter = Some(count(counter, &fields[0].text, line)?);
+        if columns[0].role == Role::RowNumber {
+            counter = Some(check_row_number(counter, &fields[0].text, line)?);
         }
         let mut params = Vec::new();
         for (Column { name, kind, role }, field) in columns.iter().zip(&fields).filter(|(it, _)| it.is_stored()) {
-            if *role == Role::Date && is_odd_date(&field.text) && warned.insert(name) {
+            if *role == Role::Date && is_unreadable_date(&field.text) && warned.insert(name) {
                 eprintln!(
                     "warning: line {line} has {:?} in the date column {name:?}. SQLite stores that, but does not \
                      read it as this date: write dates like 2024-01-31",
@@ -88,9 +93,9 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             let refuse = |remedy| format!("line {line} has {:?} in the numeric column {name:?}: {remedy}", field.text);
             params.push(match kind.read(field, quotes_all, separator).map_err(refuse)? {
                 Cell::Null if *role == Role::RequiredText => Cell::Text(String::new()),
-                Cell::Integer(number) if remote.is_old => Cell::Text(number.to_string()),
-                Cell::Real { real } if remote.is_old => Cell::Text(real),
-                Cell::Blob { .. } if remote.is_old => {
+                Cell::Integer(number) if remote.is_old_node => Cell::Text(number.to_string()),
+                Cell::Real { real } if remote.is_old_node => Cell::Text(real),
+                Cell::Blob { .. } if remote.is_old_node => {
                     return Err(
                         format!("line {line} has a blob: upgrade the node, or use the shell of its release").into()
                     );
@@ -104,7 +109,9 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
         }
         add_step(&mut request.steps, &step);
     }
-    remote.is_old.then(|| request.add(&Sql::own("RELEASE csv")));
+    if remote.is_old_node {
+        request.add(&Sql::own("RELEASE csv"));
+    }
     if empty_rows > 0 {
         eprintln!("empty rows left out: {empty_rows}");
     }
@@ -130,7 +137,8 @@ impl Column {
     }
 }
 
-/// Empty for a missing table. If the script defines the table, it runs up to there on trial.
+/// The columns of the table, or none if it does not exist. If the script itself defines the table, it first runs up to
+/// there in a transaction that is rolled back.
 fn columns_of_table(
     remote: &mut Remote,
     table: &str,
@@ -142,15 +150,15 @@ fn columns_of_table(
     let mut request = Request::default();
     if let Some(last) = before.iter().rposition(|item| item.sql().is_some_and(defines)) {
         request =
-            Request { steps: script.steps[..script.ends[last]].to_vec(), is_whole: true, is_trial: true, ..request };
+            Request { steps: script.steps[..script.ends[last]].to_vec(), is_atomic: true, is_trial: true, ..request };
     }
-    add_step(&mut request.steps, &json!({ "sql": COLUMNS, "params": [table] }));
+    add_step(&mut request.steps, &json!({ "sql": COLUMNS_QUERY, "params": [table] }));
     let rows = remote.texts(&request)?.into_iter().flat_map(<[String; 3]>::try_from);
     let columns = rows.map(|[name, declared, role]| {
-        let kind = Type::of(&declared);
+        let kind = ColumnType::of(&declared);
         let role = match role.as_str() {
             "generated" => Role::Generated,
-            "required" if kind == Type::Text || declared.is_empty() => Role::RequiredText,
+            "required" if kind == ColumnType::Text || declared.is_empty() => Role::RequiredText,
             _ if ["DATE", "TIMESTAMP"].iter().any(|word| declared.to_uppercase().contains(word)) => Role::Date,
             _ => Role::Plain,
         };
@@ -164,15 +172,15 @@ fn by_name(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> {
     let mut columns: Vec<Column> = Vec::new();
     for (at, field) in head.iter().take(count).enumerate() {
         let name =
-            if let Ok(Cell::Text(name)) = Type::Text.read(field, false, ',') { name } else { field.text.clone() };
+            if let Ok(Cell::Text(name)) = ColumnType::Text.read(field, false, ',') { name } else { field.text.clone() };
         let name = name.trim().to_owned();
         let is_meant = |other: &&Column| other.name.trim().eq_ignore_ascii_case(&name);
         if name.is_empty() && (at > 0 || count == 1) || columns.iter().any(|it| is_meant(&it)) {
-            return Err(format!("column {} needs a name of its own in the first line", at + 1));
+            return Err(format!("column {} needs a unique, non-empty name in the first line", at + 1));
         }
-        let role = if name.is_empty() { Role::Counter } else { Role::Plain };
+        let role = if name.is_empty() { Role::RowNumber } else { Role::Plain };
         let found = known.iter().find(is_meant).cloned();
-        columns.push(found.unwrap_or(Column { name, kind: Type::Text, role }));
+        columns.push(found.unwrap_or(Column { name, kind: ColumnType::Text, role }));
     }
     Ok(columns)
 }
@@ -183,15 +191,17 @@ fn by_position(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> 
     if columns.len() == head.len() { Ok(columns) } else { Err(misfit) }
 }
 
-/// Any other values in a column without a name may be data.
-fn count(last: Option<u64>, text: &str, line: u64) -> Result<u64, String> {
+/// Checks that the unnamed first column counts up from 0 or 1. Other values may be data, which must not be dropped
+/// silently.
+fn check_row_number(last: Option<u64>, text: &str, line: u64) -> Result<u64, String> {
     let next = text.parse().ok().filter(|number| last.map_or(*number <= 1, |last| *number == last + 1));
     next.ok_or_else(|| {
         format!("line {line} has {text:?} in a column without a name: name it, or give pandas index=False")
     })
 }
 
-/// Spreadsheets also save the empty cells to the right of the data, and below it.
+/// The number of fields up to the last non-empty one. Spreadsheets also save the empty cells to the right of the data,
+/// and below it.
 fn filled_length(fields: &[Field], quotes_all: bool) -> usize {
     fields.iter().rposition(|it| it.is_quoted && !quotes_all || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
 }

@@ -1,23 +1,25 @@
-//! Finds the separator of a CSV file, and cuts it into rows and fields.
+//! Detects the separator of a CSV file for `slimcluster sql --import`, and splits the file into rows and fields.
 
 use std::io::Read as _;
 
 use slimcluster_script::quoted;
 
 pub const SEPARATORS: [char; 4] = ['\t', ',', ';', '|'];
-/// The reader of CSV takes the rest of a file for one cell if a quote is not closed. This last line shows that.
-const LAST_LINE: &str = "\0end";
+/// A sentinel line after the input. If a quote is not closed, the `csv` crate silently reads the rest of the file as
+/// one cell, which then ends with this text.
+const SENTINEL: &str = "\0end";
 
 pub struct Field {
     pub text: String,
     pub is_quoted: bool,
 }
 
-/// The first line shows the separator. If it shows several, only one may fit all rows.
+/// Takes the separator from the header line. If that has several candidates, the one wins that gives all rows the same
+/// number of fields.
 pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
     let unquoted = text.trim_start_matches(['\r', '\n']).split('"').step_by(2).flat_map(str::chars);
     let head: String = unquoted.take_while(|it| !matches!(it, '\r' | '\n')).collect();
-    let shown: Vec<char> = SEPARATORS.into_iter().filter(|it| head.contains(*it)).collect();
+    let candidates: Vec<char> = SEPARATORS.into_iter().filter(|it| head.contains(*it)).collect();
     let fits = |separator: &char| {
         let is_blank = |row: &Result<(u64, Vec<Field>), _>| {
             row.as_ref().is_ok_and(|(_, it)| it.iter().all(|it| it.text.trim().is_empty()))
@@ -26,14 +28,16 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
             rows_of(text, *separator).filter(|row| !is_blank(row)).map(|row| row.ok().map(|it| it.1.len()));
         widths.next().is_some_and(|first| first.is_some() && widths.all(|width| width == first))
     };
-    match shown[..] {
+    match candidates[..] {
+        // A bar that occurs only in the header is part of the name of a single column.
         ['|'] if !is_tsv && !text.lines().skip(1).any(|line| line.contains('|')) && !fits(&'|') => Ok(','),
         [only] if !is_tsv || head.starts_with("sep=") => Ok(only),
         _ if is_tsv => Ok('\t'),
         [] => Ok(','),
-        _ => match shown.iter().copied().filter(fits).collect::<Vec<_>>()[..] {
+        _ => match candidates.iter().copied().filter(fits).collect::<Vec<_>>()[..] {
             // The most likely one gives the best error.
-            [] => Ok(shown.iter().copied().max_by_key(|it| head.matches(*it).count()).unwrap_or(',')),
+            [] => Ok(candidates.iter().copied().max_by_key(|it| head.matches(*it).count()).unwrap_or(',')),
+            // The tabs only pad the cells after the commas.
             ['\t', ',', ..] if head.contains(",\t") => Ok(','),
             [only] | [only @ '\t', ..] => Ok(only),
             [a, b, ..] => {
@@ -46,19 +50,19 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
 /// The fields of each row, with its line.
 pub fn rows_of(text: &str, separator: char) -> impl Iterator<Item = Result<(u64, Vec<Field>), String>> {
     let first = text.split(['\r', '\n']).find(|line| !line.is_empty()).unwrap_or_default();
-    let input = text.as_bytes().chain(&b"\n"[..]).chain(LAST_LINE.as_bytes());
+    let input = text.as_bytes().chain(&b"\n"[..]).chain(SENTINEL.as_bytes());
     let reader =
         csv::ReaderBuilder::new().has_headers(false).flexible(true).delimiter(separator as u8).from_reader(input);
     // Excel names the separator in a line of its own.
     let records = reader.into_records().skip(usize::from(first == format!("sep={separator}")));
-    records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == LAST_LINE)).map(|record| {
+    records.filter(|record| !matches!(record, Ok(it) if it.as_slice() == SENTINEL)).map(|record| {
         let record = record.map_err(|error| error.to_string())?;
         // The position of a record lies before the line breaks that precede it.
         let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte() as usize));
         let rest = text.get(start..).unwrap_or_default();
         let (breaks, raw) = rest.split_at(rest.find(|it| it != '\r' && it != '\n').unwrap_or(0));
         let line = line + breaks.matches('\n').count() as u64;
-        if record.as_slice().ends_with(LAST_LINE) {
+        if record.as_slice().ends_with(SENTINEL) {
             return Err(format!("line {line} opens a quote that never closes: check that the file is whole"));
         }
         let stray =

@@ -1,4 +1,7 @@
-//! Prints tables and their rows of one moment as SQL, in the form of `sqlite3`.
+//! The shell's command `.dump`: prints the schema and the rows as SQL, in the format of `sqlite3`.
+//!
+//! It takes two requests. The first reads the schema, and the second reads all rows in one transaction, so that they
+//! are consistent. The dump fails if the schema version has changed in between.
 
 use std::io::{self, BufWriter, Write as _};
 
@@ -12,19 +15,19 @@ use crate::node::Failure;
 
 /// A node takes statements of up to 64 MiB.
 const IMPORTED_BYTES_MAX: usize = 63 << 20;
-const VERSION: &str = "SELECT schema_version || '' FROM pragma_schema_version";
+const SCHEMA_VERSION: &str = "SELECT schema_version || '' FROM pragma_schema_version";
 /// The columns that an `INSERT` takes. Only ordinary tables have rows of their own.
 const COLUMNS: &str = r#"CASE WHEN type = 'table' AND rootpage
     THEN (SELECT group_concat(printf('"%w"', it.name)) FROM pragma_table_info(tbl_name, 'main') AS it) END"#;
-/// A virtual table keeps its rows in these.
-const SHADOWS: &str = "OR name IN (SELECT part.name FROM pragma_table_list AS part, pragma_table_list AS whole
+/// Also selects the shadow tables, in which a virtual table keeps its rows.
+const SHADOW_TABLES: &str = "OR name IN (SELECT part.name FROM pragma_table_list AS part, pragma_table_list AS whole
     WHERE part.type = 'shadow' AND whole.type = 'virtual' AND whole.name LIKE ?1
     AND rtrim(part.name, 'abcdefghijklmnopqrstuvwxyz') = whole.name || '_')";
 
 pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
     let mut request = Request::default();
-    request.add(&Sql::own(VERSION));
-    let objects = format!("SELECT name, sql, {COLUMNS} {MATCHING} {SHADOWS} ORDER BY rowid");
+    request.add(&Sql::own(SCHEMA_VERSION));
+    let objects = format!("SELECT name, sql, {COLUMNS} {MATCHING} {SHADOW_TABLES} ORDER BY rowid");
     add_step(&mut request.steps, &json!({ "sql": objects, "params": [pattern] }));
     let schema = remote.texts(&request)?;
     let Some((version, objects)) = schema.split_first() else { return Ok(()) };
@@ -46,13 +49,15 @@ pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
             }
             writeln!(out, "INSERT INTO {table} VALUES({values});")
         }
+        // This is the result of the first query: the schema version must be unchanged.
         (Part::Row(row), None) if matches!(&row[..], [Cell::Text(now)] if version.contains(now)) => Ok(()),
-        _ => Err(io::Error::other("the schema has just changed, so give .dump again")),
+        _ => Err(io::Error::other("the schema changed during the dump: run .dump again")),
     });
     outcome?.check()?;
     Ok(writeln!(out, "{end}COMMIT;").and_then(|()| out.flush()).map_err(|error| format!("cannot print: {error}"))?)
 }
 
+/// The queries of the second request, and the SQL text to print around their rows.
 #[derive(Default)]
 struct Plan {
     request: Request,
@@ -66,11 +71,13 @@ impl Plan {
     fn of(objects: &[Vec<String>]) -> Plan {
         let mut plan = Plan::default();
         plan.request.add(&Sql::own("BEGIN"));
-        plan.query(VERSION, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n".to_owned(), None);
-        let mut counted = Vec::new();
+        plan.query(SCHEMA_VERSION, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n".to_owned(), None);
+        // The tables with `AUTOINCREMENT`, whose counters are dumped too.
+        let mut autoincrement_tables = Vec::new();
         for object in objects {
             let [name, sql, columns] = &object[..] else { continue };
-            // The text may end with a comment.
+            // The stored SQL may end within a comment, which would swallow the semicolon. Use the first ending that
+            // completes it.
             let ended = ["", "\n", "*/"].map(|end| format!("{sql}{end};\n")).into_iter().find(|it| is_complete(it));
             let (table, text) = (quoted(name, '"'), quoted(name, '\''));
             if name.starts_with("sqlite_") {
@@ -81,14 +88,15 @@ impl Plan {
             } else if columns.is_empty() {
                 plan.end.extend(ended);
             } else {
-                let is_counted = slimcluster_script::words(sql).any(|it| it.eq_ignore_ascii_case("autoincrement"));
-                counted.extend(is_counted.then_some(text));
+                let has_autoincrement =
+                    slimcluster_script::words(sql).any(|it| it.eq_ignore_ascii_case("autoincrement"));
+                autoincrement_tables.extend(has_autoincrement.then_some(text));
                 let select = format!("SELECT {columns} FROM main.{table} NOT INDEXED");
                 plan.query(&select, ended.unwrap_or_default(), Some(table));
             }
         }
-        if !counted.is_empty() {
-            let those = format!("sqlite_sequence WHERE name IN ({})", counted.join(","));
+        if !autoincrement_tables.is_empty() {
+            let those = format!("sqlite_sequence WHERE name IN ({})", autoincrement_tables.join(","));
             plan.query(
                 &format!("SELECT * FROM main.{those}"),
                 format!("DELETE FROM {those};\n"),

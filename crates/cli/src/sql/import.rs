@@ -1,4 +1,5 @@
-//! Imports a SQLite file, some of its tables, a script or a CSV file, each in one transaction.
+//! `slimcluster sql --import` and `.import`: load a SQLite file, some of its tables, an SQL script or a CSV file into a
+//! replicated database. Each import is one transaction.
 
 use std::fs::File;
 use std::io::{Cursor, Read as _};
@@ -14,12 +15,13 @@ use super::output::describe;
 use super::remote::{Cell, Part, Remote};
 use super::request::Request;
 use super::script::{self, Item, Sql};
-use super::transactions::{arrange, check_within};
+use super::transactions::{check_inside_transaction, normalize};
 use crate::node::Failure;
 use crate::text::{line, number};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
+/// A file to import.
 pub struct Source {
     pub path: PathBuf,
     pub content: Content,
@@ -34,7 +36,7 @@ pub enum Content {
 }
 
 #[derive(Args, Default)]
-pub struct Tables {
+pub struct TableOptions {
     /// For a CSV file: the destination table; the file's name by default. For a SQLite file: a table to import, of
     /// which only the rows with new primary keys are added. Repeat the option to import several tables in one
     /// transaction.
@@ -48,19 +50,20 @@ pub struct Tables {
     no_triggers: bool,
 }
 
-impl Tables {
+impl TableOptions {
     pub fn first(&self) -> Option<&str> {
         self.table.first().map(String::as_str)
     }
 
-    /// Whether a node of release 0.1.4 would miss a part of the request.
+    /// Whether the request needs the form with a list of tables, which a node of release 0.1.4 does not understand.
     fn needs_list(&self) -> bool {
         self.table.len() > 1 || self.no_triggers
     }
 }
 
 impl Source {
-    /// A text is CSV if it has a table, or an ending such as `.csv`.
+    /// Reads the file, and detects its kind. A text file is CSV if `table` is given, or if it has an ending such as
+    /// `.csv`.
     pub fn open(path: &Path, table: Option<&str>, depth: usize) -> Result<Source, String> {
         let content = read(path, table, depth).map_err(|reason| format!("{}: {reason}", path.display()))?;
         Ok(Source { path: path.to_owned(), content, is_by_position: false })
@@ -71,7 +74,7 @@ impl Source {
     }
 
     /// Prints the result.
-    pub fn import(&self, remote: &mut Remote, tables: &Tables) -> Result<(), Failure> {
+    pub fn import(&self, remote: &mut Remote, tables: &TableOptions) -> Result<(), Failure> {
         if !remote.may_write {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
@@ -79,20 +82,21 @@ impl Source {
         Ok(())
     }
 
+    /// Puts the path of the file before the reason.
     pub fn named(&self, failure: Failure) -> Failure {
         Failure { reason: format!("{}: {}", self.path.display(), failure.reason), ..failure }
     }
 
-    fn send(&self, remote: &mut Remote, tables: &Tables) -> Result<String, Failure> {
+    fn send(&self, remote: &mut Remote, tables: &TableOptions) -> Result<String, Failure> {
         let file = || File::open(&self.path).map_err(|error| error.to_string());
         let mut request = Request::default();
         match &self.content {
-            Content::Database { table: Some(table) } => return some_tables(remote, file()?, table, tables),
+            Content::Database { table: Some(table) } => return import_tables(remote, file()?, table, tables),
             _ if tables.needs_list() => {
                 return Err("a second --table and --no-triggers need a SQLite file".to_owned().into());
             }
             _ if tables.into.is_some() => {
-                return Err("only the table of a SQLite file takes a new name".to_owned().into());
+                return Err("--into works only with --table and a SQLite file".to_owned().into());
             }
             Content::Database { table: None } => {
                 let hint =
@@ -101,24 +105,24 @@ impl Source {
                 return Ok("the database has the content of the file".to_owned());
             }
             Content::Csv { .. } => csv_file::add(&mut request, remote, self, &[])?,
-            Content::Script(items) if remote.is_old => request = for_old_node(items)?,
+            Content::Script(items) if remote.is_old_node => request = for_old_node(items)?,
             Content::Script(items) => request = Request::of(remote, items)?,
         }
-        request.is_whole = true;
+        request.is_atomic = true;
         Ok(format!("rows imported: {}", describe(remote.run("import", &request, &mut |_| Ok(()))?.check()?.kept)))
     }
 }
 
 fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, String> {
-    let unread = |error: std::io::Error| error.to_string();
-    let mut file = File::open(path).map_err(unread)?;
+    let read_error = |error: std::io::Error| error.to_string();
+    let mut file = File::open(path).map_err(read_error)?;
     let mut bytes = Vec::new();
-    file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes).map_err(unread)?;
+    file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes).map_err(read_error)?;
     if bytes == MAGIC {
-        check_alone(&path.canonicalize().map_err(unread)?)?;
+        check_no_journal(&path.canonicalize().map_err(read_error)?)?;
         return Ok(Content::Database { table: table.map(str::to_owned) });
     }
-    file.read_to_end(&mut bytes).map_err(unread)?;
+    file.read_to_end(&mut bytes).map_err(read_error)?;
     let text = decode(bytes)?;
     let is_csv = path.extension().is_some_and(|it| is_among(&it.to_string_lossy(), "csv tsv psv"));
     if let Some(table) = table.or(path.file_stem().and_then(|stem| stem.to_str()).filter(|_| is_csv)) {
@@ -126,16 +130,16 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
     }
     let mut items = script::parse(&text, None, depth)?;
     items.retain(|item| matches!(item, Item::Sql(_) | Item::Import(_)));
-    if items.iter().any(Item::stands_alone) {
+    if items.iter().any(Item::needs_own_request) {
         return Err("within an import, .import takes only CSV: use .read for a script".to_owned());
     }
     if items.is_empty() {
         return Err("it has no statement: check that the file is whole".to_owned());
     }
-    arrange(items, true).map(Content::Script)
+    normalize(items, true).map(Content::Script)
 }
 
-/// A node of release 0.1.3 runs each step as it is.
+/// Builds the request for a node of release 0.1.3, which does not wrap an import in a transaction by itself.
 fn for_old_node(items: &[Item]) -> Result<Request, String> {
     let is_setting =
         |item: &&Item| matches!(item.sql(), Some(Sql { kind: Kind::Pragma(it), .. }) if it.name == "foreign_keys");
@@ -143,10 +147,11 @@ fn for_old_node(items: &[Item]) -> Result<Request, String> {
     let mut request = Request::default();
     settings.iter().filter_map(Item::sql).chain([&Sql::own("BEGIN IMMEDIATE")]).for_each(|sql| request.add(sql));
     for item in rest {
-        check_within(item)?;
+        check_inside_transaction(item)?;
         let sql = item.sql().ok_or("this node takes no .import within an import: upgrade it")?;
         match sql.kind {
             Kind::Rollback => return Err(sql.refuse("ROLLBACK ends the dump of a damaged file")),
+            // The script's own transactions must not end ours. `EXPLAIN` turns these statements into no-ops.
             Kind::Begin | Kind::Commit => request.add(&Sql { text: format!("EXPLAIN {}", sql.text), ..sql.clone() }),
             _ => request.add(sql),
         }
@@ -155,8 +160,8 @@ fn for_old_node(items: &[Item]) -> Result<Request, String> {
     Ok(request)
 }
 
-/// This program has no SQLite, so the node reads the file.
-fn some_tables(remote: &Remote, file: File, table: &str, tables: &Tables) -> Result<String, Failure> {
+/// Imports single tables of a SQLite file. This program has no SQLite, so it uploads the file, and the node reads it.
+fn import_tables(remote: &Remote, file: File, table: &str, tables: &TableOptions) -> Result<String, Failure> {
     // An older node refuses a list, whereas it would ignore a new field.
     let table = if tables.needs_list() { json!(tables.table) } else { json!(table) };
     let shell = json!({ "hold_writers": remote.holds_writers, "no_triggers": tables.no_triggers });
@@ -181,8 +186,8 @@ fn some_tables(remote: &Remote, file: File, table: &str, tables: &Tables) -> Res
     Ok(format!("rows imported: {}{note}", describe(added.kept)))
 }
 
-/// Only the main file travels.
-fn check_alone(path: &Path) -> Result<(), String> {
+/// Refuses a SQLite file with a WAL or journal beside it. Only the main file is uploaded, so their data would be lost.
+fn check_no_journal(path: &Path) -> Result<(), String> {
     let has_content = |suffix: &&str| {
         let mut companion = path.as_os_str().to_owned();
         companion.push(suffix);

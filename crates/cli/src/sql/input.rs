@@ -1,4 +1,5 @@
-//! The lines of the shell come from its arguments, from standard input, or from a person.
+//! The entry point of `slimcluster sql`: its options, and its input. Statements come from an argument, from standard
+//! input, or from an interactive prompt with line editing and a history.
 
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 use slimcluster_script::{decode, is_complete};
 
-use super::import::{Source, Tables};
+use super::import::{Source, TableOptions};
 use super::output::Format;
 use super::remote::Remote;
 use super::shell::Shell;
@@ -45,7 +46,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
     import: Option<PathBuf>,
     #[command(flatten)]
-    tables: Tables,
+    tables: TableOptions,
     #[command(flatten)]
     node: Node,
 }
@@ -58,7 +59,7 @@ pub fn run(options: Options) -> Result<(), Failure> {
     let mut shell = Shell::new(remote, options.format);
     let result = if options.sql.is_none() && io::stdin().is_terminal() {
         shell.remote.keeps_connection = true;
-        converse(&mut shell).map_err(|error| format!("the terminal does not work: {error}").into())
+        run_interactive(&mut shell).map_err(|error| format!("the terminal does not work: {error}").into())
     } else {
         shell.run_script(&options.sql.map_or_else(standard_input, Ok)?)
     };
@@ -71,7 +72,7 @@ fn standard_input() -> Result<String, String> {
     decode(bytes)
 }
 
-fn converse(shell: &mut Shell) -> Result<(), ReadlineError> {
+fn run_interactive(shell: &mut Shell) -> Result<(), ReadlineError> {
     let is_interrupted = Arc::clone(&shell.remote.is_interrupted);
     // The first Ctrl-C ends a statement. The second one ends a shell whose node is silent.
     flag::register_conditional_default(SIGINT, Arc::clone(&is_interrupted))?;
@@ -99,7 +100,7 @@ fn converse(shell: &mut Shell) -> Result<(), ReadlineError> {
         };
         if is_complete(&entry) {
             is_interrupted.store(false, Ordering::Relaxed);
-            if let Err(failure) = shell.take_typed(&entry) {
+            if let Err(failure) = shell.run_typed(&entry) {
                 eprintln!("{}", failure.reason);
             }
             editor.add_history_entry(std::mem::take(&mut entry).trim_end())?;

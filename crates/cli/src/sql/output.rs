@@ -1,4 +1,8 @@
-//! Prints results as a table, lines, CSV or JSON, while their rows arrive.
+//! Prints the results of `slimcluster sql` as a table, lines, CSV or JSON, while their rows arrive.
+//!
+//! A script goes to the node as one request, but its dot commands, such as `.mode csv`, must take effect between the
+//! right results. So each becomes a query with the special column name [`DOT_COMMAND_COLUMN`]. When that result
+//! arrives, the printer applies the next queued [`DisplayCommand`].
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -7,12 +11,12 @@ use clap::ValueEnum;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::csv_cells::{NULL_ROW, Type};
+use super::csv_cells::{ColumnType, NULL_ROW};
 use super::remote::{Cell, Part, Rows};
 use crate::text::{number, printable};
 
-/// A result with this column stands for a dot command. Its rows are plain lines.
-pub const MARK: &str = "\u{1}command";
+/// A result with this column stands for a dot command. Its rows, if any, are printed as plain lines.
+pub const DOT_COMMAND_COLUMN: &str = "\u{1}command";
 /// The first rows of a table decide the widths of its columns.
 const ROWS_MEASURED: usize = 1_000;
 /// A longer cell does not widen the other rows.
@@ -26,9 +30,9 @@ pub enum Format {
     Line,
 }
 
-/// A dot command for the printer.
+/// A dot command that the printer carries out.
 #[derive(Clone)]
-pub enum Change {
+pub enum DisplayCommand {
     Format(Format),
     Head(bool),
     Timer(bool),
@@ -37,22 +41,25 @@ pub enum Change {
 }
 
 pub struct Printer<W> {
-    /// One for each coming result with [`MARK`].
-    pub changes: VecDeque<Option<Change>>,
+    /// One entry for each coming result with [`DOT_COMMAND_COLUMN`]. `None` is a command that only lists rows, such as
+    /// `.tables`.
+    pub changes: VecDeque<Option<DisplayCommand>>,
     pub has_timer: bool,
     out: W,
     format: Format,
     has_head: bool,
-    /// A person reads the output, so it must not control the terminal.
+    /// The output goes to a terminal, so control characters in the data are replaced.
     is_terminal: bool,
     /// Empty between two results.
     columns: Vec<String>,
-    types: Vec<Type>,
+    types: Vec<ColumnType>,
     rows: usize,
-    unmeasured: Vec<Vec<Cell>>,
+    /// The rows of a table that are held back until the widths of its columns are known.
+    buffered_rows: Vec<Vec<Cell>>,
     widths: Vec<usize>,
 }
 
+/// Formats a count of changed rows.
 pub fn describe(rows: Rows) -> String {
     match rows.indirect {
         0 => number(rows.direct),
@@ -74,7 +81,7 @@ impl<W: Write> Printer<W> {
             columns: Vec::new(),
             types: Vec::new(),
             rows: 0,
-            unmeasured: Vec::new(),
+            buffered_rows: Vec::new(),
             widths: Vec::new(),
         }
     }
@@ -83,27 +90,27 @@ impl<W: Write> Printer<W> {
         match part {
             Part::Head { columns, types } => {
                 self.end_result()?;
-                if columns == [MARK] {
+                if columns == [DOT_COMMAND_COLUMN] {
                     return self.changes.pop_front().flatten().map_or(Ok(()), |change| self.change(change));
                 }
                 self.begin_result(columns)?;
-                self.types = types.iter().flatten().map(|declared| Type::of(declared)).collect();
+                self.types = types.iter().flatten().map(|declared| ColumnType::of(declared)).collect();
                 Ok(())
             }
             Part::Row(row) if self.columns.is_empty() => {
-                row.iter().filter_map(text_of).try_for_each(|text| self.change(Change::Print(text)))
+                row.iter().filter_map(text_of).try_for_each(|text| self.change(DisplayCommand::Print(text)))
             }
             Part::Row(row) => self.row(row),
         }
     }
 
-    pub fn change(&mut self, change: Change) -> io::Result<()> {
+    pub fn change(&mut self, change: DisplayCommand) -> io::Result<()> {
         match change {
-            Change::Format(format) => self.format = format,
-            Change::Head(is_on) => self.has_head = is_on,
-            Change::Timer(is_on) => self.has_timer = is_on,
-            Change::Print(text) => writeln!(self.out, "{}", safe_lines(&text, "\n"))?,
-            Change::Warn(text) => eprintln!("{text}"),
+            DisplayCommand::Format(format) => self.format = format,
+            DisplayCommand::Head(is_on) => self.has_head = is_on,
+            DisplayCommand::Timer(is_on) => self.has_timer = is_on,
+            DisplayCommand::Print(text) => writeln!(self.out, "{}", safe_lines(&text, "\n"))?,
+            DisplayCommand::Warn(text) => eprintln!("{text}"),
         }
         self.out.flush()
     }
@@ -141,11 +148,11 @@ impl<W: Write> Printer<W> {
         let safe = |line: String| if self.is_terminal { printable(&line) } else { line };
         match self.format {
             Format::Table => {
-                self.unmeasured.push(row);
+                self.buffered_rows.push(row);
                 if self.rows > ROWS_MEASURED { self.print_table() } else { Ok(()) }
             }
             Format::Csv => {
-                let types = self.types.iter().chain(std::iter::repeat(&Type::Text));
+                let types = self.types.iter().chain(std::iter::repeat(&ColumnType::Text));
                 let line = row.iter().zip(types).map(|(cell, kind)| as_csv(cell, *kind)).collect::<Vec<_>>().join(",");
                 let mark = if row.iter().all(|cell| matches!(cell, Cell::Null)) { NULL_ROW } else { "" };
                 writeln!(self.out, "{mark}{}", safe(line))
@@ -174,7 +181,7 @@ impl<W: Write> Printer<W> {
     }
 
     fn print_table(&mut self) -> io::Result<()> {
-        let mut rows = std::mem::take(&mut self.unmeasured);
+        let mut rows = std::mem::take(&mut self.buffered_rows);
         if self.widths.is_empty() {
             let width = |at| rows.iter().filter_map(|row| Some(as_text(row.get(at)?).width())).max().unwrap_or(0);
             self.widths = (0..self.columns.len()).map(|at| width(at).min(WIDTH_MAX)).collect();
@@ -217,13 +224,13 @@ fn text_of(cell: &Cell) -> Option<String> {
     }
 }
 
-/// Keeps lines and tabs.
+/// Replaces control characters, but keeps tabs, and joins the lines with `between`.
 fn safe_lines(text: &str, between: &str) -> String {
     let safe = |line: &str| line.split('\t').map(printable).collect::<Vec<_>>().join("\t");
     text.lines().map(safe).collect::<Vec<_>>().join(between)
 }
 
-fn as_csv(cell: &Cell, kind: Type) -> String {
+fn as_csv(cell: &Cell, kind: ColumnType) -> String {
     match (cell, text_of(cell)) {
         (Cell::Null, _) => String::new(),
         (_, Some(text)) => kind.write(&text),

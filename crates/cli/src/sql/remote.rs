@@ -1,4 +1,8 @@
-//! The requests of the shell. `slimcluster-vfs` describes them.
+//! The SQL shell's client for a database on a node. The crate `slimcluster-vfs` defines the protocol.
+//!
+//! A request is a list of JSON lines (*steps*), usually one for each statement. The response has JSON lines too: the
+//! header and the rows of each result, and then the outcome. The node can keep the SQLite connection between requests,
+//! so that temporary tables survive.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, BufRead as _, BufReader};
@@ -15,26 +19,30 @@ use crate::node::{Failure, Node, encode};
 use crate::text::{line, printable};
 use crate::view::ClusterView;
 
-/// Behind a load balancer, only some requests reach the node that has the connection.
+/// How often a request is repeated to find the node that has the shell's connection. Behind a load balancer, only some
+/// requests reach it.
 const TRIES_MAX: usize = 64;
-const LOST: &str = "the node no longer has the connection of this shell, so its temporary tables are gone. \
-                    This has not run: give it again";
+const CONNECTION_LOST: &str = "the node no longer has the connection of this shell, so its temporary tables are gone. \
+                    The statement has not run: enter it again";
 
-pub type Take<'a> = &'a mut dyn FnMut(Part) -> io::Result<()>;
+/// A callback for each part of the results.
+pub type OnPart<'a> = &'a mut dyn FnMut(Part) -> io::Result<()>;
 
 pub struct Remote {
     node: Node,
     pub database: String,
     pub may_write: bool,
+    /// `--hold-writers`: a long write may block the application's writes.
     pub holds_writers: bool,
-    /// The node runs release 0.1.3. It takes only texts as parameters, and no wishes.
-    pub is_old: bool,
+    /// The node runs release 0.1.3. It takes only texts as parameters, and no request options.
+    pub is_old_node: bool,
     /// Each request begins with these pragmas, so they outlast a lost connection and an import.
     pub settings: Vec<Sql>,
     /// Ctrl-C sets this.
     pub is_interrupted: Arc<AtomicBool>,
     /// The node should keep the connection after a request.
     pub keeps_connection: bool,
+    /// The random id of the SQLite connection that the node keeps for this shell.
     connection: Option<u64>,
 }
 
@@ -68,18 +76,25 @@ pub enum Part {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Outcome {
+    /// The changed rows that were committed.
     pub kept: Rows,
+    /// The changed rows that were rolled back.
     pub undone: Rows,
+    /// Release 0.1.3 sends this count instead of `kept`.
     changes: Option<u64>,
     error: Option<String>,
+    /// The write may have been applied in spite of `error`.
     unknown: bool,
+    /// This node does not have the shell's connection, so nothing has run.
     lost: bool,
+    /// The version of the protocol; 0 for release 0.1.3.
     version: u32,
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
 pub struct Rows {
     pub direct: u64,
+    /// The rows that triggers, foreign keys or virtual tables have changed.
     pub indirect: u64,
 }
 
@@ -98,7 +113,8 @@ impl Outcome {
 }
 
 impl Remote {
-    /// Also checks the token, so that nobody types or uploads in vain.
+    /// Chooses the database, and sends an empty request. That checks the API token before the user types or uploads
+    /// anything, and shows the node's release.
     pub fn open(node: Node, database: Option<String>, may_write: bool, holds_writers: bool) -> Result<Remote, Failure> {
         let known = ClusterView::fetch(&node)?.tables.databases();
         let database = match (database, &known[..]) {
@@ -107,7 +123,11 @@ impl Remote {
             (Some(name), _) if known.contains(&name) => name,
             (given, _) => {
                 let problem = given.map(|name| format!("{name:?} is no database: ")).unwrap_or_default();
-                return Err(printable(&format!("{problem}first name one of {}", known.join(", "))).into());
+                return Err(printable(&format!(
+                    "{problem}give one of these databases as the first argument: {}",
+                    known.join(", ")
+                ))
+                .into());
             }
         };
         let mut remote = Remote {
@@ -115,16 +135,18 @@ impl Remote {
             database,
             may_write,
             holds_writers,
-            is_old: false,
+            is_old_node: false,
             settings: Vec::new(),
             is_interrupted: Arc::default(),
             keeps_connection: false,
             connection: None,
         };
         let first = remote.send(remote.action(), "", &mut |_| Ok(())).and_then(Outcome::check);
-        remote.is_old = first.map_err(|failure| failure.reason)?.version == 0;
-        if remote.is_old && may_write {
-            eprintln!("This node runs release 0.1.3. It keeps no connection, and checks no script beforehand.");
+        remote.is_old_node = first.map_err(|failure| failure.reason)?.version == 0;
+        if remote.is_old_node && may_write {
+            eprintln!(
+                "This node runs release 0.1.3. Temporary tables last for one request, and scripts run unchecked."
+            );
         }
         Ok(remote)
     }
@@ -133,7 +155,8 @@ impl Remote {
         if self.may_write { "write" } else { "read" }
     }
 
-    /// The rows of all steps, which change nothing and select only texts. Of a trial, only the last step counts.
+    /// Runs queries that change nothing and select only texts, and returns their rows. For a trial run, it returns only
+    /// those of the last query.
     pub fn texts(&mut self, request: &Request) -> Result<Vec<Vec<String>>, Failure> {
         let mut rows = Vec::new();
         let text = |cell| if let Cell::Text(text) = cell { text } else { String::new() };
@@ -149,15 +172,15 @@ impl Remote {
     }
 
     /// Runs statements on the connection of this shell.
-    pub fn run(&mut self, action: &str, request: &Request, take: Take<'_>) -> Result<Outcome, Failure> {
+    pub fn run(&mut self, action: &str, request: &Request, take: OnPart<'_>) -> Result<Outcome, Failure> {
         let resume = self.connection;
         let keep = self.keeps_connection.then(|| resume.unwrap_or_else(|| RandomState::new().hash_one(0)));
         let mut body = Request::default();
-        if !self.is_old {
-            let (whole, trial, holds) = (request.is_whole, request.is_trial, self.holds_writers);
-            let wishes =
+        if !self.is_old_node {
+            let (whole, trial, holds) = (request.is_atomic, request.is_trial, self.holds_writers);
+            let options =
                 json!({ "resume": resume, "keep": keep, "whole": whole, "trial": trial, "hold_writers": holds });
-            add_step(&mut body.steps, &json!({ "shell": wishes }));
+            add_step(&mut body.steps, &json!({ "shell": options }));
         }
         self.settings.iter().for_each(|sql| body.add(sql));
         body.steps.extend(&request.steps);
@@ -169,7 +192,7 @@ impl Remote {
             }
         }
         self.connection = None;
-        Err(LOST.to_owned().into())
+        Err(CONNECTION_LOST.to_owned().into())
     }
 
     /// Lets the node close the connection.
@@ -180,16 +203,18 @@ impl Remote {
         }
     }
 
-    pub fn send(&self, action: &str, body: impl AsSendBody, take: Take<'_>) -> Result<Outcome, Failure> {
+    /// Posts one request, passes the results to `take`, and returns the outcome.
+    pub fn send(&self, action: &str, body: impl AsSendBody, take: OnPart<'_>) -> Result<Outcome, Failure> {
         let writes = action != "read";
-        let cut = |why: &str| {
-            let doubt = if writes { "; the change may have been applied" } else { "" };
-            Failure { reason: format!("{why}{doubt}"), is_unknown: writes }
+        let interrupted_by = |why: &str| {
+            let caveat = if writes { "; the change may have been applied" } else { "" };
+            Failure { reason: format!("{why}{caveat}"), is_unknown: writes }
         };
         let path = format!("/admin/slimcluster/database/{action}?name={}", encode(&self.database));
         let answer = self.node.upload(&path, body, writes)?;
         for line in BufReader::new(answer.into_reader()).lines().map_while(Result::ok) {
             match serde_json::from_str(&line) {
+                // A line that is not a part of the results must be the outcome.
                 Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(&line) {
                     Ok(old @ Outcome { version: 0, changes: Some(direct), .. }) => {
                         return Ok(Outcome { kept: Rows { direct, indirect: 0 }, ..old });
@@ -197,11 +222,12 @@ impl Remote {
                     Ok(outcome) if outcome.version > 0 || outcome.error.is_some() => return Ok(outcome),
                     _ => break,
                 },
-                _ if self.is_interrupted.load(Ordering::Relaxed) => return Err(cut("interrupted")),
-                Ok(part) => take(part).map_err(|error| cut(&format!("cannot print the rows: {error}")))?,
+                _ if self.is_interrupted.load(Ordering::Relaxed) => return Err(interrupted_by("interrupted")),
+                Ok(part) => take(part).map_err(|error| interrupted_by(&format!("cannot print the rows: {error}")))?,
+                // Skip an empty line.
                 Err(_) => {}
             }
         }
-        Err(cut(&format!("{}: the answer is cut off, so check that the node runs", self.node.url())))
+        Err(interrupted_by(&format!("{}: the answer is cut off, so check that the node runs", self.node.url())))
     }
 }

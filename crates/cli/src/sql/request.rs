@@ -1,4 +1,5 @@
-//! Turns items into the body of one request.
+//! Builds the body of one request of the SQL shell from parsed statements and dot commands (*items*). The body has one
+//! JSON line (a *step*) for each statement. This file also decides whether a script must run as one transaction.
 
 use std::collections::VecDeque;
 
@@ -6,13 +7,14 @@ use serde_json::json;
 use slimcluster_script::{Kind, begins_with, is_among, words};
 
 use super::csv_file;
-use super::output::{Change, MARK};
+use super::output::{DOT_COMMAND_COLUMN, DisplayCommand};
 use super::remote::{Remote, add_step};
 use super::script::{Item, Sql};
 use super::transactions::may_write;
 use crate::node::Failure;
 
-/// The tables of SQLite and of the library show only for a pattern.
+/// Selects the schema objects that match the pattern `?1`. Without a pattern, it hides the tables of SQLite and of the
+/// library.
 pub const MATCHING: &str = "FROM sqlite_master WHERE sql NOT NULL AND CASE ?1 WHEN '' \
                             THEN tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_slimcluster*' \
                             ELSE tbl_name LIKE ?1 OR name LIKE ?1 END";
@@ -21,29 +23,29 @@ pub const MATCHING: &str = "FROM sqlite_master WHERE sql NOT NULL AND CASE ?1 WH
 pub struct Request {
     pub steps: Vec<u8>,
     /// All steps are one transaction.
-    pub is_whole: bool,
-    /// That transaction is rolled back.
+    pub is_atomic: bool,
+    /// That transaction is rolled back, as a trial run.
     pub is_trial: bool,
     /// The length of `steps` after each item.
     pub ends: Vec<usize>,
-    /// One for each result whose column is [`MARK`].
-    pub changes: VecDeque<Option<Change>>,
+    /// The dot commands for the printer: one entry for each result whose column is [`DOT_COMMAND_COLUMN`].
+    pub changes: VecDeque<Option<DisplayCommand>>,
 }
 
 impl Request {
-    /// No item may stand alone.
+    /// `items` must have none that needs its own request; see [`Item::needs_own_request`].
     pub fn of(remote: &mut Remote, items: &[Item]) -> Result<Request, Failure> {
-        let mut request = Request { is_whole: remote.may_write && must_be_whole(items), ..Request::default() };
+        let mut request = Request { is_atomic: remote.may_write && must_be_atomic(items), ..Request::default() };
         for (at, item) in items.iter().enumerate() {
             match item {
                 Item::Sql(sql) => request.add(sql),
                 Item::List { what, pattern, clause } => {
-                    let sql = format!("SELECT {what} AS \"{MARK}\" {MATCHING} {clause}");
+                    let sql = format!("SELECT {what} AS \"{DOT_COMMAND_COLUMN}\" {MATCHING} {clause}");
                     add_step(&mut request.steps, &json!({ "sql": sql, "params": [pattern] }));
                     request.changes.push_back(None);
                 }
                 Item::Display(change) => {
-                    request.add(&Sql::own(&format!("SELECT 0 AS \"{MARK}\" WHERE 0")));
+                    request.add(&Sql::own(&format!("SELECT 0 AS \"{DOT_COMMAND_COLUMN}\" WHERE 0")));
                     request.changes.push_back(Some(change.clone()));
                 }
                 Item::Import(source) => {
@@ -61,10 +63,12 @@ impl Request {
     }
 }
 
-/// Half of some scripts would lose rows: those in a dropped or temporary table. Dumps need the rules of an import.
-fn must_be_whole(items: &[Item]) -> bool {
+/// Whether the script must run as one transaction. Stopping halfway through some scripts would lose rows: those in a
+/// dropped or temporary table. A script with an import, or one that writes in a single transaction like a dump, also
+/// runs so.
+fn must_be_atomic(items: &[Item]) -> bool {
     let all = || items.iter().filter_map(Item::sql);
-    let is_fragile = |sql: &Sql| match &sql.kind {
+    let is_unsafe_to_split = |sql: &Sql| match &sql.kind {
         Kind::Pragma(pragma) => pragma.name == "writable_schema",
         _ => begins_with(&sql.text, &["drop", "table"]) || is_temporary(sql),
     };
@@ -74,7 +78,7 @@ fn must_be_whole(items: &[Item]) -> bool {
         && outline.next_back() == Some(&Kind::Commit)
         && outline.all(|kind| *kind == Kind::Other);
     items.iter().any(|item| matches!(item, Item::Import(_)))
-        || items.iter().any(writes) && (is_one_transaction || all().any(is_fragile))
+        || items.iter().any(writes) && (is_one_transaction || all().any(is_unsafe_to_split))
 }
 
 pub fn is_temporary(sql: &Sql) -> bool {
@@ -82,7 +86,8 @@ pub fn is_temporary(sql: &Sql) -> bool {
     begins_with(&sql.text, &["create"]) && head.any(|word| is_among(word.trim_matches('"'), "temp temporary"))
 }
 
-/// A report that only creates temporary tables must hold up no writer.
+/// Whether the item may change the database. Creating a temporary table does not count, so that a report which only
+/// does that blocks no writer.
 pub fn writes(item: &Item) -> bool {
     matches!(item, Item::Import(_)) || item.sql().is_some_and(|sql| may_write(sql) && !is_temporary(sql))
 }

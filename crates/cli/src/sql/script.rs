@@ -1,4 +1,5 @@
-//! Reads statements and dot commands, with the files that they name. Nothing runs yet.
+//! Parses the input of the SQL shell into *items*: statements, and dot commands as in `sqlite3`. It also reads the
+//! files that `.read` and `.import` name. Nothing runs yet, so a wrong dot command is found before any write.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -8,7 +9,7 @@ use slimcluster::settings;
 use slimcluster_script::{Kind, decode, is_among, split};
 
 use super::import::Source;
-use super::output::{Change, Format};
+use super::output::{DisplayCommand, Format};
 
 const HELP: &str = "\
 .tables [PATTERN]          lists the tables and views
@@ -23,25 +24,27 @@ const HELP: &str = "\
 .print TEXT
 .quit, or exit
 A statement ends with a semicolon. Those after BEGIN run together, at COMMIT or ROLLBACK.";
-/// These modes of `sqlite3` are tables, too.
-const TABLES: &str = "box column columns markdown qbox";
-/// A script may read itself.
+/// The output modes of `sqlite3` that this shell shows as `table`.
+const TABLE_MODES: &str = "box column columns markdown qbox";
+/// Limits the nesting of `.read`, because a script may read itself.
 const DEPTH_MAX: usize = 16;
 
 pub enum Item {
     Sql(Sql),
-    /// Prints an expression for each object of the schema that fits a pattern and a further clause.
+    /// `.tables`, `.indexes` or `.schema`: prints the SQL expression `what` for each schema object that matches
+    /// `pattern` and `clause`.
     List {
         what: &'static str,
         pattern: String,
         clause: &'static str,
     },
-    Display(Change),
+    Display(DisplayCommand),
     Import(Source),
     Dump(String),
     Quit,
 }
 
+/// One statement, with its place in the input for error messages.
 #[derive(Clone)]
 pub struct Sql {
     pub text: String,
@@ -51,10 +54,12 @@ pub struct Sql {
 }
 
 impl Sql {
+    /// A statement without a place in a script.
     pub fn own(text: &str) -> Sql {
         Sql { text: text.to_owned(), kind: Kind::of(text), line: None, file: None }
     }
 
+    /// An error text that begins with the file and line of this statement.
     pub fn refuse(&self, reason: &str) -> String {
         let file = self.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
         format!("{file}{}{reason}", self.line.map(|line| format!("line {line}: ")).unwrap_or_default())
@@ -67,7 +72,7 @@ impl Item {
     }
 
     /// Whether it needs requests of its own.
-    pub fn stands_alone(&self) -> bool {
+    pub fn needs_own_request(&self) -> bool {
         matches!(self, Item::Dump(_) | Item::Quit) || matches!(self, Item::Import(source) if !source.is_csv())
     }
 }
@@ -99,7 +104,7 @@ pub fn parse(text: &str, file: Option<Rc<str>>, depth: usize) -> Result<Vec<Item
 pub fn items_of(sql: Sql, depth: usize) -> Result<Vec<Item>, String> {
     match sql.kind {
         Kind::Quit => Ok(vec![Item::Quit]),
-        Kind::Display | Kind::Command => command(&sql, depth).map_err(|reason| sql.refuse(&reason)),
+        Kind::Display | Kind::Command => dot_command(&sql, depth).map_err(|reason| sql.refuse(&reason)),
         _ => Ok(vec![Item::Sql(sql)]),
     }
 }
@@ -109,13 +114,13 @@ pub fn read(path: &Path) -> Result<String, String> {
     text.map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
-fn command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
+fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
     let Some(line) = sql.text.strip_prefix('.') else { return Ok(Vec::new()) };
     let words = words_of(line.trim_end_matches(';'));
     let pattern = words.get(1).copied().unwrap_or_default().to_owned();
     let item = match words[..] {
-        ["help", ..] => Item::Display(Change::Print(HELP.to_owned())),
-        ["print", ref rest @ ..] => Item::Display(Change::Print(rest.join(" "))),
+        ["help", ..] => Item::Display(DisplayCommand::Print(HELP.to_owned())),
+        ["print", ref rest @ ..] => Item::Display(DisplayCommand::Print(rest.join(" "))),
         ["import", ref rest @ ..] => Item::Import(import(rest, depth)?),
         [name, ..]
             if is_among(name, "tables indexes indices schema dump")
@@ -129,17 +134,19 @@ fn command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
         ["dump", ..] => Item::Dump(pattern),
         ["read", file] => return parse(&read(&settings::path(file)?)?, Some(file.into()), depth + 1),
         ["read", ..] => return Err("give .read FILE".to_owned()),
-        ["mode", name, ..] if is_among(name, TABLES) => Item::Display(Change::Format(Format::Table)),
+        ["mode", name, ..] if is_among(name, TABLE_MODES) => Item::Display(DisplayCommand::Format(Format::Table)),
         ["mode", name] if !is_among(name, "list tabs") => {
             let unknown = |_| format!("{name:?} is no mode: give table, line, csv or json");
-            Item::Display(Change::Format(Format::from_str(name, true).map_err(unknown)?))
+            Item::Display(DisplayCommand::Format(Format::from_str(name, true).map_err(unknown)?))
         }
-        ["header" | "headers", ..] => Item::Display(Change::Head(is_on(&pattern)?)),
-        ["timer", ..] => Item::Display(Change::Timer(is_on(&pattern)?)),
+        ["header" | "headers", ..] => Item::Display(DisplayCommand::Head(is_on(&pattern)?)),
+        ["timer", ..] => Item::Display(DisplayCommand::Timer(is_on(&pattern)?)),
         ["bail", "on"] | ["changes", "on"] | ["timeout" | "dbconfig", ..] if sql.kind == Kind::Display => {
             return Ok(Vec::new());
         }
-        _ if sql.kind == Kind::Display => Item::Display(Change::Warn(format!("{:?} has no effect here", sql.text))),
+        _ if sql.kind == Kind::Display => {
+            Item::Display(DisplayCommand::Warn(format!("{:?} has no effect here", sql.text)))
+        }
         _ => return Err(format!("{:?} is no command: .help lists them", sql.text)),
     };
     Ok(vec![item])

@@ -1,4 +1,7 @@
-//! Runs a whole script, or the lines that a person types.
+//! The SQL shell: runs a whole script, or the lines that a person types.
+//!
+//! A typed transaction is collected here, and sent as one request at `COMMIT` or `ROLLBACK`. So the database's write
+//! lock is never held while a person is typing.
 
 use std::io::{self, BufWriter, IsTerminal as _, Stdout};
 use std::time::Instant;
@@ -6,17 +9,17 @@ use std::time::Instant;
 use slimcluster_script::{Kind, is_among, split};
 
 use super::dump::dump;
-use super::import::Tables;
+use super::import::TableOptions;
 use super::output::{Format, Printer, describe};
 use super::remote::Remote;
 use super::request::{Request, is_temporary, writes};
 use super::script::{self, Item, Sql};
-use super::transactions::{arrange, check_within};
+use super::transactions::{check_inside_transaction, normalize};
 use crate::node::Failure;
 
-/// These pragmas change the effect of later statements.
-const SETTINGS: &str = "case_sensitive_like foreign_keys legacy_alter_table query_only recursive_triggers";
-/// The node says this of one request.
+/// These pragmas change the effect of later statements, so the shell repeats them in each later request.
+const SESSION_PRAGMAS: &str = "case_sensitive_like foreign_keys legacy_alter_table query_only recursive_triggers";
+/// The node's error texts say this about one request. It is replaced if earlier requests of the script have committed.
 const NO_CHANGE: &str = "Nothing has changed";
 
 pub struct Shell {
@@ -39,12 +42,13 @@ impl Shell {
 
     pub fn run_script(&mut self, text: &str) -> Result<(), Failure> {
         let items = script::parse(text, None, 0)?;
-        self.remote.keeps_connection = items.len() > 1 && items.iter().any(Item::stands_alone);
+        self.remote.keeps_connection = items.len() > 1 && items.iter().any(Item::needs_own_request);
         self.run(items)
     }
 
-    /// Runs whole statements, up to the first error. A transaction stays open, so that the next ones do not run alone.
-    pub fn take_typed(&mut self, text: &str) -> Result<(), Failure> {
+    /// Runs complete statements that a person has typed, up to the first error. An error leaves a transaction open, so
+    /// that its later statements do not run on their own.
+    pub fn run_typed(&mut self, text: &str) -> Result<(), Failure> {
         for statement in split(text) {
             let sql = Sql::own(statement.sql);
             let kind = sql.kind.clone();
@@ -58,7 +62,7 @@ impl Shell {
                 self.run(items)?;
                 continue;
             }
-            items.iter().try_for_each(check_within)?;
+            items.iter().try_for_each(check_inside_transaction)?;
             self.transaction.extend(items);
             if matches!(kind, Kind::Commit | Kind::Rollback) {
                 let items = std::mem::take(&mut self.transaction);
@@ -78,14 +82,20 @@ impl Shell {
         if !self.remote.may_write && items.iter().any(|item| matches!(item, Item::Import(_))) {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
-        let (items, is_old) = (arrange(items, false)?, self.remote.is_old);
-        let divides = |item: &Item| item.stands_alone() || is_old && matches!(item, Item::Import(_));
+        let (items, is_old_node) = (normalize(items, false)?, self.remote.is_old_node);
+        // Split the items into parts, each of which is one request.
+        let divides = |item: &Item| item.needs_own_request() || is_old_node && matches!(item, Item::Import(_));
         let parts: Vec<_> = items.chunk_by(|a, b| !divides(a) && !divides(b)).collect();
         // After an error in a later part, the rows in a temporary table would be lost.
-        let is_fragile = |part: &&&[Item]| part.iter().filter_map(Item::sql).any(is_temporary);
-        let rest = parts.iter().skip_while(|part| !is_fragile(part));
-        if rest.filter(|part| part.iter().any(writes) || is_old && is_fragile(part)).count() > 1 {
-            return Err("a .dump or .import divides the writes after a temporary table: move it".to_owned().into());
+        let has_temporary_table = |part: &&&[Item]| part.iter().filter_map(Item::sql).any(is_temporary);
+        let rest = parts.iter().skip_while(|part| !has_temporary_table(part));
+        if rest.filter(|part| part.iter().any(writes) || is_old_node && has_temporary_table(part)).count() > 1 {
+            return Err(
+                "a .dump or .import divides the writes after a temporary table into separate transactions, so an \
+                 error could lose rows: move it before the temporary table is created"
+                    .to_owned()
+                    .into(),
+            );
         }
         let mut effect = NO_CHANGE;
         for part in parts {
@@ -102,8 +112,8 @@ impl Shell {
         match part {
             _ if self.has_quit => return Ok(()),
             [Item::Quit] => self.has_quit = true,
-            [Item::Display(change)] => self.printer.change(change.clone()).map_err(unprinted)?,
-            [Item::Import(source)] => source.import(&mut self.remote, &Tables::default())?,
+            [Item::Display(change)] => self.printer.change(change.clone()).map_err(print_error)?,
+            [Item::Import(source)] => source.import(&mut self.remote, &TableOptions::default())?,
             [Item::Dump(pattern)] => dump(&mut self.remote, pattern)?,
             _ => self.send(part)?,
         }
@@ -120,7 +130,7 @@ impl Shell {
         let printed = self.printer.end_result();
         let outcome = outcome?;
         let has_rollback = items.iter().filter_map(Item::sql).any(|sql| sql.kind == Kind::Rollback);
-        let kept = if self.remote.is_old && has_rollback { "changed or rolled back" } else { "changed" };
+        let kept = if self.remote.is_old_node && has_rollback { "changed or rolled back" } else { "changed" };
         for (effect, rows) in [(kept, outcome.kept), ("changed and rolled back", outcome.undone)] {
             if rows.direct + rows.indirect > 0 {
                 eprintln!("rows {effect}: {}", describe(rows));
@@ -128,15 +138,15 @@ impl Shell {
         }
         outcome.check()?;
         for sql in items.iter().filter_map(Item::sql) {
-            if matches!(&sql.kind, Kind::Pragma(pragma) if is_among(&pragma.name, SETTINGS)) {
+            if matches!(&sql.kind, Kind::Pragma(pragma) if is_among(&pragma.name, SESSION_PRAGMAS)) {
                 self.remote.settings.retain(|earlier| earlier.kind != sql.kind);
                 self.remote.settings.push(Sql::own(&sql.text));
             }
         }
-        Ok(printed.map_err(unprinted)?)
+        Ok(printed.map_err(print_error)?)
     }
 }
 
-fn unprinted(error: io::Error) -> String {
+fn print_error(error: io::Error) -> String {
     format!("cannot print the rows: {error}")
 }

@@ -1,73 +1,78 @@
-//! Checks the transactions of a script before it runs, and gives each one a plain `BEGIN` and end.
+//! Checks and normalizes the transactions of an SQL script before any of it runs.
+//!
+//! It refuses unbalanced transactions. It wraps an outermost savepoint in `BEGIN` and `COMMIT`, and turns `BEGIN` into
+//! `BEGIN IMMEDIATE` if the transaction writes.
 
 use slimcluster_script::{Kind, begins_with, is_among, words};
 
 use super::script::{Item, Sql};
 
-struct Open {
+/// The transaction that is open at the current item.
+struct OpenTransaction {
     /// The place of its `BEGIN`.
     at: usize,
     /// The savepoints, if the first one has begun the transaction.
     savepoints: Option<Vec<String>>,
 }
 
-/// An import is one transaction anyway, so it may have a stray `BEGIN` or `COMMIT`.
-pub fn arrange(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String> {
-    let mut done = Vec::new();
-    let mut open: Option<Open> = None;
+/// Returns the normalized items. An import is one transaction anyway, so it may have a stray `BEGIN` or `COMMIT`.
+pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String> {
+    let mut normalized = Vec::new();
+    let mut open: Option<OpenTransaction> = None;
     let mut rest = items.into_iter();
     while let Some(item) = rest.next() {
-        // An import switches foreign keys also as the first statement of its transaction.
-        let is_within = open.as_ref().is_some_and(|open| !is_import || open.at + 1 < done.len());
+        // An import may still set `foreign_keys` directly after its `BEGIN`, so that place does not count as inside.
+        let is_within = open.as_ref().is_some_and(|open| !is_import || open.at + 1 < normalized.len());
         if is_within && !matches!(item, Item::Quit) {
-            check_within(&item)?;
+            check_inside_transaction(&item)?;
         }
         let Item::Sql(sql) = &item else {
-            done.push(item);
+            normalized.push(item);
             continue;
         };
         let mut ends = false;
         match (&sql.kind, &mut open) {
-            (Kind::Begin, None) => open = Some(Open { at: done.len(), savepoints: None }),
+            (Kind::Begin, None) => open = Some(OpenTransaction { at: normalized.len(), savepoints: None }),
             (Kind::Savepoint(name), None) => {
-                open = Some(Open { at: done.len(), savepoints: Some(vec![name.clone()]) });
-                done.push(Item::Sql(Sql { text: "BEGIN".to_owned(), kind: Kind::Begin, ..sql.clone() }));
+                open = Some(OpenTransaction { at: normalized.len(), savepoints: Some(vec![name.clone()]) });
+                normalized.push(Item::Sql(Sql { text: "BEGIN".to_owned(), kind: Kind::Begin, ..sql.clone() }));
             }
             (Kind::Begin, Some(_)) if !is_import => return Err(sql.refuse("a transaction is open already")),
             (Kind::Commit | Kind::Rollback, None) if !is_import => return Err(sql.refuse("no transaction is open")),
             (Kind::Commit | Kind::Rollback, _) => open = None,
-            (Kind::Savepoint(name), Some(Open { savepoints: Some(all), .. })) => all.push(name.clone()),
-            (Kind::Release(name) | Kind::RollbackTo(name), Some(Open { savepoints: Some(all), .. })) => {
+            (Kind::Savepoint(name), Some(OpenTransaction { savepoints: Some(all), .. })) => all.push(name.clone()),
+            (Kind::Release(name) | Kind::RollbackTo(name), Some(OpenTransaction { savepoints: Some(all), .. })) => {
                 let at = all.iter().rposition(|it| it == name).ok_or_else(|| sql.refuse("no such savepoint"))?;
                 all.truncate(at + usize::from(matches!(sql.kind, Kind::RollbackTo(_))));
                 ends = all.is_empty() && !has_own_end(rest.as_slice());
             }
-            // SQLite ignores it there.
+            // Drop `PRAGMA foreign_keys` inside a transaction, where SQLite ignores it anyway.
             (Kind::Pragma(pragma), _) if is_within && pragma.name == "foreign_keys" => continue,
-            (_, Some(open)) if may_write(sql) => make_immediate(&mut done[open.at]),
+            (_, Some(open)) if may_write(sql) => make_immediate(&mut normalized[open.at]),
             _ => {}
         }
-        done.push(item);
+        normalized.push(item);
         if ends {
             open = None;
-            done.push(Item::Sql(Sql::own("COMMIT")));
+            normalized.push(Item::Sql(Sql::own("COMMIT")));
         }
     }
-    match open.and_then(|open| done[open.at].sql()) {
+    match open.and_then(|open| normalized[open.at].sql()) {
         Some(begin) => {
             Err(begin.refuse("the transaction has no COMMIT, so nothing has run: check that the text is whole"))
         }
-        None => Ok(done),
+        None => Ok(normalized),
     }
 }
 
-pub fn check_within(item: &Item) -> Result<(), String> {
+/// Refuses the items that are not allowed inside a transaction.
+pub fn check_inside_transaction(item: &Item) -> Result<(), String> {
     match item {
         // SQLite would ignore it, and a later `DELETE` would cascade.
         Item::Sql(sql @ Sql { kind: Kind::Pragma(pragma), .. }) if pragma.name == "foreign_keys" && !pragma.is_on => {
             Err(sql.refuse("this pragma has no effect in a transaction: move it before BEGIN"))
         }
-        _ if item.stands_alone() => {
+        _ if item.needs_own_request() => {
             Err(".dump or .import is a transaction of its own: first give COMMIT or ROLLBACK".to_owned())
         }
         _ => Ok(()),

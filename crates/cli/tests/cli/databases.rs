@@ -207,7 +207,7 @@ async fn the_log_completes_a_cut_journal() {
     for (line, reason) in [
         ("extract backup shop old", "old-wal exists"),
         ("extract 0 shop file", "in use by a node: stop it, or run `slimcluster backup`"),
-        ("extract copy notes file", "no database on pages"),
+        ("extract copy notes file", "no database of the current storage engine"),
         ("extract copy shoe file", "it has notes, shop"),
         ("extract copy shop backup", "exists"),
     ] {

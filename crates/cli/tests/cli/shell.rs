@@ -126,7 +126,7 @@ async fn an_import_is_whole_or_changes_nothing() {
         ("items.csv", b"name\n\"Weird\" Al\n", "line 2 has text after a closing quote"),
         ("a.sql", b"PRAGMA writable_schema=ON; UPDATE sqlite_master SET sql = 'CREATE TABLE ('", "Nothing has changed"),
         ("a.sql", b".read a.sql", "read each other"),
-        ("items.csv", b"name;price\na;1.234\n", "may separate thousands"),
+        ("items.csv", b"name;price\na;1.234\n", "may be a thousands separator"),
         ("items.csv", b"id,name\n99999999999999999999,a\n", "would lose digits"),
         ("items.csv", b",name\n0,a\n7,b\n", "line 3 has \"7\" in a column without a name"),
         ("new.csv", b"Name, first;Town\nLee, Ann;York\n", "sep=;"),

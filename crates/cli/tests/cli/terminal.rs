@@ -120,8 +120,8 @@ fn copies_are_killed_paused_cut_off_and_restarted() {
     });
     terminal.press("c", "reaches the others again");
 
-    terminal.press("p", "stands still");
-    terminal.press("p", "goes on");
+    terminal.press("p", "is paused");
+    terminal.press("p", "is resumed");
     terminal.press("k", "signal: 9");
     terminal.press("k", &format!("n{leader} starts"));
     terminal.press("r", "starts again");

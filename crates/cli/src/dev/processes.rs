@@ -1,4 +1,5 @@
-//! The nodes that run the user's program: their environment, their processes and their output.
+//! The child processes of `slimcluster dev`. Each runs the user's program as one node, with its settings in environment
+//! variables. This file starts and signals them, and collects their output.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,41 +14,43 @@ use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// A node needs up to ten seconds to stop in order.
-const STOPS_WITHIN: Duration = Duration::from_secs(12);
+/// A node needs up to ten seconds for a graceful shutdown. After this time, it is killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 
-pub enum CopyOutput {
+pub enum ProcessOutput {
     /// A line of the output of the node with this number.
     Line(usize, String),
-    /// All output of its process with this id has ended.
-    Silent(usize, Option<u32>),
+    /// The process with this id, of the node with this number, has closed its output. So it has probably exited.
+    Closed(usize, Option<u32>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    Runs,
+pub enum ProcessState {
+    Running,
     Paused,
     Ended,
 }
 
 /// One node of the program.
-pub struct Instance {
+pub struct NodeProcess {
     pub name: String,
+    /// The node port, for Raft and gossip.
     pub port: u16,
     pub http: SocketAddr,
-    /// A program with a server of its own may answer operators here.
+    /// A program with its own HTTP server may serve the routes for operators here.
     pub ops: SocketAddr,
-    pub state: State,
-    pub is_cut: bool,
+    pub state: ProcessState,
+    /// The relay drops this node's traffic, to simulate a network partition.
+    pub is_partitioned: bool,
     number: usize,
     command: Vec<OsString>,
     environment: Vec<(&'static str, OsString)>,
     /// The process, and the task that reads its output.
     process: Option<(Child, JoinHandle<()>)>,
-    output: Sender<CopyOutput>,
+    output: Sender<ProcessOutput>,
 }
 
-impl Instance {
+impl NodeProcess {
     /// `seeds` has the addresses at which the nodes reach each other.
     pub fn new(
         number: usize,
@@ -55,7 +58,7 @@ impl Instance {
         seeds: &[SocketAddr],
         data: PathBuf,
         command: &[OsString],
-        output: Sender<CopyOutput>,
+        output: Sender<ProcessOutput>,
     ) -> Self {
         let name = format!("n{}", number + 1);
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
@@ -73,13 +76,13 @@ impl Instance {
             ("OPS_ADDRESS", ops.to_string().into()),
         ];
         let command = command.to_vec();
-        Instance {
+        NodeProcess {
             name,
             port,
             http,
             ops,
-            state: State::Ended,
-            is_cut: false,
+            state: ProcessState::Ended,
+            is_partitioned: false,
             number,
             command,
             environment,
@@ -88,9 +91,9 @@ impl Instance {
         }
     }
 
-    /// Lets this node found a cluster beside the backups of an earlier run.
+    /// Lets this node bootstrap an empty cluster, even if the backup target has the backups of an earlier run.
     pub fn allow_empty_start(&mut self) {
-        // A program without backups would warn of a variable with the usual prefix.
+        // The name lacks the prefix `SLIMCLUSTER_`, because a program without backups would warn of it as unknown.
         self.environment.push(("SLIM_DEV_STARTS_EMPTY", "true".into()));
     }
 
@@ -98,7 +101,7 @@ impl Instance {
         let Some((program, arguments)) = self.command.split_first() else { return Ok(()) };
         let mut command = Command::new(program);
         command.args(arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
-        // In a group of its own, the node does not get the Ctrl-C that is meant for this program.
+        // In its own process group, the node does not get the Ctrl-C that is meant for this program.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
         let started = command.spawn();
         let mut process = started.map_err(|error| {
@@ -110,11 +113,11 @@ impl Instance {
         let id = process.id();
         let output = self.output.clone();
         let output = tokio::spawn(async move {
-            tokio::join!(tell_lines(out, number, &output), tell_lines(errors, number, &output));
-            let _ = output.send(CopyOutput::Silent(number, id)).await;
+            tokio::join!(forward_lines(out, number, &output), forward_lines(errors, number, &output));
+            let _ = output.send(ProcessOutput::Closed(number, id)).await;
         });
         self.process = Some((process, output));
-        self.state = State::Runs;
+        self.state = ProcessState::Running;
         Ok(())
     }
 
@@ -136,56 +139,57 @@ impl Instance {
         self.signal(Signal::KILL);
     }
 
-    /// Lets the process stand still, or go on.
-    pub fn pause(&mut self) {
+    /// Pauses the process with SIGSTOP, or resumes it.
+    pub fn toggle_pause(&mut self) {
         let (signal, state) = match self.state {
-            State::Runs => (Signal::STOP, State::Paused),
-            State::Paused => (Signal::CONT, State::Runs),
-            State::Ended => return,
+            ProcessState::Running => (Signal::STOP, ProcessState::Paused),
+            ProcessState::Paused => (Signal::CONT, ProcessState::Running),
+            ProcessState::Ended => return,
         };
         self.signal(signal);
         self.state = state;
     }
 
-    /// Asks the process to stop in order. [`Instance::ended`] waits for that.
+    /// Asks the process to shut down gracefully, and resumes it for that. [`NodeProcess::wait_for_exit`] waits for the
+    /// end.
     pub fn stop(&mut self) {
         self.signal(Signal::CONT);
         self.signal(Signal::TERM);
     }
 
     /// Waits for the end of the process, and says how it ended.
-    pub async fn ended(&mut self) -> Option<String> {
+    pub async fn wait_for_exit(&mut self) -> Option<String> {
         let (process, output) = self.process.as_mut()?;
-        let ended = async {
+        let exit = async {
             // A script may end before its node. The output ends with the last of them.
             let _ = output.await;
             process.wait().await
         };
-        let how = match timeout(STOPS_WITHIN, ended).await {
-            Ok(ended) => ended.map_or_else(|error| error.to_string(), |status| format!("has ended: {status}")),
+        let how = match timeout(SHUTDOWN_TIMEOUT, exit).await {
+            Ok(exit) => exit.map_or_else(|error| error.to_string(), |status| format!("has ended: {status}")),
             Err(_) => {
                 self.kill();
-                format!("does not stop within {STOPS_WITHIN:?}, and is killed")
+                format!("does not stop within {SHUTDOWN_TIMEOUT:?}, and is killed")
             }
         };
         self.process = None;
-        self.state = State::Ended;
+        self.state = ProcessState::Ended;
         Some(how)
     }
 }
 
-impl Drop for Instance {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         self.kill();
     }
 }
 
-async fn tell_lines(from: Option<impl AsyncRead + Unpin>, number: usize, output: &Sender<CopyOutput>) {
+async fn forward_lines(from: Option<impl AsyncRead + Unpin>, number: usize, output: &Sender<ProcessOutput>) {
     let Some(from) = from else { return };
     let mut lines = BufReader::new(from).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line).trim_end().to_owned();
-        if output.send(CopyOutput::Line(number, line)).await.is_err() {
+        if output.send(ProcessOutput::Line(number, line)).await.is_err() {
             return;
         }
     }

@@ -1,4 +1,7 @@
-//! The doctor takes every option of the agent, and lets the agent's parser judge them.
+//! The command line of `slimcluster doctor`, which accepts every option of `slimcluster agent`.
+//!
+//! A wrong value must become a finding in the report, and not a usage error. So the options are parsed twice: first
+//! without validation, and then by the agent's own parser, whose error becomes the finding.
 
 use std::ffi::OsString;
 
@@ -12,7 +15,7 @@ use crate::{Arguments, Command};
 
 /// Pass the options that the node will have. They are also read from the node's environment variables.
 #[derive(Args)]
-pub struct Patient {
+pub struct DoctorArgs {
     /// Prints JSON, for scripts.
     #[arg(long)]
     pub(super) json: bool,
@@ -29,11 +32,11 @@ fn options_of_the_agent() -> Vec<Arg> {
     Arguments::command().find_subcommand("agent").into_iter().flat_map(clap::Command::get_arguments).cloned().collect()
 }
 
-/// A wrong or missing value must become a finding.
+/// Removes the validation from an option, so that a wrong or missing value does not end the command.
 fn lenient(option: Arg) -> Arg {
     let option = option.required(false).required_unless_present(Reset).requires(Reset).conflicts_with(Reset);
     match option.get_id().as_str() {
-        // Releases have promised exit code 2 for these.
+        // Earlier releases exit with code 2 for a wrong value of these, and scripts may rely on that.
         "port" | "data" => option,
         "seeds" => option.value_parser(OsStringValueParser::new()).action(ArgAction::Append),
         _ if option.get_action().takes_values() => option.value_parser(OsStringValueParser::new()),
@@ -41,8 +44,8 @@ fn lenient(option: Arg) -> Arg {
     }
 }
 
-/// The required options that were not given, each with a value that stands in.
-pub(super) fn stand_ins(given: &ArgMatches) -> Vec<(&'static str, &'static str)> {
+/// The required options that were not given, each with a placeholder value.
+pub(super) fn placeholders(given: &ArgMatches) -> Vec<(&'static str, &'static str)> {
     let is_given = |id| given.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
     let mut all = vec![("name", "doctor"), ("cluster", "doctor"), ("nodes", "1"), ("data", "doctor")];
     all.retain(|(id, _)| !(is_given(id) || *id == "data" && is_given("ephemeral")));
@@ -50,16 +53,16 @@ pub(super) fn stand_ins(given: &ArgMatches) -> Vec<(&'static str, &'static str)>
 }
 
 /// Parses the doctor's command line as that of an agent.
-pub(super) fn as_agent(given: &ArgMatches) -> Result<Command, String> {
+pub(super) fn parse_as_agent(given: &ArgMatches) -> Result<Command, String> {
     let mut line: Vec<OsString> = vec!["slimcluster".into(), "agent".into()];
-    line.extend(stand_ins(given).iter().map(|(option, value)| format!("--{option}={value}").into()));
+    line.extend(placeholders(given).iter().map(|(option, value)| format!("--{option}={value}").into()));
     for option in options_of_the_agent() {
         let id = option.get_id().as_str();
         if given.value_source(id) != Some(ValueSource::CommandLine) {
             continue;
         }
         let mut word = OsString::from(format!("--{}", option.get_long().unwrap_or(id)));
-        let values = given.get_raw(id).filter(|_| option.get_action().takes_values());
+        let values = if option.get_action().takes_values() { given.get_raw(id) } else { None };
         for (at, value) in values.into_iter().flatten().enumerate() {
             word.push(if at == 0 { "=" } else { "," });
             word.push(value);

@@ -1,4 +1,5 @@
-//! `slimcluster backup` and `restore` for the target of scheduled backups.
+//! `slimcluster backup --from`, `restore` and `extract` on a backup target: the directory or S3 location with the
+//! scheduled backups and the shipped log.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -7,12 +8,12 @@ use clap::Args;
 use slimcluster::settings;
 use slimcluster_backup::{Backups, Contents, Restore};
 
-use super::{cannot, listing, persist, progress, said, scratch, times};
+use super::{cannot, error_text, listing, persist, progress, scratch, times};
 use crate::text::printable;
 
-// The moment that a restore takes from a target: the latest one by default.
+// The point in time that is restored from a backup target: the latest one by default.
 #[derive(Args, Clone)]
-pub(super) struct Moment {
+pub(super) struct RestorePoint {
     /// Selects a backup in the backup target by its name or number. Without --name and --at, the latest available state
     /// is used.
     #[arg(long)]
@@ -27,48 +28,51 @@ pub(super) struct Moment {
     entry: Option<u64>,
 }
 
-impl Moment {
+impl RestorePoint {
     pub fn is_given(&self) -> bool {
         self.name.is_some() || self.at.is_some()
     }
 }
 
-/// Whether the user means a target, and not the file of one backup.
-pub(super) fn is_place(path: &Path) -> bool {
+/// Whether the path names a backup target, and not the file of one backup.
+pub(super) fn is_target(path: &Path) -> bool {
     path.is_dir() || !path.exists() && path.to_string_lossy().contains("://")
 }
 
-/// Without `place`, this takes the one of the nodes.
-pub(super) fn open(place: Option<&Path>) -> Result<Backups, String> {
+/// Opens a backup target. Without `target`, it is the one in `SLIMCLUSTER_BACKUP`.
+pub(super) fn open(target: Option<&Path>) -> Result<Backups, String> {
     // The library logs outages of the target, and the progress of a verification.
     let log = tracing_subscriber::fmt().with_env_filter("slimcluster_backup=info").with_writer(std::io::stderr);
     let _ = log.without_time().with_level(false).with_target(false).log_internal_errors(false).try_init();
-    let backups = Backups::from_variables(|name| match (name, place) {
-        ("SLIMCLUSTER_BACKUP", Some(place)) => Some(place.display().to_string()),
+    let backups = Backups::from_variables(|name| match (name, target) {
+        ("SLIMCLUSTER_BACKUP", Some(target)) => Some(target.display().to_string()),
         _ => settings::variable(name),
     });
-    backups.map_err(said)?.ok_or_else(|| "name the folder or the bucket, or set SLIMCLUSTER_BACKUP".to_owned())
+    backups.map_err(error_text)?.ok_or_else(|| {
+        "give the backup target (a directory or s3://BUCKET/PREFIX), or set SLIMCLUSTER_BACKUP".to_owned()
+    })
 }
 
+/// Writes one backup of the target to a file, decrypted.
 #[tokio::main(flavor = "current_thread")]
-pub(super) async fn fetch(place: &Path, name: Option<&str>, file: &Path) -> Result<String, String> {
-    let unwritten = |error| cannot("write", file, error);
-    let new = scratch::file_beside(file).map_err(unwritten)?;
-    let contents = open(Some(place))?.read(name, new.reopen().map_err(unwritten)?).await.map_err(said)?;
+pub(super) async fn fetch(target: &Path, name: Option<&str>, file: &Path) -> Result<String, String> {
+    let write_error = |error| cannot("write", file, error);
+    let new = scratch::file_beside(file).map_err(write_error)?;
+    let contents = open(Some(target))?.read(name, new.reopen().map_err(write_error)?).await.map_err(error_text)?;
     persist(new, file)?;
     Ok(format!("{} holds {}. It is not encrypted.\n", file.display(), described(&contents)))
 }
 
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn restore(
-    place: &Path,
-    Moment { name, at, entry }: Moment,
+    target: &Path,
+    RestorePoint { name, at, entry }: RestorePoint,
     restore: Restore,
 ) -> Result<Contents, String> {
-    if place.is_file() {
-        return Err(format!("{} is the file of one backup: this option needs a folder or a bucket", place.display()));
+    if target.is_file() {
+        return Err(format!("{} is the file of one backup: this option needs a folder or a bucket", target.display()));
     }
-    let backups = open(Some(place))?;
+    let backups = open(Some(target))?;
     let restore = entry.into_iter().fold(restore, Restore::entry);
     let restore = match at.as_deref().map(times::parse).transpose() {
         Ok(at) => at.into_iter().fold(restore, Restore::at),
@@ -76,14 +80,14 @@ pub(super) async fn restore(
             return Err(format!("{error}\n{}", listing::spans(&backups.list_log().await.unwrap_or_default())));
         }
     };
-    backups.restore(name.into_iter().fold(restore, Restore::name).progress(progress("read"))).await.map_err(said)
+    backups.restore(name.into_iter().fold(restore, Restore::name).progress(progress("read"))).await.map_err(error_text)
 }
 
 pub(super) fn described(Contents { name, cluster_id, index, time, .. }: &Contents) -> String {
     printable(&format!("the backup {name}: the state of {cluster_id:?} after entry {index}, at {}", date(*time)))
 }
 
-/// `--at` takes this form.
+/// Formats a time so that `--at` accepts it.
 pub(super) fn date(time: SystemTime) -> String {
     jiff::Timestamp::try_from(time).unwrap_or_default().to_string()
 }

@@ -1,4 +1,5 @@
-//! Limits of the machine with which a node starts, but works badly.
+//! The checks of `slimcluster doctor` for a host on which a node would start, but work badly: the limit of open files,
+//! the fsync latency, the clock skew, and the MTU.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -13,12 +14,12 @@ use crate::node::Node;
 /// Each HTTP connection needs a file, and so do the log and the links to the other nodes.
 const FILES_MIN: u64 = 4_096;
 const SYNCS: usize = 50;
-/// A node waits for a sync of its disk with each write.
+/// The highest acceptable median of the fsync latency. Each write of the cluster waits for an fsync.
 const SYNC_MAX: Duration = Duration::from_millis(10);
 /// The longest datagrams of a node, with the headers of IPv6.
 const MTU_MIN: u32 = 1_280;
-/// The date in an answer has whole seconds, and the answer takes some time.
-const CLOCKS_APART_MAX: Duration = Duration::from_secs(3);
+/// The highest acceptable clock skew. The header `Date` has whole seconds, and the response takes some time.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3);
 
 pub fn open_files() -> Finding {
     let Some(limit) = getrlimit(Resource::Nofile).current else { return Ok("any number".to_owned()) };
@@ -38,13 +39,14 @@ pub fn disk(directory: &Path) -> Finding {
     if median > SYNC_MAX { Err(remedy) } else { Ok(found) }
 }
 
-/// The node creates its directory itself, with its own permissions. The nearest parent is on the same disk.
-pub fn nearest(directory: &Path) -> &Path {
+/// The directory or its nearest existing ancestor, which is on the same disk. The doctor must not create the directory,
+/// because the node does that with its own permissions.
+pub fn nearest_existing(directory: &Path) -> &Path {
     directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
 }
 
 fn sync_times(directory: &Path) -> std::io::Result<Vec<Duration>> {
-    let mut file = tempfile::NamedTempFile::new_in(nearest(directory))?;
+    let mut file = tempfile::NamedTempFile::new_in(nearest_existing(directory))?;
     let timed = (0..SYNCS).map(|_| {
         let begin = Instant::now();
         file.write_all(&[0; 4_096])?;
@@ -62,16 +64,16 @@ pub fn clock(node: &Node) -> Finding {
         Err(_) => return Ok(format!("not compared, because no node answers at {}", node.url())),
     };
     let date = answer.headers().get("date").and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-    let Some(date) = date else { return Ok(format!("not compared, because {} tells no date", node.url())) };
+    let Some(date) = date else { return Ok(format!("not compared, because {} sends no Date header", node.url())) };
     let now = SystemTime::now();
     let apart = now.duration_since(date).unwrap_or_else(|earlier| earlier.duration());
     let found = format!("{apart:.0?} apart from {}", node.url());
     let remedy = format!("{found}, so schedules run at the wrong time: let NTP set the clocks");
-    if apart > CLOCKS_APART_MAX { Err(remedy) } else { Ok(found) }
+    if apart > CLOCK_SKEW_MAX { Err(remedy) } else { Ok(found) }
 }
 
-/// Whether long datagrams fit on the way to a seed.
-pub fn way_to(seed: &str, addresses: &[SocketAddr]) -> Finding {
+/// Checks that the MTU of the route to a seed is large enough for the node's datagrams.
+pub fn route_to(seed: &str, addresses: &[SocketAddr]) -> Finding {
     let found =
         format!("{seed} resolves to {}", addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", "));
     match addresses.iter().copied().filter_map(mtu).min() {
