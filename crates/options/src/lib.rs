@@ -27,13 +27,13 @@ pub use values::explained;
 use values::{Words, data, seconds};
 
 /// The exit code for wrong options and for a node that does not start.
-const REFUSED: u8 = 2;
+const EXIT_REFUSED: u8 = 2;
 
-/// The value of `--build`. It is no field of [`Options`], because programs may list all fields of that type.
+/// The value of `--build`. Programs may construct [`Options`] with a struct literal, so a new field would break them.
 static BUILD: OnceLock<String> = OnceLock::new();
-/// The same for `--zone`.
+/// The value of `--zone`, which is no field of [`Options`] for the same reason.
 static ZONE: OnceLock<String> = OnceLock::new();
-/// The same for the timing.
+/// The timing options, which are no fields of [`Options`] for the same reason.
 static TIMING: OnceLock<Timing> = OnceLock::new();
 
 /// The texts of a program in its help.
@@ -45,7 +45,8 @@ pub struct Program {
     pub first_steps: &'static str,
 }
 
-enum Task<C> {
+// The command line either runs a node, or one of the program's own subcommands.
+enum Invocation<C> {
     Serve(Box<Options>),
     Command(C),
 }
@@ -149,18 +150,18 @@ impl Options {
     }
 
     fn check_and_start_logging(&mut self) -> Result<(), ExitCode> {
-        if self.http.ip().is_unspecified() && reserve((self.http.ip(), 0).into()).is_err() {
+        if self.http.ip().is_unspecified() && try_bind((self.http.ip(), 0).into()).is_err() {
             // The kernel has no IPv6.
             self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
-        // Only `serve` may know all of the timing.
+        // Validate the options early. The timing is left out, because only `serve` may know all of it.
         if let Err(error) = slimcluster_quic::from_variables(|name| self.variable(name)) {
             return Err(failed(error.into()));
         }
-        // Look now, because a node that has joined would have to leave again.
-        if let Err(error) = reserve(self.http) {
+        // Check the HTTP address now, because a node that has joined would have to leave again.
+        if let Err(error) = try_bind(self.http) {
             eprintln!("the HTTP address {} cannot be bound: {error}; give another one with --http", self.http);
-            return Err(ExitCode::from(REFUSED));
+            return Err(ExitCode::from(EXIT_REFUSED));
         }
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
         // Colours are for terminals, not for log collectors.
@@ -220,7 +221,7 @@ impl Options {
 }
 
 /// Binds `address` as a server would, but does not listen. A listener would accept early clients, and reset them.
-fn reserve(address: SocketAddr) -> io::Result<Socket> {
+fn try_bind(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
@@ -242,11 +243,11 @@ pub fn run_or<C: Subcommand>(
     let configured = std::env::vars_os().any(|(name, _)| name.to_string_lossy().starts_with("SLIMCLUSTER_"));
     if arguments.len() < 2 && !configured {
         eprintln!("{}\n{}", program.first_steps, clap_command::<C>(program).render_usage());
-        return ExitCode::from(REFUSED);
+        return ExitCode::from(EXIT_REFUSED);
     }
-    match task(program, arguments) {
-        Ok(Task::Command(own)) => command(own),
-        Ok(Task::Serve(options)) => options.serve(serve),
+    match parse_arguments(program, arguments) {
+        Ok(Invocation::Command(own)) => command(own),
+        Ok(Invocation::Serve(options)) => options.serve(serve),
         Err(error) => print_help_or_refusal(error, &clap_command::<C>(program)),
     }
 }
@@ -257,7 +258,7 @@ fn print_help_or_refusal(error: clap::Error, command: &clap::Command) -> ExitCod
         return ExitCode::SUCCESS;
     }
     eprintln!("{}", in_one_line(&explained(error, command)));
-    ExitCode::from(REFUSED)
+    ExitCode::from(EXIT_REFUSED)
 }
 
 /// Prints why the node did not start, or why it stopped.
@@ -266,14 +267,14 @@ fn failed(error: slimcluster::Error) -> ExitCode {
         slimcluster::Error::Start(error) => with_options(error),
         error => error.to_string(),
     };
-    // The supervisor must get the exit even if the pipe of the output is full.
+    // Print on another thread, with a timeout. The process must exit even if stderr is a full pipe.
     let (printed, waiting) = std::sync::mpsc::channel();
     let _ = std::thread::Builder::new().spawn(move || printed.send(writeln!(io::stderr(), "{text}")));
     let _ = waiting.recv_timeout(std::time::Duration::from_secs(5));
     match error {
         // An I/O error means that the HTTP server did not start, for example because its address is in use.
         slimcluster::Error::Start(_) | slimcluster::Error::Io(_) | slimcluster::Error::Extension(_) => {
-            ExitCode::from(REFUSED)
+            ExitCode::from(EXIT_REFUSED)
         }
         _ => ExitCode::FAILURE,
     }
@@ -284,11 +285,11 @@ fn clap_command<C: Subcommand>(program: Program) -> clap::Command {
     command.mut_arg("seeds", |seeds| seeds.action(ArgAction::Append))
 }
 
-fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Task<C>, clap::Error> {
+fn parse_arguments<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Invocation<C>, clap::Error> {
     let matches = clap_command::<C>(program).try_get_matches_from(arguments)?;
     let refused = |kind, reason| clap_command::<C>(program).error(kind, reason);
     match CommandLine::from_arg_matches(&matches)? {
-        CommandLine { command: Some(command), .. } => Ok(Task::Command(command)),
+        CommandLine { command: Some(command), .. } => Ok(Invocation::Command(command)),
         CommandLine { options: Some(options), build, zone, timing, .. } => {
             TIMING.get_or_init(|| timing);
             if let Some(build) = build {
@@ -299,7 +300,7 @@ fn task<C: Subcommand>(program: Program, arguments: Vec<OsString>) -> Result<Tas
             }
             // `--seeds` may be repeated, and the field has one list.
             let seeds = matches.get_many::<String>("seeds").map(|all| all.cloned().collect::<Vec<_>>().join(","));
-            Ok(Task::Serve(Box::new(Options { seeds, ..options })))
+            Ok(Invocation::Serve(Box::new(Options { seeds, ..options })))
         }
         _ => Err(refused(ErrorKind::MissingRequiredArgument, "--cluster, --nodes and --data are needed")),
     }
@@ -321,8 +322,8 @@ mod tests {
     #[test]
     fn the_check_of_an_address_finds_a_server_and_accepts_no_client() {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert_eq!(reserve(server.local_addr().unwrap()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        let checked = reserve("127.0.0.1:0".parse().unwrap()).unwrap();
+        assert_eq!(try_bind(server.local_addr().unwrap()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let checked = try_bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let client = std::net::TcpStream::connect(checked.local_addr().unwrap().as_socket().unwrap());
         assert!(client.is_err());
     }
@@ -335,14 +336,14 @@ mod tests {
         },
     }
 
-    fn parse(line: &str) -> Result<Task<Command>, clap::Error> {
-        task(PROGRAM, std::iter::once("test").chain(line.split_whitespace()).map(OsString::from).collect())
+    fn parse(line: &str) -> Result<Invocation<Command>, clap::Error> {
+        parse_arguments(PROGRAM, std::iter::once("test").chain(line.split_whitespace()).map(OsString::from).collect())
     }
 
     fn options(line: &str) -> Result<Options, String> {
         match parse(line) {
-            Ok(Task::Serve(options)) => options.builder().map(|_| *options).map_err(|error| error.to_string()),
-            Ok(Task::Command(command)) => Err(format!("{command:?}")),
+            Ok(Invocation::Serve(options)) => options.builder().map(|_| *options).map_err(|error| error.to_string()),
+            Ok(Invocation::Command(command)) => Err(format!("{command:?}")),
             Err(error) => Err(in_one_line(&error)),
         }
     }
@@ -403,7 +404,7 @@ mod tests {
 
     #[test]
     fn a_program_may_have_commands() {
-        assert!(matches!(parse("demo"), Ok(Task::Command(Command::Demo { keep: false }))));
-        assert!(matches!(parse("demo --keep"), Ok(Task::Command(Command::Demo { keep: true }))));
+        assert!(matches!(parse("demo"), Ok(Invocation::Command(Command::Demo { keep: false }))));
+        assert!(matches!(parse("demo --keep"), Ok(Invocation::Command(Command::Demo { keep: true }))));
     }
 }

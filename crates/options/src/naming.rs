@@ -1,4 +1,5 @@
-//! The library names a setting by its variable. The user of a command line needs its option.
+//! Rewords start errors for a command line. The library names a setting by its environment variable, such as
+//! `SLIMCLUSTER_SEEDS`, but a user who typed `--seeds` needs to read that.
 
 use clap::{Args as _, Command};
 use slimcluster::{StartError, settings};
@@ -11,7 +12,7 @@ use crate::Options;
 pub fn with_options(error: &StartError) -> String {
     let text = error.to_string();
     let text = match error {
-        // The second remedy has no option.
+        // Cut off the second remedy, `.allow_insecure()`, because the command line has no such option.
         StartError::Insecure { .. } => text.split(", or call ").next().unwrap_or_default(),
         _ => &text,
     };
@@ -22,6 +23,7 @@ pub fn with_options(error: &StartError) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
+/// The option to name instead of `variable`: if the user has typed it, or if it exists and the variable is not set.
 fn option_for(variable: &str) -> Option<String> {
     let long = variable.strip_prefix("SLIMCLUSTER_")?.to_lowercase().replace('_', "-");
     let option = format!("--{long}");

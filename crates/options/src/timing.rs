@@ -1,4 +1,7 @@
-//! The timing of Raft and SWIM. They are no fields of `Options`, because programs may list all of those.
+//! The command-line options for the timing of Raft and SWIM.
+//!
+//! They are a struct of their own, because a new field of `Options` would break programs that construct it with a
+//! struct literal.
 
 use clap::Args;
 use slimcluster::settings::{self, unless_empty};

@@ -1,4 +1,5 @@
-//! Connects the parsers of `slimcluster::settings` to clap.
+//! Adapts the value parsers of `slimcluster::settings` to clap, so that an option accepts the same texts as its
+//! environment variable.
 
 use std::ffi::OsStr;
 
@@ -7,7 +8,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command, Error};
 use slimcluster::settings;
 
-/// One of these words. The help lists them.
+/// A parser that accepts one of these words, in any letter case. The help lists them.
 #[derive(Clone)]
 pub(crate) struct Words(pub &'static [&'static str]);
 
@@ -24,6 +25,7 @@ impl TypedValueParser for Words {
     }
 }
 
+/// Parses the path of the data directory.
 pub(crate) fn data(text: &str) -> Result<String, String> {
     settings::path(text)?.into_os_string().into_string().map_err(|path| format!("{path:?} is not UTF-8"))
 }
@@ -47,6 +49,7 @@ pub fn explained(mut error: Error, command: &Command) -> Error {
     error
 }
 
+/// The environment variable behind `option`, if it has exactly this value.
 fn variable_of(command: &Command, option: &str, value: &str) -> Option<String> {
     let named = command.get_arguments().filter(|argument| argument.get_long() == option.strip_prefix("--"));
     let variable = named.filter_map(Arg::get_env).find(|name| std::env::var_os(name).is_some_and(|set| set == value));

@@ -1,4 +1,4 @@
-//! Selects the transport by an environment variable.
+//! Lets the environment variable `SLIMCLUSTER_TRANSPORT` choose between TCP and QUIC.
 
 use slimcluster::{Cluster, ClusterBuilder, IpTransport, StartError, settings};
 
@@ -20,6 +20,8 @@ pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Resu
     if variable(TRANSPORT).is_none_or(|text| settings::word(&text, &["quic"]).is_err()) {
         return Cluster::from_variables(variable);
     }
+    // The main crate accepts only `tcp`. So let it read the other variables with that value, and then replace the
+    // transport.
     let builder = Cluster::from_variables(|name| if name == TRANSPORT { Some("tcp".into()) } else { variable(name) })?;
     Ok(builder.transport(QuicTransport::new(IpTransport::from_variables(variable)?)))
 }

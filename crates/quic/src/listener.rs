@@ -1,4 +1,6 @@
-//! Dials and accepts. Each stream is a QUIC connection of its own, so it stalls and ends without affecting others.
+//! Opens and accepts the streams between nodes.
+//!
+//! Each stream is a QUIC connection of its own, so it stalls and ends without affecting others.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,7 +23,7 @@ type Accepted = (Box<dyn Stream>, SocketAddr);
 pub(crate) struct Listener {
     endpoint: quinn::Endpoint,
     accepted: Mutex<mpsc::Receiver<Accepted>>,
-    /// Keeps the socket open, even if the node drops its side for datagrams.
+    /// Keeps the UDP socket open, even if the node drops its `Datagrams`.
     _port: Arc<Port>,
 }
 
@@ -75,12 +77,15 @@ async fn listen(endpoint: quinn::Endpoint, queue: mpsc::Sender<Accepted>, connec
     }
 }
 
-/// The node limits the streams of each host, but never sees an unfinished handshake.
+/// Limits the concurrent QUIC handshakes of each remote host. The node limits the streams of each host, too, but never
+/// sees an unfinished handshake.
 #[derive(Default)]
 struct Handshakes(HashMap<IpAddr, Arc<Semaphore>>);
 
 impl Handshakes {
+    /// Returns a permit for one handshake, or `None` if the host is at its limit.
     fn begin(&mut self, host: IpAddr) -> Option<OwnedSemaphorePermit> {
+        // Forget the hosts without a running handshake, so that the map stays small.
         self.0.retain(|_, left| left.available_permits() < HANDSHAKES_PER_HOST_MAX);
         let left = self.0.entry(host).or_insert_with(|| Arc::new(Semaphore::new(HANDSHAKES_PER_HOST_MAX)));
         Arc::clone(left).try_acquire_owned().ok()
@@ -97,9 +102,9 @@ async fn finish_handshake(connecting: Connecting, queue: mpsc::Sender<Accepted>,
 
 /// The limit for streams that wait to be accepted. It is high, because a whole large cluster may restart at once.
 const BACKLOG: usize = 1024;
-/// Many members may share one address.
+/// The limit is high, because many members may share one IP address.
 const HANDSHAKES_PER_HOST_MAX: usize = 256;
-/// A node cancels its dial after 3 s, so only a stranger takes longer.
+/// A node cancels its dial after 3 s, so a longer handshake does not come from a node.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The limits and timers of QUIC. The defaults of quinn are made for a server on the internet.
+//! Configures the limits and timers of quinn, the QUIC library. Its defaults suit a server on the internet, not a
+//! cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +14,15 @@ use crate::tls;
 /// Starts quinn on the event loop of the node.
 pub(crate) fn endpoint(packets: Packets) -> Result<Endpoint, BoxError> {
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, RESET_KEY)));
-    // After a restart, all peers need a reset at the same time. Each reset is shorter than the packet that causes it.
+    // Do not limit the rate of stateless resets: after a restart, all peers need one at the same time. This allows no
+    // amplification, because each reset is shorter than the packet that causes it.
     config.min_reset_interval(Duration::ZERO);
-    // `socket.rs` relies on these three.
+    // `socket.rs` relies on these three settings to tell QUIC packets from the node's own datagrams.
     config.grease_quic_bit(false).cid_generator(|| Box::new(ConnectionIds)).max_udp_payload_size(RECEIVED_BYTES_MAX)?;
 
     let mut server = ServerConfig::with_crypto(Arc::new(tls::server()?));
     server.transport_config(connection(1)?).max_incoming(ATTEMPTS_MAX).incoming_buffer_size(ATTEMPT_BYTES_MAX);
-    // The node limits strangers by their address, so a connection must keep it.
+    // The node limits unauthenticated connections by their source address, so a connection must not change it.
     server.migration(false);
     let mut client = ClientConfig::new(Arc::new(tls::client()?));
     client.transport_config(connection(0)?);
@@ -31,13 +33,14 @@ pub(crate) fn endpoint(packets: Packets) -> Result<Endpoint, BoxError> {
     Ok(endpoint)
 }
 
+/// The settings of one connection. The peer may open `streams_of_peer` streams: the dialler one, and the acceptor none.
 fn connection(streams_of_peer: u8) -> Result<Arc<TransportConfig>, BoxError> {
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(streams_of_peer.into())
         .max_concurrent_uni_streams(0_u8.into())
         .datagram_receive_buffer_size(None)
-        .receive_window(STRANGER_WINDOW_BYTES.into())
+        .receive_window(UNAUTHENTICATED_WINDOW_BYTES.into())
         .send_window(WINDOW_BYTES.into())
         // Packets keep their first size of 1,200 bytes, so they pass wherever the datagrams of SWIM do.
         .mtu_discovery_config(None)
@@ -47,8 +50,9 @@ fn connection(streams_of_peer: u8) -> Result<Arc<TransportConfig>, BoxError> {
     Ok(Arc::new(config))
 }
 
-/// A restarted node needs the key of its earlier process to end old connections (RFC 9000, section 10.3). The key is
-/// no secret. A forged reset also needs the connection id, and an attacker who sees that can reset TCP, too.
+/// The key for stateless resets is fixed, so that a restarted node can end the connections of its earlier process (RFC
+/// 9000, section 10.3). It is no secret. A forged reset also needs the connection id, and an attacker who sees that
+/// could reset TCP, too.
 const RESET_KEY: &[u8] = b"slimcluster stateless reset";
 /// Allows two links with each of 2,000 members. Connections count from their handshake until their memory is free.
 pub(crate) const CONNECTIONS_MAX: usize = 4096;
@@ -58,8 +62,8 @@ const ATTEMPTS_MAX: usize = 1024;
 const ATTEMPT_BYTES_MAX: u64 = 4 << 10;
 /// The most bytes on their way in one direction. A heartbeat may wait behind all of them.
 pub(crate) const WINDOW_BYTES: u32 = 256 << 10;
-/// The most unread bytes from a peer that this node has not answered. A greeting fits.
-const STRANGER_WINDOW_BYTES: u32 = 16 << 10;
+/// The receive window until this node first writes to the peer. It is enough for the node's own handshake.
+const UNAUTHENTICATED_WINDOW_BYTES: u32 = 16 << 10;
 /// A dial repeats its first packet after three times this, so it soon reaches a node that was just starting.
 const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(30);
 /// An idle connection notices a restarted peer within this time.

@@ -1,8 +1,8 @@
-//! One UDP socket with two users: the node and QUIC. The first bytes of a datagram show its receiver.
+//! Multiplexes one UDP socket between QUIC and the node's own datagrams (SWIM), by the first bytes of each datagram.
 //!
 //! | First bytes | Meaning |
 //! |---|---|
-//! | `SLIM` | A datagram of a node, sealed or plain. It travels unchanged, so it stays within 1,232 bytes |
+//! | `SLIM` | A datagram of a node, encrypted or not. It travels unchanged, so it stays within 1,232 bytes |
 //! | 0 | Any other datagram follows, because a transport must carry all bytes |
 //! | others | A QUIC packet |
 //!
@@ -26,6 +26,7 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
+/// The shared UDP socket.
 pub(crate) struct Port {
     socket: UdpSocket,
     address: SocketAddr,
@@ -38,6 +39,7 @@ impl Port {
         Ok(Arc::new(Port { address: socket.local_addr()?, state: UdpSocketState::new((&socket).into())?, socket }))
     }
 
+    /// Returns the node's side and QUIC's side of the socket.
     pub fn split(self: &Arc<Self>) -> (Datagrams, Packets) {
         let (datagrams, received) = mpsc::channel(UNREAD_MAX);
         let packets = Packets { port: Arc::downgrade(self), datagrams };

@@ -1,4 +1,4 @@
-//! A QUIC connection with one stream in both directions. Dropping it closes the connection.
+//! Makes a QUIC connection with one bidirectional stream behave like a TCP stream. Dropping it closes the connection.
 
 use std::io;
 use std::pin::Pin;
@@ -13,8 +13,8 @@ use crate::settings::WINDOW_BYTES;
 pub(crate) struct QuicStream {
     writer: SendStream,
     reader: RecvStream,
-    /// The connection, while it has the small window of a stranger.
-    unanswered: Option<Connection>,
+    /// Set until this node's first write. Until then, the peer gets only a small receive window, and so little memory.
+    unauthenticated: Option<Connection>,
     /// During a shutdown, waits until the peer has acknowledged all bytes.
     delivery: Option<BoxFuture<'static, io::Result<()>>>,
 }
@@ -23,16 +23,17 @@ impl QuicStream {
     pub async fn open(connecting: Connecting) -> io::Result<Self> {
         let connection = connecting.await?;
         let (mut writer, reader) = connection.open_bi().await?;
-        // The peer learns of a QUIC stream only from its first byte, but it may want to write first.
+        // The peer learns of a QUIC stream only from its first byte, but it may want to write first. So send a dummy
+        // byte, which `accept` discards.
         writer.write_u8(0).await?;
-        Ok(QuicStream { writer, reader, unanswered: Some(connection), delivery: None })
+        Ok(QuicStream { writer, reader, unauthenticated: Some(connection), delivery: None })
     }
 
     pub async fn accept(connecting: Connecting) -> io::Result<Self> {
         let connection = connecting.await?;
         let (writer, mut reader) = connection.accept_bi().await?;
         reader.read_u8().await?;
-        Ok(QuicStream { writer, reader, unanswered: Some(connection), delivery: None })
+        Ok(QuicStream { writer, reader, unauthenticated: Some(connection), delivery: None })
     }
 }
 
@@ -49,8 +50,9 @@ impl AsyncRead for QuicStream {
 
 impl AsyncWrite for QuicStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // A node with a key answers only a dialler that has it, too.
-        if let Some(connection) = self.unanswered.take() {
+        // A node with a cluster key answers only a dialler that has proved the key. So the first write opens the full
+        // window.
+        if let Some(connection) = self.unauthenticated.take() {
             connection.set_receive_window(WINDOW_BYTES.into());
         }
         AsyncWrite::poll_write(Pin::new(&mut self.writer), cx, bytes)

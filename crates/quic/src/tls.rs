@@ -1,7 +1,8 @@
-//! QUIC requires TLS, but here TLS proves nothing: each process makes up a key, and a dialler accepts every key.
+//! The TLS configuration for QUIC. QUIC requires TLS, but here TLS authenticates nobody: each process generates a key,
+//! and a dialler accepts every key.
 //!
-//! The node trusts these streams no more than TCP, and seals them with the key of the cluster. Do not copy this file
-//! into a program that has no such layer.
+//! The node trusts these streams no more than TCP, and encrypts and authenticates their bytes with the cluster key. Do
+//! not copy this file into a program that has no such layer.
 
 use std::sync::Arc;
 

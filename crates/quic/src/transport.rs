@@ -1,4 +1,4 @@
-//! Binds the port, and puts datagrams and streams on it.
+//! Implements `Transport` for QUIC: binds one UDP port, which carries both the datagrams and the streams of a node.
 
 use std::sync::Arc;
 
