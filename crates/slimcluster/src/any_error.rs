@@ -1,4 +1,4 @@
-//! The error that unites the errors of all operations, for programs that only pass them on.
+//! `Error`, which wraps the specific error of any operation. It suits programs that only pass errors on with `?`.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Keeps the code of this library out of the builds of its users.
+//! Boxed futures, which keep the compile times of this library's users short.
 //!
 //! The compiler generates the body of an `async fn`, like that of a generic function, in each crate that calls it.
 //! That includes everything that the body awaits or spawns. So a program that awaits `start` would compile the event
@@ -11,5 +11,6 @@
 
 use std::pin::Pin;
 
-/// A box must not take `Sync` from a public future. [`BoxFuture`](crate::discovery::BoxFuture) is for those without it.
+/// A boxed future that is also `Sync`, so that boxing does not remove `Sync` from a public future.
+/// [`BoxFuture`](crate::discovery::BoxFuture) is for the other futures.
 pub(crate) type SyncBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

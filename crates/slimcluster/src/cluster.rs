@@ -1,4 +1,8 @@
-//! The handle of a running node.
+//! `Cluster`, the application's handle of a running node, with its basic methods: attach state machines, read the
+//! members and the status, stop the node, and change the voters.
+//!
+//! The methods either read the state that the node's event loop has published (`Shared`), or send it a request through
+//! its inbox. Other files add further methods to `Cluster`, such as those for locks and keys.
 
 use std::any::TypeId;
 use std::collections::BTreeSet;
@@ -81,10 +85,10 @@ struct Handle {
     #[cfg(feature = "http")]
     tokens: Arc<Tokens>,
     #[cfg(feature = "http")]
-    proofs: Arc<Probes>,
+    probes: Arc<Probes>,
     #[cfg(feature = "http")]
     cancellations: Arc<Cancellations>,
-    /// Whether the node runs as long as this handle.
+    /// Whether dropping this handle stops the node. It is false for the handles of [`Cluster::unowned`].
     is_owner: bool,
 }
 
@@ -103,7 +107,7 @@ impl Cluster {
             #[cfg(feature = "http")]
             tokens: Arc::new(Tokens::new(&shared.settings.ring)),
             #[cfg(feature = "http")]
-            proofs: Arc::default(),
+            probes: Arc::default(),
             #[cfg(feature = "http")]
             cancellations: Arc::default(),
             shared,
@@ -123,8 +127,8 @@ impl Cluster {
     }
 
     #[cfg(feature = "http")]
-    pub(crate) fn proofs(&self) -> &Probes {
-        &self.handle.proofs
+    pub(crate) fn probes(&self) -> &Probes {
+        &self.handle.probes
     }
 
     #[cfg(feature = "http")]
@@ -272,6 +276,8 @@ impl Cluster {
     /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
     pub fn tag(&self, name: &str, value: &str) -> Result<(), TagError> {
         self.shared().advertise(|meta| {
+            // The application's tags have priority. So remove the internal tag about the HTTP server first, and add it
+            // again if it still fits.
             let server = HttpServer::of(meta);
             let result = meta.tags.set(SERVER_TAG, "").and_then(|()| meta.tags.set(name, value));
             if let Some(server) = server {
@@ -399,6 +405,7 @@ impl Cluster {
 
     /// Returns a handle that does not keep the node running, for a task in the background.
     #[must_use]
+    #[doc(alias = "weak")]
     pub fn unowned(&self) -> Self {
         if !self.handle.is_owner {
             return self.clone();
@@ -409,7 +416,7 @@ impl Cluster {
             #[cfg(feature = "http")]
             tokens: Arc::clone(&self.handle.tokens),
             #[cfg(feature = "http")]
-            proofs: Arc::clone(&self.handle.proofs),
+            probes: Arc::clone(&self.handle.probes),
             #[cfg(feature = "http")]
             cancellations: Arc::clone(&self.handle.cancellations),
             is_owner: false,
@@ -470,11 +477,13 @@ impl Cluster {
         let view = self.shared().view.load();
         // A node that came back without its data has the name of its old self, which is the one to remove.
         let id = node_named(&view, name, |id| !is_alive(&view, id))?;
-        // Somebody who sees the former one in the list of members does not mean its successor.
+        // The member list may still show a removed node of this name. An operator who sees it does not mean its working
+        // successor.
         let is_former = |member: &Member| member.name == name && member.id != id;
         if is_alive(&view, id) && view.members.iter().any(is_former) {
             let reason = format!(
-                "the former {name} is removed already, and another {name} works: give its id {id} to remove it"
+                "the former {name} is removed already, and a new node of that name is running: give its id {id} to \
+                 remove that one"
             );
             return Err(ChangeError { reason });
         }
@@ -517,6 +526,7 @@ impl Cluster {
         self.ask(|answer| Request::TransferLeadership { answer }).await
     }
 
+    /// Sends a request to the event loop, and waits for its result.
     async fn ask(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<(), Unchanged>>) -> Request,
@@ -536,6 +546,7 @@ impl Cluster {
     ///
     /// # Cancel safety
     /// After a dropped future, the node may have given up its leadership without being drained. Call it again.
+    #[doc(alias = "cordon")]
     pub async fn drain(&self) -> Result<(), ChangeError> {
         self.drain_boxed().await
     }
@@ -553,7 +564,8 @@ impl Cluster {
             }
             shared.drained.send_replace(true);
             shared.announce_change();
-            let text = "an operator has taken the work from this node; a restart ends this";
+            let text =
+                "an operator has drained this node, so its work moves to other nodes; restart it to use it again";
             log!(INFO, node = self.node_name(), "{text}");
             shared.note(text.to_owned(), None);
             Ok(())

@@ -1,4 +1,4 @@
-//! The status of a command, which only the HTTP routes offer.
+//! Looks up whether a command was applied, by its id. Only the HTTP routes offer this, under `/commands`.
 
 use slimcluster_core::CommandId;
 use slimcluster_core::machine::CommandStatus;

@@ -1,4 +1,7 @@
-//! The committed entries of the log, for an archive outside the cluster.
+//! Reads the committed entries of the Raft log, so that a backup can archive them (log shipping).
+//!
+//! A *run* is a sequence of consecutive entries. During a graceful shutdown, `LastRead` keeps the log open for a
+//! moment, so that the archive also gets the last acknowledged writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +20,8 @@ use crate::driver::{FinalLog, Request};
 use crate::storage::StorageReader;
 use crate::{Cluster, ReplicateError, Result, StateMachine as _};
 
-const DISKS_FOLLOW_WITHIN: Duration = Duration::from_millis(500);
+/// How long a read waits for the state machines to apply the committed entries.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The answer of [`Cluster::committed_log`].
 #[derive(Clone, Debug)]
@@ -27,7 +31,7 @@ pub struct CommittedLog {
     pub runs: Vec<Run>,
     /// Further entries wait: they did not fit, or a machine on disk has not applied them yet.
     pub has_more: bool,
-    /// The entries change no data. They only say that processes are alive.
+    /// The entries change no data. They only renew the leases with which processes keep their locks.
     pub is_idle: bool,
 }
 
@@ -95,19 +99,20 @@ impl Cluster {
                 }
             }
             let built_in = self.shared().machines.borrow().get(BUILT_IN).copied();
-            let is_idle = runs.iter().all(|run| only_renews(run, built_in));
+            let is_idle = runs.iter().all(|run| has_only_lease_renewals(run, built_in));
             Ok(Some(CommittedLog { has_more: runs.last().map_or(after, Run::last) < end, is_idle, runs }))
         })
     }
 
-    /// Also returns the last entry that a caller should get.
+    /// Returns the reader of the log, and the index of the last entry that a caller should get.
     async fn open_log(&self) -> io::Result<(Arc<dyn StorageReader>, Index)> {
         let shared = self.shared();
         let last = shared.stop.final_log.borrow().clone();
         if let Some(FinalLog { reader, committed, .. }) = last {
-            // A write may be acknowledged before it is applied, and no later call would bring it.
+            // The node is stopping, so this is the last read. A write may be acknowledged before it is applied, so wait
+            // for the apply thread, or the archive would miss that write.
             let mut applied = shared.applied.subscribe();
-            let _ = timeout(DISKS_FOLLOW_WITHIN, applied.wait_for(|applied| applied.index >= committed)).await;
+            let _ = timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| applied.index >= committed)).await;
             return Ok((reader, committed));
         }
         let (answer, opened) = oneshot::channel();
@@ -118,9 +123,10 @@ impl Cluster {
         Ok((reader, durable.min(shared.applied.borrow().index)))
     }
 
-    /// The last entry up to `end` that all machines on disk have applied. They follow the others on their own threads.
+    /// The last entry up to `end` that all on-disk state machines have applied. They run on their own threads, and may
+    /// lag behind the machines in memory.
     async fn applied_on_disks(&self, mut end: Index) -> Index {
-        let deadline = Instant::now() + DISKS_FOLLOW_WITHIN;
+        let deadline = Instant::now() + APPLY_WAIT_MAX;
         for disk in self.shared().disks.all().values() {
             let wanted = disk.backlog.last().index.min(end);
             let mut state = disk.availability.subscribe();
@@ -133,7 +139,7 @@ impl Cluster {
     }
 }
 
-fn only_renews(run: &Run, built_in: Option<MachineId>) -> bool {
+fn has_only_lease_renewals(run: &Run, built_in: Option<MachineId>) -> bool {
     let decode = |bytes| (Coordination::ENCODING.decode_command)(LogFormat::default(), run.header().codec, bytes);
     run.kind() == RunKind::Command
         && Some(run.header().machine) == built_in

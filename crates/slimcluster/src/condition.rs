@@ -1,4 +1,7 @@
-//! The condition of a node, as services see it. `slimcluster_core::health` has the table behind it.
+//! `Condition`: which work a node should take, given its health.
+//!
+//! Each health problem may add a *cause*, such as "slow" or "memory full". `slimcluster_core::health` has the table
+//! that says what follows from each cause. This file adds the causes of the problems that arise outside the core.
 
 use slimcluster_core::health::{self, Cause, SqlWrites};
 
@@ -39,7 +42,8 @@ impl Condition {
     }
 }
 
-/// The match has no wildcard, so that each new kind needs a decision.
+/// The effect of a problem on the node's condition, if it has one. The match has no wildcard, so that each new kind
+/// needs a decision.
 pub(crate) fn cause_of(problem: &Problem) -> Option<Cause> {
     use ProblemKind::*;
     match problem.kind {

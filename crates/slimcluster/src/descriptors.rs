@@ -1,15 +1,19 @@
-//! Keeps a reserve of file descriptors for the log, without knowing how many the application opens.
+//! Reserves file descriptors for the log and the cluster's connections, so that HTTP clients cannot use them all up.
 //!
-//! The system always assigns the lowest free descriptor number, so the highest numbers are the reserve. Its upper half
-//! is for the log and for links that this node opens to other nodes. The lower half is also for links from other nodes
-//! and for HTTP requests to the leader. If these links or requests need it, the HTTP server closes client connections.
+//! The node does not know how many descriptors the application has open. But the system always assigns the lowest free
+//! number, so the number of a new socket shows how many are in use. The highest numbers are the reserve:
+//!
+//! * Its upper half is for the log, and for the connections that this node opens to other nodes.
+//! * Its lower half is also for connections from other nodes, and for forwarded HTTP requests. If these need it, the
+//!   HTTP server closes client connections.
 
 use std::os::fd::AsRawFd;
 
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
-static WANTED: Notify = Notify::const_new();
+/// Signals that a connection between nodes has had to use the reserve.
+static RESERVE_IN_USE: Notify = Notify::const_new();
 
 /// Whether the connection of an HTTP client may keep its descriptor.
 #[cfg(feature = "http")]
@@ -27,22 +31,24 @@ pub(crate) fn clients_max() -> usize {
 /// are disconnected.
 pub(crate) fn nodes_may_keep(socket: &impl AsRawFd) -> bool {
     if number(socket) >= limit() - reserved() {
-        WANTED.notify_one();
+        RESERVE_IN_USE.notify_one();
     }
     number(socket) < limit() - reserved() / 2
 }
 
+/// Waits until the HTTP server should close client connections, to free descriptors.
 #[cfg(feature = "http")]
 pub(crate) async fn wanted() {
-    WANTED.notified().await;
+    RESERVE_IN_USE.notified().await;
 }
 
-/// The limit for each of three kinds of links with unknown nodes. Together they use less than half of all descriptors.
+/// The limit for connections with *strangers*: nodes that are neither voters nor learners, or not identified yet. It
+/// applies to each of three kinds of such connections, which together use less than half of all descriptors.
 pub(crate) fn strangers_max() -> usize {
     usize::try_from(limit() / PER_STRANGER as u64).unwrap_or(usize::MAX).min(STRANGERS_MAX)
 }
 
-/// The limit of descriptors that allows links with this many nodes.
+/// The descriptor limit (`ulimit -n`) at which `strangers_max` allows this many connections.
 pub(crate) fn needed_for(strangers: usize) -> usize {
     strangers * PER_STRANGER
 }

@@ -1,4 +1,5 @@
-//! Where a node looks for other members.
+//! Discovery: how a node finds the addresses of other members. [`Seeds`] is the built-in source, and [`Discover`] is
+//! the trait for your own.
 
 use std::future::Future;
 use std::io;
@@ -41,6 +42,7 @@ pub struct Seeds {
 
 type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
+/// The state of the DNS lookup of one seed.
 #[derive(Debug, Default)]
 struct Lookup {
     found: Vec<SocketAddr>,
@@ -134,11 +136,12 @@ fn lock(lookup: &Mutex<Lookup>) -> MutexGuard<'_, Lookup> {
     lookup.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits until all questions have their answer. A slow one holds up known addresses for at most about a second.
-pub(crate) async fn wait_for_answers(questions: Vec<impl Future>, has_addresses: impl Fn() -> bool) {
+/// Waits for all lookups. Once some addresses are known, it returns within a second, so that a slow lookup does not
+/// hold them up.
+pub(crate) async fn wait_for_answers(lookups: Vec<impl Future>, has_addresses: impl Fn() -> bool) {
     let mut all = pin!(async {
-        for question in questions {
-            question.await;
+        for lookup in lookups {
+            lookup.await;
         }
     });
     while timeout(SLOW_ANSWER, &mut all).await.is_err() && !has_addresses() {}

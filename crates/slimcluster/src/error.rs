@@ -1,4 +1,6 @@
-//! One small error type per operation, which says what happened to the operation.
+//! The errors of the basic operations: start, attach, submit, read, and changes of the cluster.
+//!
+//! Each operation has a small error type of its own, which says whether the operation has had an effect.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -281,10 +283,10 @@ pub enum ReadError {
         reason: String,
     },
     /// Too many requests are waiting.
-    #[error("not read: overloaded")]
+    #[error("not read: overloaded, because too many requests are waiting; try again later")]
     Overloaded,
     /// This node did not apply the latest commands in time.
-    #[error("not read: this node has not yet applied what the read must see")]
+    #[error("not read: this node has not yet applied the latest commands; try again, or use another node")]
     Behind,
     /// This node was started without [`Raft::leases`](crate::Raft::leases).
     #[error("not read: leases are off; start the nodes with Raft::leases(0.1), --leases or SLIMCLUSTER_LEASES")]
@@ -310,7 +312,8 @@ pub struct ChangeError {
     pub reason: String,
 }
 
-/// Programs construct a [`ChangeError`], so it cannot get a field for the outcome.
+/// The prefix of a reason that marks an unknown outcome. Programs construct a [`ChangeError`] with a struct literal, so
+/// it cannot get a field for that.
 const UNKNOWN_CHANGE: &str = "the outcome is unknown, and the nodes of the cluster may still change";
 
 impl ChangeError {

@@ -1,4 +1,5 @@
-//! The events of the cluster, as a stream.
+//! The events of the cluster, such as a new member or a new leader, and the stream through which an application
+//! receives them.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -96,7 +97,8 @@ impl fmt::Display for EventKind {
             EventKind::Flapping { member, count } => {
                 write!(
                     f,
-                    "{} is unsteady (suspicions in the last minute: {count}): check its network and load",
+                    "{} is unsteady: it has often missed probes (suspicions in the last minute: {count}); check its \
+                     network and load",
                     member.name
                 )
             }

@@ -1,4 +1,4 @@
-//! Shows a value in a message, without repeating a long one.
+//! Quotes a user's text in an error message, and truncates it if it is long.
 
 use std::fmt;
 

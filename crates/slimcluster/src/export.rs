@@ -1,4 +1,8 @@
-//! The whole state of a cluster at one moment, as the bytes of a backup.
+//! Exports the whole state of a cluster at one log entry, as the bytes of a backup.
+//!
+//! The export has a snapshot of the state machines in memory, and an *image* (a copy of the whole state) of each
+//! on-disk state machine. All must belong to the same entry. So the export asks each on-disk machine for an image at
+//! the next snapshot, and then requests that snapshot. If a machine has missed that point, the export starts over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +26,11 @@ use crate::{Cluster, ProblemKind, ReplicateError, Result};
 
 /// Enough for some gigabytes on a slow disk.
 const SAVED_WITHIN: Duration = Duration::from_secs(300);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A machine makes its next image only after it has given up an unused one.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause before another attempt. A machine makes its next image only after its unused one has expired.
 const IMAGES_END_WITHIN: Duration = Duration::from_millis(4_500);
-/// A peer asks 40 times before it turns to the next node. So after this many, it has found no other source.
+/// The export fails after this many unserved image requests of peers. A peer asks 40 times before it turns to the next
+/// node, so by then it has found no other source.
 const UNSERVED_MAX: u64 = 100;
 
 /// The bytes of a file for `slimcluster restore`.
@@ -58,7 +63,7 @@ impl fmt::Debug for Export {
 }
 
 /// The whole state at one entry of the log.
-struct Saved {
+struct ConsistentState {
     head: Head,
     snapshot: Arc<dyn Snapshot>,
     images: Vec<(String, Arc<dyn Image>)>,
@@ -83,9 +88,10 @@ impl Cluster {
                 return Err(ReplicateError::NoConsensus.into());
             }
             self.catch_up().await?;
-            let late = |_| Err("this node cannot save its state now; its log says why".to_owned());
-            let saved = timeout(SAVED_WITHIN, self.saved()).await.unwrap_or_else(late);
-            let Saved { head, snapshot, images } = saved.map_err(io::Error::other)?;
+            let timed_out =
+                |_| Err("this node could not save its state within five minutes; its log output says why".to_owned());
+            let consistent_state = timeout(SAVED_WITHIN, self.consistent_state()).await.unwrap_or_else(timed_out);
+            let ConsistentState { head, snapshot, images } = consistent_state.map_err(io::Error::other)?;
             let (index, chain) = (head.baseline.last.index, head.baseline.chain);
             let encoded = spawn_blocking(move || encode(&head, snapshot, images)).await.map_err(io::Error::other)?;
             let (bytes, sections) = encoded.map_err(io::Error::other)?;
@@ -99,15 +105,16 @@ impl Cluster {
     }
 
     /// Waits for a snapshot of the present state, and for images of the machines on disk at the same entry.
-    async fn saved(&self) -> Result<Saved, String> {
-        let _turn = self.shared().disks.exporting.lock().await;
+    async fn consistent_state(&self) -> Result<ConsistentState, String> {
+        let _exporting = self.shared().disks.exporting.lock().await;
         loop {
             let disks = self.shared().disks.all();
             let problems = self.status().problems;
             if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::StateOnDisk) {
                 return Err(format!("{}; ask another node", problem.text));
             }
-            let wishes: Vec<_> = disks.values().map(|disk| disk.backlog.cut_at_next_snapshot()).collect();
+            // The requests for images last as long as these guards.
+            let image_requests: Vec<_> = disks.values().map(|disk| disk.backlog.cut_at_next_snapshot()).collect();
             let (head, store) = self.snapshot_with(self.status().applied_index).await.ok_or("this node is stopping")?;
             let index = head.baseline.last.index;
             let open = move || {
@@ -123,9 +130,9 @@ impl Cluster {
                 images.extend(image_at(disk, last).await.map(|image| (name, image)));
             }
             if images.len() == count {
-                return Ok(Saved { head, snapshot, images });
+                return Ok(ConsistentState { head, snapshot, images });
             }
-            drop((images, wishes));
+            drop((images, image_requests));
             sleep(IMAGES_END_WITHIN).await;
         }
     }
@@ -140,44 +147,56 @@ impl Cluster {
             }
             // Ask again each time, because an older snapshot that is still being written fulfils the request.
             self.request_snapshot().ok()?;
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Returns `None` if the machine has no such image, and will make none.
+/// Waits for the image that ends with the command `last`. Returns `None` if the machine has no such image, and will
+/// make none.
 async fn image_at(disk: &DiskThread, last: LogId) -> Option<Arc<dyn Image>> {
     loop {
-        // This comes first, because the machine may make the image and go on between the two calls.
+        // Check this before looking for the image. In the other order, the machine could make the image and move on
+        // between the two calls, and both would fail.
         let may_come = disk.backlog.can_cut_at(last);
         if let Some(image) = disk.backlog.image_at(last) {
-            let unserved = Arc::clone(&disk.unserved);
-            let unserved_max = unserved.load(Ordering::Relaxed) + UNSERVED_MAX;
-            return Some(Arc::new(Watched { backlog: Arc::clone(&disk.backlog), image, unserved, unserved_max }));
+            let unserved_requests = Arc::clone(&disk.unserved_requests);
+            let unserved_max = unserved_requests.load(Ordering::Relaxed) + UNSERVED_MAX;
+            return Some(Arc::new(ExportedImage {
+                backlog: Arc::clone(&disk.backlog),
+                image,
+                unserved_requests,
+                unserved_max,
+            }));
         }
         if !may_come {
             return None;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// An image whose damage the replica hears of. A machine has only one, so it gives way to a peer that needs a newer.
-struct Watched {
+/// An image that an export reads. Damage that a read finds is reported to the replica.
+///
+/// A machine has only one image at a time. So reads fail once a peer has waited long for a newer one, because the
+/// recovery of a node matters more than a backup.
+struct ExportedImage {
     backlog: Arc<Backlog>,
     image: Arc<dyn Image>,
-    unserved: Arc<AtomicU64>,
+    unserved_requests: Arc<AtomicU64>,
     unserved_max: u64,
 }
 
-impl Image for Watched {
+impl Image for ExportedImage {
     fn bytes(&self) -> u64 {
         self.image.bytes()
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
-        if self.unserved.load(Ordering::Relaxed) > self.unserved_max {
-            return Err(DiskError::Failed("another node needs this state first, so try again later".to_owned()));
+        if self.unserved_requests.load(Ordering::Relaxed) > self.unserved_max {
+            return Err(DiskError::Failed(
+                "the export was cancelled, because another node must copy this state first: try again later".to_owned(),
+            ));
         }
         self.backlog.read(&self.image, offset, buffer)
     }

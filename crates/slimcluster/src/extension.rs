@@ -1,4 +1,4 @@
-//! The trait with which another crate takes part in the start of a node.
+//! `Extension`, the trait with which another crate hooks into the start of a node, as the backups do.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The errors of the crates that build on this one, which this crate cannot name.
+//! `ExtensionError`, which carries an error of a crate that builds on this one, such as the queue or SQLite.
+//!
+//! This crate cannot name those error types. So it keeps them boxed, with the HTTP status that they should cause.
 
 use std::error::Error;
 use std::fmt;

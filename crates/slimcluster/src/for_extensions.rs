@@ -1,4 +1,5 @@
-//! The questions that only an extension asks its node.
+//! The methods of `Cluster` with which an extension crate learns about its node: the memory limit, the data directory,
+//! and the state machines in the cluster.
 
 use std::sync::Arc;
 

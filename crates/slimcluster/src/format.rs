@@ -1,5 +1,8 @@
-//! The formats of the log that a node must ask for: 6 has the base of ids after a recovery, 7 has secrets, and 8 has
-//! human-readable MessagePack.
+//! Raises the format version of the Raft log on demand.
+//!
+//! An older release cannot read a newer format. So the cluster raises the version only when a feature needs it, and
+//! only if all nodes support it. Version 6 has the offset that keeps ids unique after `slimcluster recover`, 7 has
+//! secrets, and 8 has human-readable MessagePack.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +20,9 @@ const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 /// The format of the applied log.
 #[derive(Default)]
 pub(crate) struct KnownFormat {
+    /// The version to which the log was raised, and the offset of ids after a recovery.
     pub era: Era,
-    /// For each version from 6 on, the nodes that it would stop.
+    /// For each version from 6 on, the nodes whose builds cannot read it.
     older: Vec<Vec<NodeId>>,
 }
 
@@ -28,6 +32,7 @@ impl KnownFormat {
         KnownFormat { era: builds.era, older }
     }
 
+    /// The nodes whose builds cannot read `version`.
     pub fn older_than(&self, version: u32) -> &[NodeId] {
         self.older.get((version - FORMAT_RAISED) as usize).map_or(&[], Vec::as_slice)
     }
@@ -54,6 +59,7 @@ impl Cluster {
         self.use_format(FORMAT_RAISED).await
     }
 
+    /// Asks for `version` until the applied log has it. Fails if a node cannot read it, or at the request timeout.
     pub(crate) async fn use_format(&self, version: u32) -> Result<(), Refused> {
         let shared = self.shared();
         let begin = Instant::now();

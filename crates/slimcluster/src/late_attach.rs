@@ -1,7 +1,8 @@
-//! Warns of a program that waits for the log before it has attached all its state machines.
+//! Warns about a program that attaches a state machine only after it has waited for the cluster, as in a read or a
+//! write.
 //!
-//! That works at the first start. At the next one, the log has commands for the late machine, so the node applies
-//! nothing until the program attaches it. But the program still waits.
+//! That works at the first start, but deadlocks at the next one. The log then has commands for the late machine, so the
+//! node applies nothing until the program attaches it. And the program does not attach it until its read returns.
 
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,16 +11,18 @@ use crate::{Cluster, log};
 
 #[derive(Default)]
 pub(crate) struct LateAttach {
+    /// Whether a call that needs an applied log has returned.
     has_waited: AtomicBool,
-    /// The program asks which machines on disk the cluster has, so it attaches those by itself at the next start.
+    /// Whether the program has called `machines_with`. Such a program discovers the cluster's on-disk state machines,
+    /// and attaches them by itself at the next start.
     finds_disks: AtomicBool,
 }
 
 impl LateAttach {
-    /// A call has returned that needs an applied log.
+    /// Records that a call has returned that needs an applied log.
     #[inline]
     pub fn on_waited(&self) {
-        // Each command comes here, and a store would take the cache line from all other threads.
+        // Load first. Each command comes here, and a store each time would make the threads contend for the cache line.
         if !self.has_waited.load(Relaxed) {
             self.has_waited.store(true, Relaxed);
         }

@@ -1,7 +1,7 @@
-//! A value that one thread replaces while others read it.
+//! `Latest`, a cell whose value one thread replaces while others read it, like `ArcSwap`.
 //!
-//! `arc-swap` would need no lock. But before 1.9.5 it can load the value of another instance, and requiring that
-//! version would conflict with the lock files of users.
+//! The crate `arc-swap` would need no lock. But before 1.9.5 it can load the value of another instance, and requiring
+//! that version would conflict with the `Cargo.lock` files of users.
 
 use std::sync::{PoisonError, RwLock};
 

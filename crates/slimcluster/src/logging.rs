@@ -43,7 +43,8 @@ macro_rules! log {
 
 /// Lets the thread for logs call `emit`, in the present span. [`log!`](crate::log!) expands to this.
 pub fn defer(level: Level, emit: Box<dyn FnOnce() + Send>) {
-    // Without a subscriber, a logger of the crate `log` may want this line. But a flood must not displace the others.
+    // Skip debug and trace lines that no subscriber wants. Without any subscriber, a logger of the crate `log` may want
+    // them. They then get only an eighth of the queue, so that they cannot displace important lines.
     let may_be_wanted = || LevelFilter::current() == LevelFilter::OFF && queue().lines.len() < LINES_MAX / 8;
     if level > Level::INFO && level > LevelFilter::current() && !may_be_wanted() {
         return;
@@ -72,9 +73,13 @@ pub(crate) fn lost_lines() -> u64 {
     queue().lost
 }
 
+/// The health problem `log_blocked`, if one line has been stuck in the subscriber for 2 s.
 pub(crate) fn problem() -> Option<Problem> {
     queue().busy_since.filter(|since| since.elapsed() >= BLOCKED_AFTER)?;
-    Some(Problem::new(ProblemKind::LogBlocked, "the log output of this process has taken no line for seconds"))
+    Some(Problem::new(
+        ProblemKind::LogBlocked,
+        "the log output (stdout or stderr) of this process has been blocked for seconds",
+    ))
 }
 
 struct Queue {
@@ -82,8 +87,8 @@ struct Queue {
     /// Since when the thread has been writing its present line. `None` if there is no thread.
     busy_since: Option<Instant>,
     lost: u64,
-    /// The part of `lost` that the log has mentioned.
-    mentioned: u64,
+    /// The part of `lost` that needs no further warning.
+    lost_reported: u64,
 }
 
 struct Line {
@@ -99,7 +104,7 @@ fn write_all() {
         if catch_unwind(AssertUnwindSafe(|| line.write())).is_err() {
             let mut queue = queue();
             queue.lost += 1;
-            queue.mentioned += 1;
+            queue.lost_reported += 1;
         }
     }
     EMPTIED.notify_all();
@@ -108,9 +113,9 @@ fn write_all() {
 fn next_line() -> Option<Line> {
     let mut queue = queue();
     let mut line = queue.lines.pop_front();
-    if line.is_none() && queue.lost > queue.mentioned {
-        let count = queue.lost - queue.mentioned;
-        queue.mentioned = queue.lost;
+    if line.is_none() && queue.lost > queue.lost_reported {
+        let count = queue.lost - queue.lost_reported;
+        queue.lost_reported = queue.lost;
         let emit = Box::new(move || tracing::warn!("{count} log lines were lost, because the output was too slow"));
         line = Some(Line { emit, span: Span::none(), dispatch: Dispatch::none() });
     }
@@ -135,11 +140,11 @@ fn queue() -> MutexGuard<'static, Queue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: VecDeque::new(), busy_since: None, lost: 0, mentioned: 0 });
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: VecDeque::new(), busy_since: None, lost: 0, lost_reported: 0 });
 static EMPTIED: Condvar = Condvar::new();
 
 /// About 1 MiB of usual lines.
 const LINES_MAX: usize = 4_096;
-/// A stop has 10 s in all.
+/// The longest wait in `flush`. It is short, because a whole shutdown may take only 10 s.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);

@@ -1,4 +1,6 @@
-//! Runs a server of the application beside the node. `driver/stop.rs` has the order of their stop.
+//! `Cluster::serve_with`, which runs a server of the application, and shuts it down together with the node.
+//!
+//! `driver/stop.rs` has the phases of that shutdown.
 
 use std::future::pending;
 use std::io;
@@ -38,7 +40,8 @@ impl Cluster {
         let served = async {
             result = server.await.map_err(|error| server_error(&*error.into()));
             drop(running);
-            // A stop that has begun may still wait for another server.
+            // The server has ended by itself, so stop the node. If a stop is already under way, it may still wait for
+            // another server, and a second request must not cut that short.
             if !shared.stop.has_reached(StopPhase::ServersEnd) {
                 shared.request_stop();
             }
@@ -46,7 +49,7 @@ impl Cluster {
         };
         tokio::select! {
             () = served => {}
-            () = self.until_server_is_cut() => {}
+            () = self.until_server_must_be_dropped() => {}
         }
         match &*shared.failed.borrow() {
             Some(reason) => Err(Error::Failed(reason.to_string())),
@@ -54,18 +57,23 @@ impl Cluster {
         }
     }
 
-    /// Ends when a server that still runs must be dropped.
-    fn until_server_is_cut(&self) -> SyncBoxFuture<'_, ()> {
+    /// Resolves when a server that still runs must be dropped: shortly after the node has stopped, or when the shutdown
+    /// has timed out.
+    fn until_server_must_be_dropped(&self) -> SyncBoxFuture<'_, ()> {
         Box::pin(async move {
             let stopped = async {
                 self.stopped().await;
-                sleep(LAST_ANSWERS).await;
+                sleep(RESPONSE_GRACE_PERIOD).await;
             };
             tokio::select! {
                 () = stopped => {}
                 () = self.stop_after_failure() => {}
-                () = self.stop_is_late() => {
-                    log!(WARN, node = self.node_name(), "the node has not stopped in time");
+                () = self.stop_timed_out() => {
+                    log!(
+                        WARN,
+                        node = self.node_name(),
+                        "the graceful shutdown has not finished within {STOP_MAX:?}, so the server is closed now"
+                    );
                     self.shared().request_stop();
                 }
             }
@@ -82,7 +90,7 @@ impl Cluster {
         pending().await
     }
 
-    async fn stop_is_late(&self) {
+    async fn stop_timed_out(&self) {
         self.shared().stop.reached(StopPhase::HandsOver).await;
         sleep(STOP_MAX).await;
     }
@@ -99,4 +107,4 @@ fn server_error(error: &(dyn std::error::Error + 'static)) -> io::Error {
 /// Supervisors often kill a process ten seconds after SIGTERM.
 const STOP_MAX: Duration = Duration::from_millis(9_500);
 /// The last answers may take this long after the node has stopped.
-const LAST_ANSWERS: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(500);

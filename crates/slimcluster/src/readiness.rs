@@ -1,4 +1,5 @@
-//! Decides whether a node can take requests, and whether it needs a restart.
+//! The readiness and liveness checks behind `/readyz` and `/livez`: whether a node should get requests, and whether it
+//! needs a restart.
 
 use slimcluster_core::health::Cause;
 
@@ -13,7 +14,7 @@ impl Cluster {
     /// and so can the health check of any other server.
     pub fn why_not_ready(&self) -> Option<String> {
         let status = self.status();
-        let reason = judge(&status, self.has_consensus())?;
+        let reason = reason_not_ready(&status, self.has_consensus())?;
         let may_lack_database =
             matches!(status.stage, Stage::WaitingForMachine { .. }) && !self.shared().disks.all().is_empty();
         Some(if may_lack_database { format!("{reason}. {LATE_DATABASES}") } else { reason })
@@ -27,7 +28,8 @@ impl Cluster {
     }
 }
 
-fn judge(status: &Status, has_consensus: bool) -> Option<String> {
+/// The most important reason why the node is not ready, or `None` if it is ready.
+fn reason_not_ready(status: &Status, has_consensus: bool) -> Option<String> {
     if let Stage::Stopped { reason } = &status.stage {
         return Some(format!("stopped: {reason}"));
     }
@@ -38,7 +40,8 @@ fn judge(status: &Status, has_consensus: bool) -> Option<String> {
     if let Some(waiting) = status.waiting() {
         return Some(waiting.to_owned());
     }
-    // A drained leader has just transferred its leadership, and catches up with the new leader in a moment.
+    // This comes before the checks for a leader. A drained node has just transferred its leadership, and would
+    // otherwise report for a moment that it has not caught up.
     if cause == Some(Cause::Drained) {
         return Some("drained: restart it to use it again".to_owned());
     }
@@ -46,12 +49,17 @@ fn judge(status: &Status, has_consensus: bool) -> Option<String> {
         return Some("no leader is known".to_owned());
     }
     if has_consensus && !status.ready {
+        // A learner that has caught up and is still not ready waits to become a voter.
         let has_all = status.role == Role::Learner && status.applied_index == status.commit_index;
-        return Some(if has_all { "waiting for its vote" } else { "not caught up with the leader yet" }.to_owned());
+        return Some(
+            if has_all { "caught up, and waiting to become a voter" } else { "not caught up with the leader yet" }
+                .to_owned(),
+        );
     }
     Some(explain(status, cause?))
 }
 
+/// The text of the health problem behind `cause`.
 fn explain(status: &Status, cause: Cause) -> String {
     let problem = status.problems.iter().find(|problem| cause_of(problem) == Some(cause));
     problem.map_or_else(|| format!("{cause:?}"), Problem::to_string)
@@ -72,7 +80,7 @@ mod tests {
             Leader { id: NodeId(1), name: "n1".into(), term: Term(3), http: None, is_self: false, since: UNIX_EPOCH };
         let working =
             Status { role: Role::Follower, leader: Some(leader), ready: true, ..Status::in_stage(Stage::Working) };
-        let why = |status: &Status| judge(status, true);
+        let why = |status: &Status| reason_not_ready(status, true);
         let with = |mut status: Status, causes: &[Cause]| {
             causes.iter().for_each(|cause| status.condition.0.add_if(true, *cause));
             why(&status)
@@ -88,7 +96,7 @@ mod tests {
                 .is_some_and(|why| why.starts_with("it lags. "))
         );
         let learner = Status { ready: false, role: Role::Learner, ..working.clone() };
-        assert_eq!(why(&learner).as_deref(), Some("waiting for its vote"));
+        assert_eq!(why(&learner).as_deref(), Some("caught up, and waiting to become a voter"));
         assert!(why(&Status { leader: None, ..working.clone() }).is_some());
         let waiting = "waiting for 1 of 3: n2".to_owned();
         let forming = Status { stage: Stage::Forming { waiting: waiting.clone() }, ..working.clone() };
@@ -96,6 +104,6 @@ mod tests {
         assert!(why(&Status { stage: Stage::WaitingForMachine { waiting }, ..working.clone() }).is_some());
         let stopped = Status { stage: Stage::Stopped { reason: "disk".into() }, ..working.clone() };
         assert_eq!(why(&stopped).as_deref(), Some("stopped: disk"));
-        assert_eq!(judge(&Status { leader: None, ready: false, ..working }, false), None);
+        assert_eq!(reason_not_ready(&Status { leader: None, ready: false, ..working }, false), None);
     }
 }

@@ -1,4 +1,4 @@
-//! How messages between nodes are written.
+//! The setting that chooses the wire format of messages between nodes: Protobuf or JSON.
 
 use slimcluster_core::machine::{CODEC_JSON, CODEC_MESSAGE_PACK};
 

@@ -1,7 +1,7 @@
-//! SIGTERM and Ctrl-C.
+//! Listens for SIGTERM and SIGINT (Ctrl-C), and restores their default effect after the last node has stopped.
 //!
-//! tokio never removes a handler. So a process would ignore both signals permanently, once a node has listened for
-//! them. A second handler therefore ends the process whenever no [`Signals`] exists.
+//! tokio never removes a signal handler. So a process would ignore both signals permanently, once a node has listened
+//! for them. A second handler therefore ends the process whenever no [`Signals`] exists.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,15 +22,15 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub fn listen() -> io::Result<Self> {
-        let (count, is_unheard) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_unheard = match is_unheard {
-            Some(is_unheard) => is_unheard,
-            None => is_unheard.insert(install()?),
+        let (count, has_no_listener) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_no_listener = match has_no_listener {
+            Some(has_no_listener) => has_no_listener,
+            None => has_no_listener.insert(install()?),
         };
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
         *count += 1;
-        is_unheard.store(false, Ordering::SeqCst);
+        has_no_listener.store(false, Ordering::SeqCst);
         Ok(Signals { terminate, interrupt })
     }
 
@@ -45,24 +45,24 @@ impl Signals {
 
 impl Drop for Signals {
     fn drop(&mut self) {
-        let (count, is_unheard) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, has_no_listener) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
         *count -= 1;
-        is_unheard.iter().for_each(|is_unheard| is_unheard.store(*count == 0, Ordering::SeqCst));
+        has_no_listener.iter().for_each(|has_no_listener| has_no_listener.store(*count == 0, Ordering::SeqCst));
     }
 }
 
 /// Installs the second handler for each signal that would end the process now.
 fn install() -> io::Result<Arc<AtomicBool>> {
-    let is_unheard = Arc::new(AtomicBool::new(true));
+    let has_no_listener = Arc::new(AtomicBool::new(true));
     let taken = taken_signals();
     for number in [SIGTERM, SIGINT].into_iter().filter(|number| taken >> (number - 1) & 1 == 0) {
-        // No signal ends the first process of a container by default.
+        // PID 1, the first process of a container, has no default action for signals. So it must exit explicitly.
         match std::process::id() {
-            1 => register_conditional_shutdown(number, 128 + number, Arc::clone(&is_unheard))?,
-            _ => register_conditional_default(number, Arc::clone(&is_unheard))?,
+            1 => register_conditional_shutdown(number, 128 + number, Arc::clone(&has_no_listener))?,
+            _ => register_conditional_default(number, Arc::clone(&has_no_listener))?,
         };
     }
-    Ok(is_unheard)
+    Ok(has_no_listener)
 }
 
 /// A bit for each signal that the application handles or ignores. Only Linux tells that without unsafe code.

@@ -1,4 +1,7 @@
-//! The ways to describe a node, and its start, which joins the settings, the driver and the services.
+//! The entry points of the library: `Cluster::builder`, `Cluster::from_env` and `ClusterBuilder::start`.
+//!
+//! The start runs the extensions, validates the settings, and then starts the *driver* (the node's event loop and
+//! threads) with the built-in *services* (locks, keys, tasks and messages).
 
 use std::sync::Arc;
 
@@ -94,7 +97,8 @@ impl ClusterBuilder {
 
     fn start_boxed(mut self) -> BoxFuture<'static, Result<Cluster, StartError>> {
         Box::pin(async move {
-            // Extensions call this method again, and only the first call attaches them.
+            // Each extension calls `start` again for the remaining ones. The outermost call takes this list, so that
+            // each extension is attached only once.
             let to_attach = std::mem::take(&mut self.extensions.to_attach);
             let cluster = match self.extensions.to_start.pop_front() {
                 Some(extension) => extension.start_node(self).await.map_err(StartError::of_extension)?,
@@ -119,7 +123,7 @@ impl ClusterBuilder {
         let naming = self.naming();
         let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
-        let text = || "this program makes no backups, although it has variables for them".to_owned();
+        let text = || "this program makes no backups, although a SLIMCLUSTER_BACKUP variable is set".to_owned();
         services.reported.set(ProblemKind::NoBackups, settings.lacks_backups.then(text));
         let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));
         started.await.map_err(|error| naming.reword(error))

@@ -97,7 +97,8 @@ impl From<&Member> for NodeId {
     }
 }
 
-// These two fields of a member travel as tags, because nodes of earlier releases pass tags on.
+// These fields of a member are gossiped as reserved tags, because nodes of earlier releases pass tags on, but would
+// drop new fields.
 pub(crate) const BUILD_TAG: &str = "slimcluster.build";
 pub(crate) const OPS_TAG: &str = "slimcluster.ops";
 /// A node has this tag while its memory is full.
@@ -109,9 +110,9 @@ pub(crate) const SERVER_TAG: &str = "slimcluster.http";
 pub(crate) enum HttpServer {
     /// A server of the program, or none yet.
     Custom = 1,
-    /// That of `Cluster::serve`, which names its node when it is probed.
+    /// The server of `Cluster::serve`. Other nodes can probe it to verify that the address leads to the right node.
     Plain = 2,
-    /// The same, and it also takes sealed streams through the node port.
+    /// Like `Plain`, and it also accepts forwarded requests on encrypted connections through the node port.
     Sealed = 3,
 }
 
@@ -122,11 +123,16 @@ impl HttpServer {
     }
 }
 
-/// The tags of the application come first. Without room beside them, this node looks like an older release.
+/// Advertises the kind of this node's HTTP server in a tag. If the application's tags leave no room for it, peers treat
+/// this node like one of an older release.
 pub(crate) fn announce_http(meta: &mut io::Meta, server: HttpServer) {
     let value = if meta.http.is_some() { (server as u8).to_string() } else { String::new() };
     if let Err(error) = meta.tags.set(SERVER_TAG, &value) {
-        crate::log!(WARN, "other nodes forward requests to this one unchecked, and in plain HTTP: {error}");
+        crate::log!(
+            WARN,
+            "this node's tags leave no room to advertise its HTTP server, so other nodes forward requests to it \
+             unverified and unencrypted; use fewer or shorter tags: {error}"
+        );
     }
 }
 

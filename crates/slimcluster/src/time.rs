@@ -1,4 +1,7 @@
-//! The time of the application, which a test can advance, and the time limits of calls, which are always real.
+//! Two clocks for two purposes.
+//!
+//! `Time` is the clock of schedules, rate limits and tasks, which a test cluster can fast-forward (*skip*). `until` is
+//! the timeout of calls, which always runs in real time.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +29,7 @@ impl Time {
         system_date() + self.skipped()
     }
 
+    /// Sleeps for `time`. Skipped time counts as time slept.
     pub async fn sleep(&self, time: Duration) {
         let began = tokio::time::Instant::now();
         let skipped = self.skipped();
@@ -55,8 +59,10 @@ pub(crate) fn system_date() -> WallTime {
     WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Waits for `work` until `deadline` in real time. A paused clock of tokio jumps to the next timer at once, although
-/// the node on its own thread is about to answer.
+/// Waits for `work` until `deadline` in real time, and returns `None` after it.
+///
+/// A plain `timeout` would not do in tests that pause tokio's clock. That clock jumps to the next timer at once,
+/// although the node on its own thread is about to answer.
 pub(crate) async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     loop {

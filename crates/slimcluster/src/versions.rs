@@ -1,4 +1,8 @@
-//! The versions of the state machines during a deployment, and whether one can still go back.
+//! Tracks the versions of the state machines on all nodes, so that the status can say whether a rolling upgrade can
+//! still be rolled back.
+//!
+//! Each node announces the `VERSION` of its state machines in the log. The lowest one is *in force*: all nodes apply
+//! commands under it. A rollback is safe until a higher version has written data, in a command or in a snapshot.
 
 use std::fmt;
 
@@ -68,13 +72,16 @@ impl fmt::Display for MachineVersions {
     }
 }
 
+/// The versions as this node knows them, from its applied log and from its snapshots.
 #[derive(Default)]
 pub(crate) struct KnownVersions {
     /// The versions in the log, each with the highest version that this node has seen write data.
     in_log: Vec<(Versions, u32)>,
-    /// The node cannot use a snapshot before it has these machines. After a recovery, the log does not name them.
+    /// The machines in the loaded snapshot. The node cannot use the snapshot before they are attached. After a
+    /// recovery, the log does not name them.
     pub in_snapshot: Vec<Versions>,
-    /// The versions that this node had at the snapshot with which its process began.
+    /// This node's version of each machine in the snapshot that it loaded at its start. That version may have written
+    /// the snapshot.
     saved: Vec<(String, u32)>,
 }
 
@@ -124,6 +131,7 @@ impl KnownVersions {
         self.of(machine).is_some() || self.in_snapshot.iter().any(|known| known.name == machine)
     }
 
+    /// The names of the machines for which some node lists this command variant.
     pub fn names_with(&self, variant: &str) -> Vec<String> {
         let has_it = |machine: &&Versions| machine.variants.iter().flat_map(|(_, all)| all).any(|it| it == variant);
         let stored = self.in_snapshot.iter().filter(|machine| machine.is_used && self.of(&machine.name).is_none());

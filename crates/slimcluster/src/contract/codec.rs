@@ -1,4 +1,5 @@
-//! The promises of a [`Codec`]: properties that this library needs. Each function tests one, and says why it matters.
+//! The conformance tests for a [`Codec`]. Each function tests one *promise*, a property that this library relies on,
+//! and says why it matters. The numbered rules are in `docs/extend/rules.md`.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
-//! The promises of a [`DiskStateMachine`]. Each function tests one, and says why it matters.
+//! The conformance tests for a [`DiskStateMachine`]. Each function tests one *promise*, a property that this library
+//! relies on, and says why it matters.
+//!
+//! A *bookmark* names the last command that a state includes; the machine stores it with its data. An *image* is a copy
+//! of the whole state, for another node. A [`Trial`] runs one machine without a cluster.
 //!
 //! `make` creates a machine. `samples` are at least four commands, which should all change the state. `view` reads the
 //! whole state through a reader, as something that can be compared.

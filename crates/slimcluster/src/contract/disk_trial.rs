@@ -1,4 +1,8 @@
-//! Runs a state machine on disk as a node does, but step by step, and with a log that the caller writes.
+//! `Trial`, a test fixture that runs an on-disk state machine as a node does, but on one thread and without a cluster.
+//!
+//! It builds a log from the caller's commands, and uses the real parts of a node: the `Host` reads the log and queues
+//! the commands in the `Backlog`, and the `Replica` applies them to the machine. A *bookmark* names the last command
+//! that a state includes, and an *image* is a copy of the whole state.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
@@ -20,7 +24,7 @@ use crate::disk::{Bookmark, DiskStateMachine, Erased, encode};
 
 const NAME: &str = "machine";
 const NODE: NodeId = NodeId(1);
-/// The entries that announce the machine and open the session. The commands follow.
+/// The log indices of the entries that register the machine and open the client session. The commands follow them.
 const ANNOUNCED: u64 = 2;
 const OPENED: u64 = 3;
 /// The wall time of entry 0: 2026-01-01 at midnight, UTC. Each entry comes a second later.
@@ -29,25 +33,27 @@ const BEGINNING_MICROS: u64 = 1_767_225_600_000_000;
 /// One copy of a machine, in a temporary folder. Use it to test your commands without a cluster.
 ///
 /// All methods panic if the machine fails.
+#[doc(alias = "fixture")]
 pub struct Trial<M: DiskStateMachine> {
     make: Box<dyn Fn() -> M>,
     commands: Vec<Vec<u8>>,
     process: Option<Process<M>>,
-    folder: Folder,
+    folder: TempFolder,
 }
 
+/// The parts that a restart replaces.
 struct Process<M: DiskStateMachine> {
     host: Host,
     backlog: Arc<Backlog>,
     replica: Replica,
     reader: M::Reader,
-    /// How many commands the host has got.
-    given: usize,
+    /// How many of the commands were passed to the host.
+    commands_sent: usize,
 }
 
-struct Folder(PathBuf);
+struct TempFolder(PathBuf);
 
-impl Drop for Folder {
+impl Drop for TempFolder {
     fn drop(&mut self) {
         // A folder that stays behind does no harm.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -58,7 +64,7 @@ impl<M: DiskStateMachine> Trial<M> {
     /// Opens a machine in an empty folder.
     pub fn new(make: impl Fn() -> M + 'static) -> Self {
         let folder = std::env::temp_dir().join(format!("slimcluster-trial-{:016x}", RandomState::new().hash_one(0)));
-        let mut trial = Trial { make: Box::new(make), commands: Vec::new(), process: None, folder: Folder(folder) };
+        let mut trial = Trial { make: Box::new(make), commands: Vec::new(), process: None, folder: TempFolder(folder) };
         trial.restart(|_| ());
         trial
     }
@@ -68,7 +74,7 @@ impl<M: DiskStateMachine> Trial<M> {
     pub fn apply<'a>(&mut self, commands: impl IntoIterator<Item = &'a M::Command>) -> Vec<M::Reply> {
         let encoded = commands.into_iter().map(|command| encode::<M>(command).expect("a command can be encoded"));
         self.commands.extend(encoded);
-        let replies = self.work().into_iter().flatten().collect();
+        let replies = self.run_until_idle().into_iter().flatten().collect();
         assert_eq!(self.process().replica.trouble(), None, "the machine has failed");
         replies
     }
@@ -95,8 +101,8 @@ impl<M: DiskStateMachine> Trial<M> {
         let reader = machine.reader();
         let erased = Box::new(Erased::new(machine, self.files(), Arc::default()));
         let replica = Replica::new(erased, Arc::clone(&backlog), Arc::default(), RandomState::new().hash_one(0));
-        self.process = Some(Process { host, backlog, replica, reader, given: 0 });
-        self.work().iter().flatten().count()
+        self.process = Some(Process { host, backlog, replica, reader, commands_sent: 0 });
+        self.run_until_idle().iter().flatten().count()
     }
 
     /// The bookmark of the state. `None` if the machine has found damage, or has failed.
@@ -113,7 +119,7 @@ impl<M: DiskStateMachine> Trial<M> {
     /// commands of `source` become those of this copy.
     pub fn import(&mut self, source: &mut Trial<M>, meanwhile: impl FnOnce(&mut Trial<M>)) {
         self.process().backlog.report_damage("the trial replaces it".to_owned());
-        self.work();
+        self.run_until_idle();
         assert!(matches!(self.process().replica.trouble(), Some(Trouble::Unusable(_))), "the machine has failed");
         // An odd size shows that any part of an image can be read.
         let mut fetch = Fetch::new(Arc::clone(&self.process().backlog), Box::new(self.files().incoming()), 10_007);
@@ -123,29 +129,30 @@ impl<M: DiskStateMachine> Trial<M> {
             assert_ne!(fetched, Fetched::Nothing, "the machine gives no image, or cannot read it");
             meanwhile.take().into_iter().for_each(|meanwhile| meanwhile(source));
         }
-        self.work();
+        self.run_until_idle();
         assert_eq!(self.process().replica.trouble(), None, "the machine cannot use an image");
         self.commands.clone_from(&source.commands);
     }
 
     fn serve(&mut self, request: &PieceRequest) -> PieceResponse {
-        // The first request only makes the replica export.
+        // The first request only makes the replica create an image. The second one gets a piece of it.
         self.process().backlog.serve(Instant::ZERO, request);
-        self.work();
+        self.run_until_idle();
         self.process().backlog.serve(Instant::ZERO, request)
     }
 
-    /// Returns an item for each new command: its reply, or `None` if the state included it.
-    fn work(&mut self) -> Vec<Option<M::Reply>> {
-        let Process { host, backlog, replica, given, .. } = self.process.as_mut().expect("a machine runs");
+    /// Passes the new commands to the machine, and runs it until it has no more work. Returns an item for each new
+    /// command: its reply, or `None` if the state already included it.
+    fn run_until_idle(&mut self) -> Vec<Option<M::Reply>> {
+        let Process { host, backlog, replica, commands_sent, .. } = self.process.as_mut().expect("a machine runs");
         let run = |(number, bytes): (u64, &Vec<u8>)| {
             let block = Block { session: SessionId(OPENED), first_number: number, count: 1, acked_below: number };
             let header = header(RunKind::Command, OPENED + number);
             let header = RunHeader { codec: CODEC_DISK, command_version: 1, machine: MachineId(ANNOUNCED), ..header };
             Run::commands(header, vec![block], [&bytes[..]]).expect("a command fits")
         };
-        host.apply((1..).zip(&self.commands).skip(*given).map(run).collect());
-        *given = self.commands.len();
+        host.apply((1..).zip(&self.commands).skip(*commands_sent).map(run).collect());
+        *commands_sent = self.commands.len();
         while host.step(Budget { entries_max: usize::MAX, bytes_max: usize::MAX }).is_some() {}
         backlog.on_durable(host.applied());
         let answers = std::iter::from_fn(|| replica.step(Instant::ZERO)).flat_map(|step| step.answers);

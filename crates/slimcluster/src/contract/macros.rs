@@ -1,4 +1,5 @@
-//! Macros that create a `#[test]` for each promise: a property that this library relies on. Add new promises here.
+//! Macros that create a `#[test]` for each conformance test of a plug-in. Each test checks one *promise*: a property
+//! that this library relies on. Add new promises here.
 
 /// Creates a test for each promise of a [`Storage`](crate::Storage).
 ///

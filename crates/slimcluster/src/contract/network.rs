@@ -1,4 +1,5 @@
-//! Nodes that exchange datagrams and streams over the tested transport.
+//! The fixture of the conformance tests in `transport.rs`: it binds several nodes with the transport under test, and
+//! sends datagrams and bytes between them.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -100,12 +101,12 @@ pub(super) async fn connect(from: &Endpoint, to: &Endpoint) -> (Box<dyn Stream>,
     (dialled.expect("a node that accepts can be dialled"), accepted)
 }
 
-pub(super) async fn say(stream: &mut Box<dyn Stream>, bytes: &[u8]) {
+pub(super) async fn write_and_flush(stream: &mut Box<dyn Stream>, bytes: &[u8]) {
     stream.write_all(bytes).await.expect("bytes can be written");
     stream.flush().await.expect("bytes can be flushed");
 }
 
-pub(super) async fn hear(stream: &mut Box<dyn Stream>, expected: &[u8]) {
+pub(super) async fn expect_bytes(stream: &mut Box<dyn Stream>, expected: &[u8]) {
     let mut bytes = vec![0; expected.len()];
     stream.read_exact(&mut bytes).await.expect("bytes arrive");
     assert!(bytes == expected, "{} bytes arrived altered", bytes.len());

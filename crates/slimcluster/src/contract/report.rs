@@ -1,4 +1,7 @@
-//! Runs the cases of a deprecated suite, and reports what they have found.
+//! Runs the test cases of a deprecated conformance suite (see `suites.rs`), and collects the results in a `Report`.
+//!
+//! Each case checks one *promise*: a property of a plug-in that this library relies on. A `Finding` is the result of a
+//! case, and a `Breach` is a failure.
 
 #![allow(deprecated, reason = "this file defines the deprecated items")]
 
@@ -26,6 +29,7 @@ pub(super) fn random() -> Random {
 /// A promise that was not kept.
 #[deprecated(note = "use `storage_tests!`, `transport_tests!` or `codec_tests!`")]
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "failure")]
 pub struct Breach {
     /// The promise.
     pub expected: String,
@@ -55,7 +59,8 @@ pub struct Report {
     findings: Vec<(&'static str, Finding)>,
 }
 
-/// A named check of what a suite was given. It panics at a breach, and returns the reason if it cannot run.
+/// The name and the function of a test case. `Given` is the plug-in under test. The function panics if the test fails,
+/// and returns an error with the reason if it is skipped.
 pub(super) type Case<Given> = (&'static str, fn(&Given) -> Result<(), &'static str>);
 
 impl Report {
@@ -72,7 +77,7 @@ impl Report {
         let given = std::sync::Arc::new(given);
         let run = |&(name, check): &Case<Given>| {
             let given = std::sync::Arc::clone(&given);
-            (name, find(name, seed, move || check(&given)))
+            (name, run_case(name, seed, move || check(&given)))
         };
         let asked = cases.iter().filter(|(name, _)| only.as_deref().is_none_or(|only| only == *name));
         let findings: Vec<_> = asked.map(run).collect();
@@ -135,7 +140,7 @@ impl fmt::Display for Report {
 }
 
 /// Runs one case on a thread of its own, so that a panic or a hang ends only this case.
-fn find(name: &str, seed: u64, check: impl FnOnce() -> Result<(), &'static str> + Send + 'static) -> Finding {
+fn run_case(name: &str, seed: u64, check: impl FnOnce() -> Result<(), &'static str> + Send + 'static) -> Finding {
     let breached = |seen: String| Finding::Breached(Breach { expected: name.replace('_', " "), seen });
     let (sender, result) = mpsc::channel();
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {

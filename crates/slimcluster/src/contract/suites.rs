@@ -1,4 +1,7 @@
-//! The deprecated suites, which run all promises of a plug-in in one test. Their cases call today's promises.
+//! The deprecated conformance suites of release 0.1.0, which run all tests of a plug-in within one `#[test]`.
+//!
+//! A *promise* is one test function in `storage.rs`, `transport.rs` or `codec.rs`. Each case of a suite keeps its old
+//! name, and calls such a function. New code uses the macros in `macros.rs` instead.
 //!
 //! The functions that create a suite have no `#[deprecated]`. Each shares its name with a module, and a program that
 //! imports the module would get the warning.
@@ -21,8 +24,8 @@ use crate::discovery::BoxFuture;
 use crate::transport::{BindOptions, Endpoint};
 use crate::{Codec, CodecError, Durability, StartError, Storage, Transport};
 
-/// The error is the reason why a case did not run.
-type Ran = Result<(), &'static str>;
+/// The error is the reason why a case was skipped. A failing case panics.
+type CaseResult = Result<(), &'static str>;
 
 /// Lists cases. Each has the method that runs it, its name, and the name of its promise if that differs.
 macro_rules! cases {
@@ -79,6 +82,7 @@ pub type Inject = Box<dyn Fn(Option<Fault>) + Send + Sync>;
 #[must_use = "nothing runs before `check` or `report`"]
 pub struct StorageContract {
     given: Storages,
+    /// The random seed, and the name of the only case to run.
     choice: (u64, Option<String>),
 }
 
@@ -86,7 +90,7 @@ type NewTrial = Arc<dyn Fn(&str) -> Trial + Send + Sync>;
 
 struct Storages {
     durability: Durability,
-    sound: NewTrial,
+    healthy: NewTrial,
     failing: Option<NewTrial>,
 }
 
@@ -95,8 +99,8 @@ struct Storages {
 pub fn storage<S: Storage>(make: impl Fn(&str) -> S + Send + Sync + 'static) -> StorageContract {
     let durability = make("durability").durability();
     let open: fn(S) -> Trial = if durability == Durability::Ephemeral { Trial::ephemeral } else { Trial::durable };
-    let sound = Arc::new(move |name: &str| open(make(name)));
-    let given = Storages { durability, sound, failing: None };
+    let healthy = Arc::new(move |name: &str| open(make(name)));
+    let given = Storages { durability, healthy, failing: None };
     StorageContract { given, choice: (SEED_DEFAULT, None) }
 }
 
@@ -117,20 +121,20 @@ fn new_name() -> String {
 }
 
 impl Storages {
-    fn any(&self, promise: fn(Trial)) -> Ran {
-        promise((self.sound)(&new_name()));
+    fn any(&self, promise: fn(Trial)) -> CaseResult {
+        promise((self.healthy)(&new_name()));
         Ok(())
     }
 
-    fn durable(&self, promise: fn(Trial)) -> Ran {
+    fn durable(&self, promise: fn(Trial)) -> CaseResult {
         if self.durability == Durability::Ephemeral { Err("it says that it is ephemeral") } else { self.any(promise) }
     }
 
-    fn ephemeral(&self, promise: fn(Trial)) -> Ran {
+    fn ephemeral(&self, promise: fn(Trial)) -> CaseResult {
         if self.durability == Durability::Ephemeral { self.any(promise) } else { Err("it says that it is durable") }
     }
 
-    fn failing(&self, promise: fn(Box<dyn Fn() -> Trial>)) -> Ran {
+    fn failing(&self, promise: fn(Box<dyn Fn() -> Trial>)) -> CaseResult {
         let failing = self.failing.clone().ok_or("no medium that can fail was given: `with_faults`")?;
         promise(Box::new(move || failing(&new_name())));
         Ok(())
@@ -225,12 +229,12 @@ impl Transports {
         Network::new(move |node| nodes.borrow_mut().entry(node).or_insert_with(&*next).clone())
     }
 
-    fn any<F: Future<Output = ()>>(&self, promise: fn(Network) -> F) -> Ran {
+    fn any<F: Future<Output = ()>>(&self, promise: fn(Network) -> F) -> CaseResult {
         super::transport::run(promise(self.network()));
         Ok(())
     }
 
-    fn multicast<F: Future<Output = ()>>(&self, promise: fn(Network) -> F) -> Ran {
+    fn multicast<F: Future<Output = ()>>(&self, promise: fn(Network) -> F) -> CaseResult {
         let mut has_group = false;
         super::transport::run(async {
             has_group = self.network().bind(1).await.expect("the node binds").multicast.is_some();
@@ -375,7 +379,7 @@ impl<C: PartialEq + Debug + Send + Sync + 'static> Codecs<C> {
         ]
     }
 
-    fn any(&self, promise: impl Fn(&BoxedCodec<C>, &[C])) -> Ran {
+    fn any(&self, promise: impl Fn(&BoxedCodec<C>, &[C])) -> CaseResult {
         assert!(!self.samples.is_empty(), "the tests of a codec need a sample of each kind of command");
         promise(&(self.make)(), &self.samples);
         Ok(())

@@ -1,5 +1,5 @@
-//! The promises of a [`Transport`](crate::Transport): properties that this library needs. Each function tests one, and
-//! says why it matters.
+//! The conformance tests for a [`Transport`](crate::Transport). Each function tests one *promise*, a property that this
+//! library relies on, and says why it matters. The numbered rules are in `docs/extend/rules.md`.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -10,7 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use super::network::{QUIET, accept, connect, deliver, drain, exchange, hear, pattern, receive, say};
+use super::network::{
+    QUIET, accept, connect, deliver, drain, exchange, expect_bytes, pattern, receive, write_and_flush,
+};
 use crate::transport::Stream;
 
 pub use super::network::{Network, run};
@@ -22,8 +24,8 @@ pub async fn a_node_is_reached_at_its_address(network: Network) {
     assert_ne!(near.address, far.address);
     deliver(&near, &far, b"a datagram").await;
     let (mut dialled, mut accepted) = connect(&near, &far).await;
-    say(&mut dialled, b"a stream").await;
-    hear(&mut accepted, b"a stream").await;
+    write_and_flush(&mut dialled, b"a stream").await;
+    expect_bytes(&mut accepted, b"a stream").await;
     let third = network.bind(3).await.expect("node 3 binds");
     let _ = near.datagrams.try_send(b"for the second node", far.address);
     assert!(timeout(QUIET, receive(&third, 2048)).await.is_err(), "a datagram reached another node");
@@ -135,7 +137,7 @@ pub async fn a_waiting_receiver_is_woken(network: Network) {
 
     let waiting = spawn_local(async move { accepted.read_u8().await });
     sleep(Duration::from_millis(50)).await;
-    say(&mut dialled, &[7]).await;
+    write_and_flush(&mut dialled, &[7]).await;
     assert_eq!(waiting.await.expect("no panic").expect("a byte arrives"), 7);
 }
 
@@ -202,10 +204,10 @@ pub async fn flushed_bytes_arrive_without_more(network: Network) {
     let (mut dialled, mut accepted) = connect(&near, &far).await;
     for round in 0..20 {
         let sent = pattern(1 + round * 7, round as u64);
-        say(&mut dialled, &sent).await;
-        hear(&mut accepted, &sent).await;
-        say(&mut accepted, &sent).await;
-        hear(&mut dialled, &sent).await;
+        write_and_flush(&mut dialled, &sent).await;
+        expect_bytes(&mut accepted, &sent).await;
+        write_and_flush(&mut accepted, &sent).await;
+        expect_bytes(&mut dialled, &sent).await;
     }
 }
 
@@ -228,8 +230,8 @@ pub async fn a_shutdown_ends_one_direction_after_all_bytes(network: Network) {
         tokio::join!(write_in_pieces(&mut dialled, &sent, super::report::random()), read_until_end(&mut accepted));
     assert!(received == sent, "{} bytes arrived before the end", received.len());
     // The other direction is still open.
-    say(&mut accepted, b"the last answer").await;
-    hear(&mut dialled, b"the last answer").await;
+    write_and_flush(&mut accepted, b"the last answer").await;
+    expect_bytes(&mut dialled, b"the last answer").await;
     accepted.shutdown().await.expect("the other side can shut down too");
     assert!(read_until_end(&mut dialled).await.is_empty(), "bytes arrived that were never sent");
 }
@@ -240,7 +242,7 @@ pub async fn the_end_of_a_peer_is_seen(network: Network) {
     for dialler_ends in [true, false] {
         let (dialled, accepted) = connect(&near, &far).await;
         let (gone, mut left) = if dialler_ends { (dialled, accepted) } else { (accepted, dialled) };
-        say(&mut left, b"unread").await;
+        write_and_flush(&mut left, b"unread").await;
         drop(gone);
         // The read may return the end of the stream or an error.
         assert!(!matches!(left.read(&mut [0]).await, Ok(1..)), "a byte arrived that was never sent");
@@ -259,9 +261,9 @@ pub async fn a_writer_waits_for_its_reader(network: Network) {
     let (mut dialled, mut accepted) = connect(&near, &far).await;
     let written = write_until_stalled(&mut dialled).await;
     assert!(written.len() < HELD_BYTES_MAX, "{} bytes were written that nobody reads", written.len());
-    hear(&mut accepted, &written).await;
-    say(&mut dialled, b"continues").await;
-    hear(&mut accepted, b"continues").await;
+    expect_bytes(&mut accepted, &written).await;
+    write_and_flush(&mut dialled, b"continues").await;
+    expect_bytes(&mut accepted, b"continues").await;
 }
 
 /// Writes until the stream accepts nothing more for a moment. Returns the accepted bytes.
@@ -290,12 +292,12 @@ pub async fn many_streams_are_kept_apart(network: Network) {
     for round in 0..5 {
         let bytes = |number: usize, side| pattern(300, (round * 1000 + number * 2 + side) as u64);
         for (number, (dialled, accepted)) in streams.iter_mut().enumerate() {
-            say(dialled, &bytes(number, 0)).await;
-            say(accepted, &bytes(number, 1)).await;
+            write_and_flush(dialled, &bytes(number, 0)).await;
+            write_and_flush(accepted, &bytes(number, 1)).await;
         }
         for (number, (dialled, accepted)) in streams.iter_mut().enumerate().rev() {
-            hear(accepted, &bytes(number, 0)).await;
-            hear(dialled, &bytes(number, 1)).await;
+            expect_bytes(accepted, &bytes(number, 0)).await;
+            expect_bytes(dialled, &bytes(number, 1)).await;
         }
     }
 }
@@ -308,11 +310,11 @@ pub async fn a_stalled_stream_stalls_nothing_else(network: Network) {
     // Another stream, the other direction of the full stream, and datagrams must still work.
     let (mut dialled, mut accepted) = connect(&near, &far).await;
     for round in 0..50 {
-        say(&mut dialled, &pattern(5000, round)).await;
-        hear(&mut accepted, &pattern(5000, round)).await;
+        write_and_flush(&mut dialled, &pattern(5000, round)).await;
+        expect_bytes(&mut accepted, &pattern(5000, round)).await;
     }
-    say(&mut unread, b"backwards").await;
-    hear(&mut stalled, b"backwards").await;
+    write_and_flush(&mut unread, b"backwards").await;
+    expect_bytes(&mut stalled, b"backwards").await;
     deliver(&near, &far, b"beside it").await;
 }
 
@@ -332,11 +334,11 @@ pub async fn a_dial_to_a_closed_port_is_refused(network: Network) {
 /// The driver cancels a dial by dropping its future.
 pub async fn a_cancelled_dial_does_no_harm(network: Network) {
     let (near, far) = network.bind_two().await;
-    for patience in [0, 0, 1, 5] {
-        let _ = timeout(Duration::from_millis(patience), near.streams.connect(far.address)).await;
+    for timeout_millis in [0, 0, 1, 5] {
+        let _ = timeout(Duration::from_millis(timeout_millis), near.streams.connect(far.address)).await;
     }
     let mut dialled = near.streams.connect(far.address).await.expect("the last dial succeeds");
-    say(&mut dialled, b"still here").await;
+    write_and_flush(&mut dialled, b"still here").await;
     // Cancelled dials may be accepted, but only as streams that have ended.
     let mut bytes = [0; 10];
     while accept(&far).await.0.read_exact(&mut bytes).await.is_err() {}

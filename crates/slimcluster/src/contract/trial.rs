@@ -1,4 +1,8 @@
-//! A storage under test, and its expected contents.
+//! `Trial`, the fixture of the conformance tests in `storage.rs`: a storage under test, and a model of its expected
+//! contents.
+//!
+//! A test adds votes and *runs* (sequences of log entries) to a batch, which also updates the model. It then writes the
+//! batch, and perhaps restarts the storage. Every read is compared with the model.
 
 use std::sync::Arc;
 
@@ -17,14 +21,17 @@ pub(super) const GROUP: GroupId = GroupId::DEFAULT;
 pub(super) const ALL: usize = usize::MAX;
 
 /// An open storage under test, and its expected contents.
+#[doc(alias = "fixture")]
 pub struct Trial {
     pub(super) storage: Box<dyn Storage>,
     pub(super) options: OpenOptions,
     /// The contents after `batch` is written.
     pub(super) expected: Contents,
     pub(super) batch: Vec<Write>,
+    /// The contents after the last successful write.
     acknowledged: Contents,
-    ends: Option<Opened>,
+    /// The writer, the reader and the snapshots. `None` while the storage is closed.
+    handles: Option<Opened>,
     set_fault: Box<dyn Fn(Option<Fault>) + Send>,
     seq: WriteSeq,
 }
@@ -68,7 +75,7 @@ impl Trial {
             acknowledged: expected.clone(),
             expected,
             batch: Vec::new(),
-            ends: None,
+            handles: None,
             set_fault: Box::new(set_fault),
             seq: WriteSeq(0),
         };
@@ -81,7 +88,7 @@ impl Trial {
     }
 
     pub(super) fn close(&mut self) {
-        self.ends = None;
+        self.handles = None;
     }
 
     /// Opens the closed storage, and checks only the generation.
@@ -96,7 +103,7 @@ impl Trial {
         assert!(generation > self.expected.identity.generation, "the generation {generation} was used before");
         self.expected.identity.generation = generation;
         self.acknowledged = self.expected.clone();
-        self.ends = Some(opened);
+        self.handles = Some(opened);
         recovered
     }
 
@@ -124,15 +131,15 @@ impl Trial {
     }
 
     pub(super) fn writer(&mut self) -> &mut dyn StorageWriter {
-        self.ends.as_mut().expect("the storage is open").writer.as_mut()
+        self.handles.as_mut().expect("the storage is open").writer.as_mut()
     }
 
     pub(super) fn reader(&self) -> Arc<dyn StorageReader> {
-        Arc::clone(&self.ends.as_ref().expect("the storage is open").reader)
+        Arc::clone(&self.handles.as_ref().expect("the storage is open").reader)
     }
 
     pub(super) fn snapshots(&self) -> Arc<dyn SnapshotStore> {
-        Arc::clone(&self.ends.as_ref().expect("the storage is open").snapshots)
+        Arc::clone(&self.handles.as_ref().expect("the storage is open").snapshots)
     }
 
     pub(super) fn next_write(&mut self) -> &mut Write {

@@ -1,4 +1,7 @@
-//! Starts the thread and the tasks of a state machine on disk.
+//! `Cluster::replicate_on_disk`, which attaches an on-disk state machine to a node.
+//!
+//! It starts the machine's thread, registers the machine with the apply thread, and starts the tasks that exchange
+//! state and digests with the peers.
 
 use std::sync::{Arc, PoisonError};
 
@@ -37,9 +40,10 @@ impl Cluster {
         let reader = machine.reader();
         let engine = machine.engine();
         let mut variants = machine.variants();
-        // Admission finds a variant by binary search.
+        // The check whether all nodes can read a command finds its variant by binary search.
         variants.sort_unstable();
         let readable = ReadableCommands { version: M::VERSION, variants, codecs: Vec::new() };
+        // The log stores the engine's name as one more variant, so it counts toward the limits.
         let with_engine = [&readable.variants[..], &[format!(" {engine}")]].concat();
         if !(ReadableCommands { variants: with_engine, ..ReadableCommands::default() }).is_allowed() {
             return Err(refused("it has more than 999 kinds of commands, or a name of more than 255 bytes".to_owned()));
@@ -57,6 +61,7 @@ impl Cluster {
         });
         let thread = thread.map_err(|error| refused(format!("its thread cannot be started: {error}")))?;
         shared.disks.add(&name, Arc::clone(&thread));
+        // The apply thread gets only a proxy, which queues each command for the machine's own thread.
         let deferred = Box::new(Deferred::new(Arc::clone(&thread.backlog), readable, &engine));
         let request = Request::Register { name: name.clone(), machine: deferred };
         shared.inbox.push(request).map_err(|_| ReplicateError::ShuttingDown)?;

@@ -1,4 +1,8 @@
-//! The commands of one call of `apply`, with their types.
+//! `Batch`, through which `DiskStateMachine::apply` gets its commands. It decodes each command and encodes each reply,
+//! on top of the untyped `RawBatch`.
+//!
+//! A `Bookmark` names the last applied command. A `Digest` is a hash of the changes, which the nodes compare to detect
+//! diverging replicas.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,4 +1,8 @@
-//! Sends the bookmark of this node to its peers, and reports those whose digests differ.
+//! Detects diverging replicas of an on-disk state machine.
+//!
+//! Once a second, each node sends its *bookmark* to its peers: the position of its last applied command, with a digest
+//! of the changes up to there. A peer with another digest at the same position causes the health problem
+//! `replicas_differ`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +21,15 @@ const SEND_EVERY: Duration = Duration::from_secs(1);
 pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> Result<(), MessageError> {
     let topic = format!("slimcluster/digest/{name}");
     let mut heard = cluster.subscribe(&topic)?;
-    // The tasks of `transfer` run on the same runtime.
+    // Reports a problem if the tokio runtime drops this task. That covers the tasks of `transfer.rs`, too, because they
+    // run on the same runtime.
     let watch = RuntimeWatch::new(cluster, format!("the exchange of {name:?} with the other nodes"));
     let cluster = cluster.unowned();
     let name = name.to_owned();
     let thread = Arc::clone(thread);
     tokio::spawn(boxed(async move {
         let mut comparison = Comparison::default();
-        let clock = cluster.shared().pulse.clock;
+        let clock = cluster.shared().clock();
         let mut ticks = interval(SEND_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -40,6 +45,7 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
                 },
                 _ = ticks.tick() => {
                     let own = thread.availability.borrow().readable;
+                    // `own` is `None` while the state is unreadable, and nothing is sent then.
                     for (peer, own) in peers(&cluster).into_iter().zip(own.iter().cycle()) {
                         // The next tick sends it again.
                         let _ = cluster.send(peer, &topic, own.to_bytes());
@@ -55,7 +61,7 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
     Ok(())
 }
 
-/// The other nodes of the log.
+/// The other voters and learners.
 fn peers(cluster: &Cluster) -> Vec<NodeId> {
     let view = cluster.shared().view.load();
     view.configuration.nodes().iter().map(|node| node.id).filter(|id| *id != view.own).collect()

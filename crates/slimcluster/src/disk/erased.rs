@@ -1,4 +1,8 @@
-//! The machine of a user as the core sees it: with its files, and without its types.
+//! Adapts a user's `DiskStateMachine` to the core's type-erased trait `DiskMachine`.
+//!
+//! The adapter also looks after the machine's folder. It locks the folder, and completes a pending import of another
+//! node's state. Its `Labeller` maintains the *label*: a small file that tells `slimcluster recover` how far the state
+//! is.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,4 +1,8 @@
-//! The handle of a state machine on disk: commands and reads.
+//! `OnDisk`, the application's handle of an on-disk state machine: it submits commands, and waits until reads are safe.
+//!
+//! A command takes two steps. The apply thread (the *host*) takes it from the log and queues it in the machine's
+//! *backlog*. The machine's own thread applies it later. So each method first waits for the host, through `Attachment`,
+//! and then for that thread. A `Bookmark` names the last command that the state includes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -89,7 +93,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Like [`OnDisk::submit`], or [`SubmitError::Forgotten`].
     pub async fn resubmit(&self, id: CommandId) -> Result<M::Reply, SubmitError> {
         let deadline = self.cluster().shared().deadline();
-        let index = match self.thread.answers.take_late(id) {
+        let index = match self.thread.answers.take_timed_out(id) {
             Some(index) => index,
             None => self.attachment.committed(self.attachment.resubmit(id).await?)?.1,
         };
@@ -102,6 +106,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         Ok((self.attachment.prepare(CommandKind { machine, codec: CODEC_DISK, version }, &mut bytes)?, bytes))
     }
 
+    /// Submits an encoded command once, unless this node's replica could not apply it now.
     async fn attempt(&self, kind: CommandKind, mut bytes: Vec<u8>) -> Result<M::Reply, SubmitError> {
         let deadline = self.cluster().shared().deadline();
         let refusal = match &self.thread.availability.borrow().trouble {
@@ -112,12 +117,12 @@ impl<M: DiskStateMachine> OnDisk<M> {
         };
         let outcome = refusal.map_or_else(|| self.attachment.send(kind, &mut bytes), Err)?;
         drop(bytes);
-        self.thread.wakers.batching.hurry();
+        self.thread.wakers.batching.on_caller_waiting();
         let (id, index, _) = self.attachment.committed(outcome.await.or(Err(SubmitError::NodeStopped))?)?;
         self.reply(id, index, deadline).await
     }
 
-    /// Waits until the machine has applied a command that the host has passed on.
+    /// Waits until the machine has applied the committed command at `index`, and returns its reply.
     async fn reply(&self, id: CommandId, index: Index, deadline: Instant) -> Result<M::Reply, SubmitError> {
         let mut awaited = self.thread.answers.wait(index);
         let answer = until(deadline, &mut awaited).await.map(Result::ok).or_else(|| {
@@ -125,15 +130,18 @@ impl<M: DiskStateMachine> OnDisk<M> {
             awaited.close();
             awaited.try_recv().ok().map(Some)
         });
+        // From the outside in, the three options say: in time, the machine still runs, and the reply exists.
         match answer {
             Some(Some(Some(reply))) => decode_reply(&reply).map_err(|error| SubmitError::Reply(error.to_string())),
-            Some(Some(None)) => Err(SubmitError::Reply("this node does not have it any more".to_owned())),
+            Some(Some(None)) => {
+                Err(SubmitError::Reply("this node no longer has the reply; read the state instead".to_owned()))
+            }
             Some(None) => Err(match self.failure() {
                 Some(reason) => SubmitError::Halted { id, reason },
                 None => SubmitError::NodeStopped,
             }),
             None => {
-                self.thread.answers.note_late(id, index);
+                self.thread.answers.note_timed_out(id, index);
                 Err(SubmitError::Unknown { id })
             }
         }
@@ -169,16 +177,16 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// [`ReadError::Behind`] if this node has restarted and has not caught up yet, or lacks its state.
     pub async fn local(&self) -> Result<&M::Reader, ReadError> {
-        let Some(shown_before) = self.thread.shown_before(self.cluster().shared()) else {
+        let Some(local_read_floor) = self.thread.local_read_floor(self.cluster().shared()) else {
             return Err(self.attachment.check_local().err().unwrap_or(ReadError::Behind));
         };
-        self.reach(shown_before, None).await.map(|_| &self.reader)
+        self.wait_until_readable(local_read_floor, None).await.map(|_| &self.reader)
     }
 
     /// Returns the reader once its state is as new as the locks, the queues and the other machines in the memory of
     /// this node. So it has each command that came before a job or a lock of this node. No other node is asked.
     pub async fn applied(&self) -> Result<&M::Reader, ReadError> {
-        self.reach(self.thread.backlog.last(), None).await.map(|_| &self.reader)
+        self.wait_until_readable(self.thread.backlog.last(), None).await.map(|_| &self.reader)
     }
 
     /// Like [`OnDisk::latest`] and then `work`, but the leader confirms its role afterwards. It needs no round for that
@@ -190,7 +198,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     pub async fn latest_during<T>(&self, work: impl Future<Output = T>) -> Result<T, ReadError> {
         let deadline = self.cluster().shared().deadline();
         let mark = self.attachment.catch_up_unconfirmed(deadline).await?;
-        self.reach(self.thread.backlog.last(), Some(deadline)).await?;
+        self.wait_until_readable(self.thread.backlog.last(), Some(deadline)).await?;
         let result = work.await;
         if let Some(mark) = mark {
             self.attachment.confirm(mark).await?;
@@ -212,7 +220,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     ) -> Result<F::Value, E> {
         self.catch_up(false).await?;
         loop {
-            // Each wait begins before its look, so that no change falls between them.
+            // Register for the notification before checking the condition, so that no change in between is missed.
             let changed = self.attachment.wakers.state.notified();
             let running = self.attachment.check_running();
             let is_readable = self.thread.availability.borrow().readable.is_some();
@@ -220,7 +228,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
                 return Ok(value);
             }
             running?;
-            self.thread.wakers.batching.hurry();
+            self.thread.wakers.batching.on_caller_waiting();
             changed.await;
         }
     }
@@ -253,7 +261,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     pub fn nodes_without(&self, variant: &str) -> Vec<String> {
         let shared = self.cluster().shared();
         let own = self.cluster().node_id();
-        // Until then, the log may describe an earlier process of this node.
+        // Until this process has registered the machine in the log, the log may describe the node's previous build.
         let is_announced = shared.machines.borrow().contains_key(self.name());
         let mut nodes = shared.nodes_without(self.name(), variant);
         nodes.retain(|node| is_announced || *node != own);
@@ -274,27 +282,28 @@ impl<M: DiskStateMachine> OnDisk<M> {
         fence.encode().map(Some).ok_or_else(|| Refused::Codec("its fence cannot be encoded".to_owned()))
     }
 
+    /// Waits until the state includes every command that any node acknowledged before this call.
     pub(super) async fn catch_up(&self, by_lease: bool) -> Result<Bookmark, ReadError> {
         let deadline = self.cluster().shared().deadline();
         self.attachment.catch_up(by_lease, deadline).await?;
-        self.reach(self.thread.backlog.last(), Some(deadline)).await
+        self.wait_until_readable(self.thread.backlog.last(), Some(deadline)).await
     }
 
     /// Waits until the state can be read, and includes `command`.
-    async fn reach(&self, command: LogId, deadline: Option<Instant>) -> Result<Bookmark, ReadError> {
-        let judge = |availability: &Availability| match (availability.readable, &availability.trouble) {
+    async fn wait_until_readable(&self, command: LogId, deadline: Option<Instant>) -> Result<Bookmark, ReadError> {
+        let result_of = |availability: &Availability| match (availability.readable, &availability.trouble) {
             (Some(bookmark), _) if bookmark.last() >= command => Some(Ok(bookmark)),
             (_, Some(Trouble::Failed(reason))) => Some(Err(ReadError::Failed { reason: reason.clone() })),
             _ => availability.has_ended.then_some(Err(ReadError::ShuttingDown)),
         };
-        if let Some(result) = judge(&self.thread.availability.borrow()) {
+        if let Some(result) = result_of(&self.thread.availability.borrow()) {
             return result;
         }
         let deadline = deadline.unwrap_or_else(|| self.cluster().shared().deadline());
-        self.thread.wakers.batching.hurry();
+        self.thread.wakers.batching.on_caller_waiting();
         let mut availability = self.thread.availability.subscribe();
-        let reached = until(deadline, availability.wait_for(|availability| judge(availability).is_some())).await;
-        reached.and_then(|availability| judge(&*availability.ok()?)).unwrap_or(Err(ReadError::Behind))
+        let reached = until(deadline, availability.wait_for(|availability| result_of(availability).is_some())).await;
+        reached.and_then(|availability| result_of(&*availability.ok()?)).unwrap_or(Err(ReadError::Behind))
     }
 
     fn failure(&self) -> Option<String> {

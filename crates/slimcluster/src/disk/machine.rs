@@ -1,4 +1,7 @@
-//! The trait for users.
+//! `DiskStateMachine`, the trait that an application implements to replicate a state that it keeps in files.
+//!
+//! A *bookmark* names the last command that the state includes. An *image* is a copy of the whole state as one sequence
+//! of bytes, for another node or a backup.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -7,15 +7,15 @@
 //! Each machine has a thread of its own. So a slow command delays neither locks nor other machines.
 
 // Reading order: `machine` (the trait), `batch`, `erased` (the machine as the core sees it), `attach`, `handle`,
-// `subscriber`, `transfer` and `comparison` (the tasks that talk to peers), `pace`.
+// `subscriber`, `transfer` and `comparison` (the tasks that talk to peers), `throttle` (slows a transfer down).
 mod attach;
 mod batch;
 mod comparison;
 mod erased;
 mod handle;
 mod machine;
-mod pace;
 mod subscriber;
+mod throttle;
 mod transfer;
 
 pub use batch::Batch;

@@ -1,4 +1,7 @@
-//! Follows the events of a state machine on disk.
+//! `DiskSubscriber`, which receives the events that an on-disk state machine emits, in the order of the log.
+//!
+//! A subscriber is only a position in the machine's buffer of recent events. A `Bookmark` names the last command that a
+//! state includes.
 
 use std::fmt;
 use std::marker::PhantomData;

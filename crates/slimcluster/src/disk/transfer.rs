@@ -1,4 +1,8 @@
-//! Carries the pieces of an image between two nodes, as requests on a topic. The core decides what they hold.
+//! Transfers an on-disk state to a node whose own copy is missing, damaged or too old.
+//!
+//! The sender makes an *image*: a copy of the whole state. The receiver pulls it piece by piece, with requests on a
+//! message topic, and tries one peer after the other. The core's `Fetch` and `Backlog::serve` decide what the requests
+//! and the responses contain. This file only does the I/O, and chooses the peer.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::Ordering;
@@ -12,30 +16,31 @@ use slimcluster_wal::MachineFiles;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::pace::Pace;
+use super::throttle::TransferThrottle;
 use crate::driver::DiskThread;
 use crate::spawn::boxed;
 use crate::{Cluster, Index, MessageError, NodeId, Receiving, log};
 
-const PIECE_WITHIN: Duration = Duration::from_secs(5);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
-const IMAGE_WITHIN: Duration = Duration::from_secs(2);
-/// That time doubles with each round, for peers that answer. Otherwise a slow image could expire unused each time.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// For peers that answer, `PEER_TIMEOUT` doubles with each round through all peers, at most this often. Otherwise a
+/// peer that is slow to make its image would be abandoned each time.
 const DOUBLINGS_MAX: u32 = 5;
-/// One round must not take long, although a cluster may have thousands of members without a log.
+/// The most peers in one round. A cluster may have thousands of members without a log, and a round must not take long.
 const SOURCES_MAX: usize = 64;
-const ASK_EVERY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
-/// The part of an image waits this long for its transfer to continue. Then it is deleted.
-const PART_KEPT_FOR: Duration = Duration::from_secs(600);
+/// A partly received image is kept this long, so that its transfer can resume. Then it is deleted.
+const PARTIAL_IMAGE_KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// A number that no other process has.
 pub(super) fn nonce(cluster: &Cluster) -> u64 {
     RandomState::new().hash_one(cluster.node_id())
 }
 
-/// The members that may have an image, the best one first. The leader has the most work, so it comes after the other
-/// nodes of the log. But a node without a log knows only the founders, so it asks all other members, too.
+/// The members that may have an image, the best one first: followers and learners, then the busy leader, then all
+/// others. The others count because a node without a log knows only the initial voters.
 fn sources(cluster: &Cluster) -> Vec<NodeId> {
     let view = cluster.shared().view.load();
     let others = view.members.iter().filter(|member| !member.is_self && member.is_present() && !member.restarting);
@@ -54,42 +59,43 @@ pub(super) fn start(
     files: MachineFiles,
 ) -> Result<(), MessageError> {
     let topic = format!("slimcluster/image/{name}");
-    let clock = cluster.shared().pulse.clock;
+    let clock = cluster.shared().clock();
     let backlog = Arc::clone(&thread.backlog);
-    let unserved = Arc::clone(&thread.unserved);
+    let unserved_requests = Arc::clone(&thread.unserved_requests);
     // The node owns the handler, so the handler must not own the node.
     let shared = Arc::downgrade(cluster.shared());
-    let pace = Arc::new(Mutex::new(Pace::default()));
+    let throttle = Arc::new(Mutex::new(TransferThrottle::default()));
     cluster.answer(&topic, move |peer, bytes| {
         let backlog = Arc::clone(&backlog);
-        let pace = Arc::clone(&pace);
+        let throttle = Arc::clone(&throttle);
         let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index.load(Ordering::Relaxed)));
         let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
-        let unserved = Arc::clone(&unserved);
+        let unserved_requests = Arc::clone(&unserved_requests);
         async move {
             let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
-            unserved.fetch_add(response.is_empty().into(), Ordering::Relaxed);
-            let pace = || pace.lock().unwrap_or_else(PoisonError::into_inner);
-            let pause = pace().pause(Instant::now(), peer, commit);
+            unserved_requests.fetch_add(response.is_empty().into(), Ordering::Relaxed);
+            let throttle = || throttle.lock().unwrap_or_else(PoisonError::into_inner);
+            let pause = throttle().pause(Instant::now(), peer, commit);
             if let Some(pause) = pause {
                 sleep(pause).await;
-                pace().resume(Instant::now(), peer);
+                throttle().resume(Instant::now(), peer);
             }
             response
         }
     })?;
-    let receiver =
-        Receiver { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files };
+    let fetcher =
+        ImageFetcher { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files };
     tokio::spawn(boxed(async move {
         tokio::select! {
-            () = receiver.run() => {}
-            () = receiver.cluster.stopped() => {}
+            () = fetcher.run() => {}
+            () = fetcher.cluster.stopped() => {}
         }
     }));
     Ok(())
 }
 
-struct Receiver {
+/// The task that fetches an image whenever the replica needs one.
+struct ImageFetcher {
     cluster: Cluster,
     name: String,
     topic: String,
@@ -97,18 +103,20 @@ struct Receiver {
     files: MachineFiles,
 }
 
-impl Receiver {
+impl ImageFetcher {
     async fn run(&self) {
         loop {
-            if timeout(PART_KEPT_FOR, self.thread.needs_image.notified()).await.is_err() {
+            if timeout(PARTIAL_IMAGE_KEPT_FOR, self.thread.needs_image.notified()).await.is_err() {
                 let mut part = self.files.incoming();
                 let _ = spawn_blocking(move || part.discard()).await;
                 continue;
             }
             let result = self.fetch().await;
-            self.show(
+            self.set_status(
                 None,
-                result.as_ref().err().map(|error| format!("The state of another node is not stored: {error}")),
+                result.as_ref().err().map(|error| {
+                    format!("This node cannot store the copy from another node, and tries again: {error}")
+                }),
             );
             if result.is_err() {
                 sleep(PAUSE_AFTER_ERROR).await;
@@ -120,11 +128,12 @@ impl Receiver {
     async fn fetch(&self) -> Result<(), String> {
         let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(self.files.incoming()), PIECE_BYTES);
         let mut response = PieceResponse::default();
-        let mut source = Source::new();
+        let mut rotation = PeerRotation::new();
         let node = self.cluster.node_name();
         let began = Instant::now();
         let mut sent = 0;
         loop {
+            // Store the last response, and get the next request. That writes to disk, so it runs on a blocking thread.
             let step = move || {
                 let fetched = fetch.on_response(&response);
                 let next = fetched.and_then(|fetched| Ok((fetched, fetch.request()?)));
@@ -134,66 +143,71 @@ impl Receiver {
             (fetch, fetched, request) = spawn_blocking(step).await.map_err(|error| error.to_string())??;
             match fetched {
                 Fetched::Piece { index, bytes, of } => {
-                    source.on_piece();
-                    self.show(Some(Receiving { index, bytes, of }), None);
+                    rotation.on_piece();
+                    self.set_status(Some(Receiving { index, bytes, of }), None);
                 }
                 Fetched::Whole => {
                     let name = &self.name;
                     let took = began.elapsed();
-                    log!(INFO, node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
+                    log!(INFO, node, "the state of {name:?} has arrived from another node: {sent} bytes in {took:.1?}");
                 }
-                Fetched::Nothing if request.is_some() => sleep(ASK_EVERY * source.patience).await,
+                Fetched::Nothing if request.is_some() => sleep(RETRY_INTERVAL * rotation.backoff_factor).await,
                 Fetched::Nothing => {}
             }
             let Some(request) = request else { return Ok(()) };
-            let peer = source.choose(|| sources(&self.cluster));
-            if source.has_asked_all {
-                self.show(None, Some("No other node has given it so far".to_owned()));
+            let peer = rotation.choose(|| sources(&self.cluster));
+            if rotation.has_asked_all {
+                self.set_status(
+                    None,
+                    Some("No other node has sent a copy so far, and this node keeps asking".to_owned()),
+                );
             }
             let answer = match peer {
-                Some(peer) => self.cluster.request(peer, &self.topic, request.encode_to_vec(), PIECE_WITHIN).await.ok(),
+                Some(peer) => {
+                    self.cluster.request(peer, &self.topic, request.encode_to_vec(), PIECE_TIMEOUT).await.ok()
+                }
                 None => None,
             };
             if answer.is_some() {
-                source.on_answer();
+                rotation.on_answer();
             }
             sent += answer.as_ref().map_or(0, |answer| answer.len());
             response = answer.and_then(|answer| PieceResponse::decode(answer).ok()).unwrap_or_default();
         }
     }
 
-    fn show(&self, receiving: Option<Receiving>, hindrance: Option<String>) {
+    fn set_status(&self, receiving: Option<Receiving>, transfer_obstacle: Option<String>) {
         let mut health = self.thread.health();
         health.receiving = receiving;
-        health.hindrance = hindrance;
+        health.transfer_obstacle = transfer_obstacle;
     }
 }
 
-/// The peer that is asked, and those that come after it.
-struct Source {
+/// Chooses the peer to ask: the same one while it delivers pieces, and the next one after a timeout.
+struct PeerRotation {
     peer: Option<NodeId>,
     next: Vec<NodeId>,
-    /// When the turn of the peer began, or its last piece came.
+    /// When this peer was first asked, or its last piece came.
     since: Option<Instant>,
-    /// The factor for [`IMAGE_WITHIN`] and [`ASK_EVERY`].
-    patience: u32,
+    /// The factor for [`PEER_TIMEOUT`] and [`RETRY_INTERVAL`].
+    backoff_factor: u32,
     /// How often this node has begun with the first peer since the last piece.
     rounds: u32,
     has_asked_all: bool,
 }
 
-impl Source {
+impl PeerRotation {
     fn new() -> Self {
-        Source { peer: None, next: Vec::new(), since: None, patience: 1, rounds: 0, has_asked_all: false }
+        PeerRotation { peer: None, next: Vec::new(), since: None, backoff_factor: 1, rounds: 0, has_asked_all: false }
     }
 
     fn on_answer(&mut self) {
-        self.patience = 1 << self.rounds.saturating_sub(1).min(DOUBLINGS_MAX);
+        self.backoff_factor = 1 << self.rounds.saturating_sub(1).min(DOUBLINGS_MAX);
     }
 
     fn begin_wait(&mut self) {
         self.since = Some(Instant::now());
-        self.patience = 1;
+        self.backoff_factor = 1;
     }
 
     fn on_piece(&mut self) {
@@ -203,7 +217,7 @@ impl Source {
     }
 
     fn choose(&mut self, peers: impl FnOnce() -> Vec<NodeId>) -> Option<NodeId> {
-        if self.since.is_none_or(|since| since.elapsed() >= IMAGE_WITHIN * self.patience) {
+        if self.since.is_none_or(|since| since.elapsed() >= PEER_TIMEOUT * self.backoff_factor) {
             if self.next.is_empty() {
                 self.next = peers().into_iter().rev().collect();
                 self.rounds += 1;

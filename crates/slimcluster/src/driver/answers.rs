@@ -1,4 +1,7 @@
-//! The application's pending requests, and the ways in which their answers reach the callers.
+//! The application's pending requests: submits, linearizable reads and configuration changes.
+//!
+//! The event loop gives each request a `RequestId`, and keeps the channel to its caller here. When the core outputs the
+//! result for that id, this module sends it to the caller.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -10,24 +13,26 @@ use tokio::sync::{Notify, oneshot};
 
 use super::timings::Timings;
 
+/// All requests that wait for a result from the core.
+///
 /// These maps need no limit, because the core answers every request, and refuses new ones when too many are pending.
 #[derive(Default)]
 pub(super) struct Answers {
     pub submits: Submits,
-    /// The flag says that a lease may answer.
+    /// The flag is true for a lease read.
     pub reads: Requests<(ReadAnswer, bool)>,
     pub changes: Pending<Result<(), Unchanged>>,
     answered: Answered,
 }
 
-/// The callers of single commands and of reads that have got their answers. Lease reads gain nothing from a batch, and
-/// do not count.
+/// Counts the callers that were answered in this iteration of the event loop. `batch_window.rs` expects their next
+/// requests. Callers of `submit_all` do not count. Neither do lease reads, which gain nothing from a batch.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Answered {
     pub commands: usize,
     pub reads: usize,
-    /// Other commands still lack their outcomes.
-    pub are_more_due: bool,
+    /// Whether other commands still wait for their outcomes.
+    pub has_pending_commands: bool,
 }
 
 impl Answers {
@@ -43,7 +48,7 @@ impl Answers {
     }
 
     pub fn take_answered(&mut self) -> Answered {
-        Answered { are_more_due: !self.submits.batches.is_empty(), ..std::mem::take(&mut self.answered) }
+        Answered { has_pending_commands: !self.submits.batches.is_empty(), ..std::mem::take(&mut self.answered) }
     }
 }
 
@@ -118,11 +123,12 @@ impl Callers {
     }
 }
 
-/// The batches of commands that lack an outcome, by the request of their first command.
+/// The batches of commands that still wait for an outcome. Each command has a request id, and the ids of a batch are
+/// consecutive. So a batch is stored under the id of its first command.
 #[derive(Default)]
 pub(super) struct Submits {
     last: u64,
-    /// The callers, how many outcomes they still need, and when the first one has arrived.
+    /// For each batch: its callers, the number of missing outcomes, and the arrival time of its first command.
     batches: BTreeMap<u64, (Callers, usize, Instant)>,
 }
 
@@ -134,7 +140,8 @@ impl Submits {
         RequestId(first)
     }
 
-    /// Returns how many callers of single commands have got an answer.
+    /// Delivers the outcomes of the commands from `request` on. Returns how many callers of single commands got an
+    /// answer.
     fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>, commits: &Timings) -> usize {
         let Some((&first, (callers, missing, arrived))) = self.batches.range_mut(..=request).next_back() else {
             return 0;
@@ -150,7 +157,8 @@ impl Submits {
     }
 }
 
-/// The index that some linearizable reads must wait for. All reads that arrive between two turns share one.
+/// The log index that linearizable reads must see applied (Raft's ReadIndex). All reads that arrive between two
+/// iterations of the event loop share one.
 #[derive(Default)]
 pub(crate) struct ReadIndex {
     index: OnceLock<Result<Index, Refused>>,
@@ -170,7 +178,8 @@ impl ReadIndex {
     }
 }
 
-/// The right to set a [`ReadIndex`]. If it is dropped unused, the node has stopped.
+/// The sending side of a [`ReadIndex`]. Dropping it wakes the readers. If no index was set, they learn that the node
+/// has stopped.
 #[derive(Default)]
 pub(super) struct ReadAnswer(pub Arc<ReadIndex>);
 

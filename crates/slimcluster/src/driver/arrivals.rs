@@ -1,4 +1,6 @@
-//! The queue into the event loop for the tasks on its own thread. Unlike the inbox, it needs no mutex.
+//! The queue from the network tasks into the event loop.
+//!
+//! These tasks run on the event loop's own thread, so this queue needs no mutex. Other threads use `inbox.rs` instead.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -21,14 +23,16 @@ struct ArrivalsInner {
     shared: Arc<Shared>,
 }
 
+/// An event from the network.
 pub(super) enum Arrival {
     Input(Input),
+    /// An accepted connection, before its handshake.
     Stream(Box<dyn Stream>, SocketAddr),
-    /// The flag says that the dialled host has refused the connection.
+    /// A connection has ended: its id, the reason, and whether the dialled host refused the connection.
     Ended(LinkId, String, bool),
 }
 
-// The limit for the bytes that wait for the next turn. Beyond it, stream readers wait and datagrams are dropped.
+// Backpressure: if this many bytes wait for the event loop, stream readers pause and datagrams are dropped.
 const ARRIVED_BYTES_MAX: usize = 16 << 20;
 
 impl Arrivals {
@@ -79,6 +83,7 @@ impl Arrivals {
 
     fn add(&self, arrival: Arrival) {
         let mut waiting = self.0.waiting.borrow_mut();
+        // The loop takes the whole queue at once, so only the first arrival must wake it.
         if waiting.is_empty() {
             self.0.shared.inbox.wake();
         }

@@ -1,4 +1,4 @@
-//! The time of the protocols.
+//! The monotonic clock for the timeouts and leases of Raft and SWIM.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ impl Clock {
         uptime().saturating_sub(self.started)
     }
 
+    /// Converts an instant of this clock into a deadline for tokio's timers.
     pub(super) fn at(self, instant: Instant) -> tokio::time::Instant {
         // Wait at most one year, because a later deadline could exceed the range of the clock.
         let never = Duration::from_secs(86_400 * 365);
@@ -32,7 +33,7 @@ impl Clock {
     }
 }
 
-/// The time since the machine was started.
+/// The time since the host was booted, including the time in which it was suspended.
 fn uptime() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = ClockId::Boottime;

@@ -1,4 +1,13 @@
-//! The event loop of a node. Each turn handles everything that has arrived.
+//! The event loop of a node: it connects the core (Raft and SWIM as pure state machines, `Node`) to the real world.
+//!
+//! A *turn* is one iteration. It has four steps:
+//!
+//! 1. Take everything that has arrived: from the network, from the worker threads and from the application.
+//! 2. Give it to the core as inputs.
+//! 3. Carry out the outputs of the core: send messages, write the log, apply entries, answer callers.
+//! 4. Publish the new status.
+//!
+//! The loop then sleeps until more input arrives, or until the next timeout of the core.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -10,8 +19,8 @@ use slimcluster_wal::backup::Head;
 
 use super::answers::{Answers, Callers};
 use super::arrivals::Arrivals;
+use super::batch_window::BatchWindow;
 use super::clock::Clock;
-use super::gather::Gather;
 use super::group::Workers;
 use super::hooks::{ApplyObserver, LoopHooks};
 use super::inbox::{Request, TurnInput};
@@ -29,13 +38,18 @@ pub(super) struct EventLoop<O> {
     pub shared: Arc<Shared>,
     pub arrivals: Arrivals,
     pub network: Network,
+    /// The threads for the log and the state machines. `None` on a node without consensus.
     pub workers: Option<Workers<O>>,
 }
 
+/// Whether the loop continues after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum TurnOutcome {
+    /// The node keeps running, and waits for more input.
     Wait,
+    /// The node has shut down gracefully, or has run out of time for that.
     Stopped,
+    /// The node ends at once, like a crash.
     Aborted,
 }
 
@@ -43,7 +57,7 @@ impl<O: ApplyObserver> EventLoop<O> {
     /// Publishes what the node knows from its storage. The application may read that before the first turn.
     pub fn publish_first_view(&self, services: &mut impl LoopHooks) -> Publisher {
         let mut publisher = Publisher::new(Arc::clone(&self.shared));
-        publisher.view(self.clock.now(), &self.node, self.network.gate(), self.arrivals.dropped(), services);
+        publisher.view(self.clock.now(), &self.node, self.network.encryption(), self.arrivals.dropped(), services);
         publisher
     }
 
@@ -53,29 +67,35 @@ impl<O: ApplyObserver> EventLoop<O> {
         let mut work = TurnInput::default();
         let mut stop_by = None;
         let mut sleeper = Sleeper::new(self.clock);
-        let mut gather = Gather::default();
+        let mut batch_window = BatchWindow::default();
         let end = loop {
             match self.turn(&mut work, &mut publisher, &mut answers, &mut services, &mut sleeper, &mut stop_by) {
-                Turn::Wait => {}
+                TurnOutcome::Wait => {}
                 end => break end,
             }
             let now = self.clock.now();
             if stop_by.is_some_and(|at| at <= now) {
-                log!(WARN, node = self.shared.settings.node_name, "the node did not stop in order within {STOP_MAX:?}");
-                break Turn::Stopped;
+                log!(
+                    WARN,
+                    node = self.shared.settings.node_name,
+                    "the graceful shutdown did not finish within {STOP_MAX:?}, so the node stops without waiting for it"
+                );
+                break TurnOutcome::Stopped;
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();
-            if self.shared.pulse.beat(now, deadline) {
+            // Watchers of the status may have seen a stall, and must learn that it is over.
+            if self.shared.stall_detector.beat(now, deadline) {
                 self.shared.announce_change();
             }
-            let (threshold, gathered_by) =
-                gather.after_turn(now, work.taken, answers.take_answered(), self.shared.syncs.last()).unzip();
+            // Decide how many requests the inbox collects before it wakes the loop, and for how long.
+            let (threshold, window_end) =
+                batch_window.after_turn(now, work.taken, answers.take_answered(), self.shared.syncs.last()).unzip();
             self.shared.inbox.set_threshold(threshold.unwrap_or_default());
-            sleeper.wait(&self.shared.inbox, deadline.into_iter().chain(gathered_by).min()).await;
+            sleeper.wait(&self.shared.inbox, deadline.into_iter().chain(window_end).min()).await;
         };
-        self.shared.pulse.beat(self.clock.now(), None);
-        let held = self.end(end, &mut services).await;
-        publisher.stopped("the node was shut down", held);
+        self.shared.stall_detector.beat(self.clock.now(), None);
+        let hung_storage = self.end(end, &mut services).await;
+        publisher.stopped("the node was shut down", hung_storage);
     }
 
     fn turn(
@@ -86,8 +106,9 @@ impl<O: ApplyObserver> EventLoop<O> {
         services: &mut impl LoopHooks,
         sleeper: &mut Sleeper,
         stop_by: &mut Option<Instant>,
-    ) -> Turn {
-        // Read the clock after the requests, because a lease must be valid after its read has arrived.
+    ) -> TurnOutcome {
+        // Take the requests first, and read the clock afterwards. A lease read is safe only if the lease was still
+        // valid after the read arrived.
         self.shared.inbox.take(work);
         let now = self.clock.now();
         self.node.begin_turn(now, crate::time::system_date());
@@ -114,12 +135,12 @@ impl<O: ApplyObserver> EventLoop<O> {
         }
         for (request, arrived) in work.requests.drain(..) {
             match request {
-                Request::Abort => return Turn::Aborted,
+                Request::Abort => return TurnOutcome::Aborted,
                 Request::Shutdown => {
                     stop_by.get_or_insert(now + STOP_MAX);
                     self.node.handle(Input::Shutdown);
                 }
-                request => self.requested(request, arrived, answers, services),
+                request => self.handle_request(request, arrived, answers, services),
             }
         }
         self.node.end_turn();
@@ -127,7 +148,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         if self.node.is_stopping() {
             self.shared.stop.advance_to(StopPhase::NodeEnds);
         }
-        let mut turn = Turn::Wait;
+        let mut turn = TurnOutcome::Wait;
         while let Some(output) = self.poll_output() {
             match output {
                 Output::Submitted { request, outcomes } => {
@@ -136,19 +157,23 @@ impl<O: ApplyObserver> EventLoop<O> {
                 Output::ReadReady { request, index } => answers.on_read_ready(request, index),
                 Output::Changed { request, result } => answers.changes.answer(request, result),
                 Output::Event(event) => publisher.event(now, &self.node, event),
-                Output::Stopped => turn = Turn::Stopped,
+                Output::Stopped => turn = TurnOutcome::Stopped,
                 output @ Output::Durable(_) => {
-                    sleeper.leave_core();
+                    // Only a node with an on-disk state machine gets this output. The thread of that machine needs the
+                    // CPU now.
+                    sleeper.stop_spinning();
                     self.carry_out(output, services);
                 }
                 output => self.carry_out(output, services),
             }
         }
         self.network.flush();
-        publisher.view(now, &self.node, self.network.gate(), self.arrivals.dropped(), services);
+        publisher.view(now, &self.node, self.network.encryption(), self.arrivals.dropped(), services);
         turn
     }
 
+    /// Takes the next output of the core, and first publishes the core's `ReadMark`, with which other threads serve
+    /// reads on a leader. In this order, no reader can use a mark that is older than an output that was carried out.
     fn poll_output(&mut self) -> Option<Output> {
         let output = self.node.poll_output();
         let mark = self.node.read_mark();
@@ -160,7 +185,8 @@ impl<O: ApplyObserver> EventLoop<O> {
         output
     }
 
-    fn requested(
+    /// Passes a request of the application to the core, to a worker thread or to a service.
+    fn handle_request(
         &mut self,
         request: Request,
         arrived: std::time::Instant,
@@ -226,6 +252,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                 let request = answers.changes.add(answer);
                 self.node.handle(Input::Leave { request });
             }
+            // `turn` has handled these two.
             Request::Shutdown | Request::Abort => {}
         }
     }
@@ -242,17 +269,18 @@ impl<O: ApplyObserver> EventLoop<O> {
         }
     }
 
-    /// Ends the threads. After an orderly stop, first sends the queued frames. Returns the description of the storage
-    /// if its disk does not answer.
-    async fn end(mut self, end: Turn, services: &mut impl LoopHooks) -> Option<String> {
+    /// Ends the worker threads. After a graceful shutdown, first sends the queued frames. Returns the description of
+    /// the storage if its disk hangs, because this process then still holds the storage.
+    async fn end(mut self, end: TurnOutcome, services: &mut impl LoopHooks) -> Option<String> {
         self.shared.stop.advance_to(StopPhase::NodeEnds);
-        // The next process may continue the work of the services as soon as it has the storage.
+        // End the services while this process still holds the storage. The next process may take over their work as
+        // soon as it can open the storage.
         services.end();
-        if end == Turn::Stopped {
+        if end == TurnOutcome::Stopped {
             self.network.close_all().await;
         }
         self.shared.inbox.close();
-        if let (Turn::Stopped, Some(workers), Some(raft)) = (end, &self.workers, self.node.raft()) {
+        if let (TurnOutcome::Stopped, Some(workers), Some(raft)) = (end, &self.workers, self.node.raft()) {
             self.shared.stop.offer_log(workers.reader(), raft.durable_index().min(raft.commit_index())).await;
         }
         self.workers?.end()

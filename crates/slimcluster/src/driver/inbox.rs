@@ -1,7 +1,11 @@
 //! The only queue from other threads into the event loop.
 //!
-//! Commands that arrive one after the other are collected in one batch, and all reads share one request. So the loop
-//! pays for many callers as it would for one.
+//! It carries the *requests* of the application, which are bounded, and the *reports* of the node's worker threads.
+//! Commands that arrive one after the other are collected in one batch, and all reads share one request. So many
+//! callers cost the loop about as much as one.
+//!
+//! A *turn* is one iteration of the loop. After each, `batch_window.rs` may set a `Threshold`, which holds requests
+//! back briefly for a larger batch.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -18,6 +22,7 @@ use tokio::sync::oneshot;
 use super::answers::{Callers, ReadAnswer, ReadIndex};
 use crate::storage::{SnapshotStore, StorageReader};
 
+/// A request of the application to the event loop.
 pub(crate) enum Request {
     Submit {
         commands: CommandBuffer,
@@ -42,10 +47,12 @@ pub(crate) enum Request {
     TransferLeadership {
         answer: oneshot::Sender<Result<(), io::Unchanged>>,
     },
+    /// Raise the format of the log to this version.
     RaiseFormat(u32),
     /// Save the state now.
     TakeSnapshot,
-    /// Take a sample of all states at this log time. Without one, the answer says which time the node has chosen.
+    /// Compute the digests of all states at this log time, to compare the replicas. Without a time, the node chooses
+    /// one, and answers with it.
     Sample {
         at: Option<LogTime>,
         answer: oneshot::Sender<LogTime>,
@@ -65,7 +72,7 @@ pub(crate) enum Request {
     },
     /// Advertise another HTTP address, or other tags.
     Advertise(Meta),
-    /// A [`ServiceRequest`]. The driver passes it on unread.
+    /// A [`ServiceRequest`], such as for a lock. The driver passes it on unread.
     Service {
         room: Room,
         request: Box<dyn Any + Send>,
@@ -85,18 +92,15 @@ pub(crate) trait ServiceRequest: Any + Send {
     fn room(&self) -> Room;
 }
 
-/// The part of the queue that requests of one kind may fill.
+/// How much of the queue's capacity a request may use. `bytes` is the size of the request.
 #[derive(Clone, Copy)]
 pub(crate) enum Room {
-    /// A full queue takes the request, too. Such requests are few, or give something back.
+    /// The request is accepted even if the queue is full. Such requests are rare, or release a resource.
     Always,
-    Whole {
-        bytes: usize,
-    },
-    /// A burst of such requests leaves half of the queue to commands.
-    Half {
-        bytes: usize,
-    },
+    /// The request is refused if the queue is full.
+    Whole { bytes: usize },
+    /// The request is refused if the queue is half full, so that a burst of such requests cannot block commands.
+    Half { bytes: usize },
 }
 
 impl Request {
@@ -120,6 +124,7 @@ impl Request {
         }
     }
 
+    /// Tells the caller that the node is stopping.
     fn refuse(self) {
         // The send fails if the caller no longer waits.
         match self {
@@ -135,6 +140,7 @@ impl Request {
     }
 }
 
+/// Why the inbox has not accepted a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Overloaded,
@@ -154,7 +160,7 @@ impl From<Refusal> for io::Refused {
 #[derive(Default)]
 pub(super) struct TurnInput {
     pub reports: Vec<Input>,
-    /// The reads that need a quorum, and those that a lease may answer.
+    /// Index 0 has the reads that need a quorum, and index 1 the lease reads.
     pub reads: [Option<ReadAnswer>; 2],
     /// Each request has the time of its arrival. A batch has that of its first command.
     pub requests: Vec<(Request, Instant)>,
@@ -172,10 +178,11 @@ pub(super) struct Taken {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Threshold {
     pub callers: usize,
-    /// Reads stay, too.
+    /// Whether linearizable reads are held back, too.
     pub is_for_reads: bool,
 }
 
+/// An amount of queued work: the number of commands or requests, and their size.
 #[derive(Clone, Copy, Default)]
 struct Load {
     count: usize,
@@ -188,13 +195,13 @@ struct Queue {
     reads: [Option<ReadAnswer>; 2],
     requests: VecDeque<(Request, Instant)>,
     load: Load,
-    /// The last batch of single commands. The next one is probably as large.
+    /// The size of the last batch of single commands. The next batch preallocates as much.
     last_batch: Load,
     threshold: Threshold,
     closed: bool,
-    /// Something has arrived that is not in this queue.
+    /// The loop has work outside this queue, in `Arrivals`.
     is_woken: bool,
-    /// The loop, while it waits.
+    /// Set while the loop sleeps.
     waker: Option<Waker>,
 }
 
@@ -203,10 +210,11 @@ impl Queue {
         self.is_woken || !self.reports.is_empty() || self.are_requests_due() || self.are_reads_due()
     }
 
+    /// Only a lone batch of single commands waits for the threshold. Any other request is due at once.
     fn are_requests_due(&self) -> bool {
         match self.requests.front() {
             Some((Request::Submit { callers: Callers::Each(_), .. }, _)) if self.requests.len() == 1 => {
-                self.callers() >= self.threshold.callers || self.load.bytes >= GATHERED_BYTES_MAX
+                self.callers() >= self.threshold.callers || self.load.bytes >= BATCH_WINDOW_BYTES_MAX
             }
             first => first.is_some(),
         }
@@ -224,13 +232,13 @@ impl Queue {
         self.load.count + by_quorum.as_ref().map_or(0, ReadAnswer::readers)
     }
 
-    /// Counts more load, unless that would exceed the limits, divided by `parts`.
-    fn admit(&mut self, more: Load, parts: usize) -> Result<(), Refusal> {
+    /// Adds to the load, unless the sum would exceed the limits divided by `divisor`.
+    fn admit(&mut self, more: Load, divisor: usize) -> Result<(), Refusal> {
         let load = Load { count: self.load.count + more.count, bytes: self.load.bytes + more.bytes };
         if self.closed {
             return Err(Refusal::Stopped);
         }
-        if more.count > 0 && (load.count > QUEUE_MAX.count / parts || load.bytes > QUEUE_MAX.bytes / parts) {
+        if more.count > 0 && (load.count > QUEUE_MAX.count / divisor || load.bytes > QUEUE_MAX.bytes / divisor) {
             return Err(Refusal::Overloaded);
         }
         self.load = load;
@@ -256,8 +264,8 @@ pub(crate) struct Inbox {
 const QUEUE_MAX: Load = Load { count: 65_536, bytes: 64 << 20 };
 /// A turn takes no further request once it has this much. So the leader sends its heartbeats during a flood, too.
 const TURN_MAX: Load = Load { count: 4_096, bytes: 2 << 20 };
-/// A batch of this size waits for no further callers.
-const GATHERED_BYTES_MAX: usize = 256 << 10;
+/// A batch of this size is due at once, whatever the threshold is.
+const BATCH_WINDOW_BYTES_MAX: usize = 256 << 10;
 /// A longer command is a batch by itself, so that it is never copied under the lock.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
@@ -305,7 +313,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Asks for the index that a linearizable read must wait for. The loop has not asked the leader for it yet.
+    /// Asks for the index that a linearizable read must wait for. The read joins only a request that the loop has not
+    /// taken yet, because an index from before the read began could be stale.
     pub(crate) fn read(&self, by_lease: bool) -> Result<Arc<ReadIndex>, Refusal> {
         let mut queue = self.lock();
         queue.admit(Load::default(), 1)?;
@@ -325,7 +334,7 @@ impl Inbox {
         wake(queue);
     }
 
-    /// Moves the work of the next turn into `work`, which must be empty. Both sides keep their memory.
+    /// Moves the work of the next turn into `work`, which must be empty. The buffers are reused, to avoid allocations.
     pub(super) fn take(&self, work: &mut TurnInput) {
         let mut queue = self.lock();
         queue.is_woken = false;
@@ -431,7 +440,7 @@ mod tests {
         submit(1);
         assert!(inbox.lock().waker.is_none(), "the last caller wakes the loop");
         assert_eq!(take(), (3, 0));
-        submit(GATHERED_BYTES_MAX);
+        submit(BATCH_WINDOW_BYTES_MAX);
         assert_eq!(take(), (1, 0));
         submit(1);
         inbox.push(Request::Shutdown).unwrap();

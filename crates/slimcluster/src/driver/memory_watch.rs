@@ -1,6 +1,10 @@
-//! Watches the memory of a node on a thread of its own, because the kernel and the allocator may answer slowly.
+//! Monitors the memory usage of a node, and makes the cluster refuse new data before a node runs out of memory.
 //!
-//! Every node stores every write. So a full node tells the others by a tag, and they refuse growth, too.
+//! The measuring runs on a thread of its own, because the kernel and the allocator may answer slowly. The folder
+//! `memory` has the limits and the levels (`Fine`, `Low`, `Full`).
+//!
+//! Every node stores every write, so one full node must stop the growth everywhere. It gossips a tag, and the other
+//! nodes refuse new data while any voter has that tag.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,7 +22,7 @@ use super::shared::Shared;
 use crate::error::Refused;
 use crate::latest::Latest;
 use crate::log;
-use crate::memory::{Copies, ElasticCache, Heap, Level, Limits, Usage, cache_budget};
+use crate::memory::{ElasticCache, Heap, Level, Limits, SnapshotReserve, Usage, cache_budget};
 use crate::spawn::spawn_local;
 use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapshot};
 
@@ -26,7 +30,9 @@ use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapsho
 #[derive(Default)]
 pub(crate) struct MemoryState {
     usage: Latest<Option<Usage>>,
+    /// The problem of this node, while its level is `Low` or `Full`.
     own: Latest<Option<Arc<Problem>>>,
+    /// The problem of another voter that is full.
     of_voter: Latest<Option<Arc<Problem>>>,
     caches: Mutex<Vec<Weak<dyn ElasticCache>>>,
 }
@@ -37,6 +43,7 @@ impl MemoryState {
         self.usage.load()
     }
 
+    /// Fails while this node or another voter is full.
     pub fn check(&self) -> Result<(), Refused> {
         match self.problem() {
             Some(full) if full.kind == ProblemKind::MemoryFull => Err(Refused::MemoryFull { reason: full.to_string() }),
@@ -67,8 +74,9 @@ impl MemoryState {
         problems.extend(self.problem().as_deref().cloned());
     }
 
-    /// Only voters count. The cluster does not need a learner, so a small one must not stop it.
-    pub(super) fn look_at_voters(&self, node: &Node) {
+    /// Looks for another voter that is full. Learners do not count: the cluster does not need them, so a small one must
+    /// not stop it.
+    pub(super) fn check_voters(&self, node: &Node) {
         let Some(raft) = node.raft() else { return };
         let is_full = |member: &Member| {
             member.id != node.id()
@@ -98,29 +106,35 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
     let mut watch = MemoryWatch {
         shared: Arc::clone(shared),
         is_in_memory,
-        copies: Copies::new(is_in_memory, spacing),
+        snapshot_reserve: SnapshotReserve::new(is_in_memory, spacing),
         limits: Limits::find(shared.settings.memory_limit),
         heap: Heap::default(),
         level: Level::Fine,
-        find_at: now + FIND_EVERY,
-        trim_at: now,
-        save_at: now,
+        next_limit_lookup: now + LIMIT_LOOKUP_INTERVAL,
+        next_trim: now,
+        next_snapshot: now,
         full_until: now,
     };
-    let mut pause = watch.look();
+    let mut pause = watch.poll();
     if let Some(usage) = shared.memory.usage() {
-        log!(INFO, node, "it has a {}", limit_text(&usage));
+        log!(INFO, node, "this node has a {}", limit_text(&usage));
     } else if shared.settings.memory_limit.is_some() {
         log!(WARN, node, "the memory limit has no effect, because this system has no /proc/self/status");
     } else {
-        log!(INFO, node, "it finds no memory limit, so it refuses no data: SLIMCLUSTER_MEMORY_LIMIT sets one");
+        log!(
+            INFO,
+            node,
+            "this node finds no memory limit, so it will not refuse data when memory runs low: \
+             SLIMCLUSTER_MEMORY_LIMIT sets a limit"
+        );
     }
     let (running, ended) = mpsc::channel::<Infallible>();
     std::thread::Builder::new().name(format!("memory-{node}")).spawn(move || {
         while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            pause = watch.look();
+            pause = watch.poll();
         }
     })?;
+    // This task only owns the sender. The runtime of the node drops it at its end, which ends the thread.
     spawn_local(async move {
         let _running = running;
         std::future::pending::<()>().await;
@@ -128,7 +142,8 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
     Ok(())
 }
 
-/// The most log between two snapshots. A storage in memory keeps up to three such parts, even of a tiny state.
+/// The most log bytes between two snapshots. A storage in memory keeps up to three such stretches of the log, even for
+/// a tiny state, so each gets only a sixteenth of the limit.
 pub(super) fn snapshot_after_max(shared: &Shared, durability: Durability) -> u64 {
     shared.memory.usage().filter(|_| durability == Durability::Ephemeral).map_or(u64::MAX, |usage| usage.limit / 16)
 }
@@ -138,33 +153,34 @@ struct MemoryWatch {
     /// Whether the log and the snapshots take memory, too.
     is_in_memory: bool,
     limits: Limits,
-    copies: Copies,
+    snapshot_reserve: SnapshotReserve,
     heap: Heap,
     level: Level,
-    find_at: Instant,
-    trim_at: Instant,
-    save_at: Instant,
+    next_limit_lookup: Instant,
+    next_trim: Instant,
+    next_snapshot: Instant,
+    /// The level stays `Full` at least until then, so that it does not flap.
     full_until: Instant,
 }
 
 impl MemoryWatch {
-    /// Returns the pause until the next look.
-    fn look(&mut self) -> Duration {
+    /// Measures the usage, and publishes it. Returns the time until the next measurement.
+    fn poll(&mut self) -> Duration {
         let now = Instant::now();
-        if now >= self.find_at {
+        if now >= self.next_limit_lookup {
             self.limits = Limits::find(self.shared.settings.memory_limit);
-            self.find_at = now + FIND_EVERY;
+            self.next_limit_lookup = now + LIMIT_LOOKUP_INTERVAL;
         }
         if self.limits.is_empty() {
             self.shared.memory.fit_caches(None);
             self.publish(now, None);
-            return FIND_EVERY;
+            return LIMIT_LOOKUP_INTERVAL;
         }
         let stored = *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner);
         // A measurement fails if the process has no descriptor left. The last one then stays in force.
         let Some(mut usage) = self.measure(now, stored) else { return PAUSE_MAX };
         if self.shared.memory.fit_caches(Some(&usage)) {
-            // The freed blocks count as used until the heap is trimmed, so the next look would shrink the caches again.
+            // The freed blocks count as used until the heap is trimmed, so the next poll would shrink the caches again.
             self.heap = Heap::trimmed();
             usage = self.measure(now, stored).unwrap_or(usage);
         }
@@ -172,27 +188,30 @@ impl MemoryWatch {
         if self.level < Level::Full {
             return Duration::from_micros(usage.room() / GROWTH_PER_MICROSECOND).clamp(PAUSE_MIN, PAUSE_MAX);
         }
-        // The estimate may count a cache of the application as state. Only a snapshot corrects it.
+        // The node is full, and a snapshot may help. In memory, it frees the log. On disk, it corrects a reserve for
+        // snapshots that is too high, because the estimate may count a cache of the application as state.
         let saved = stored.snapshot.map_or(0, |saved| saved.bytes);
-        if self.is_in_memory || usage.copies > saved.saturating_mul(2).max(ESTIMATE_CHECKED_FROM) {
-            self.shorten_log(now, stored.snapshot);
+        if self.is_in_memory || usage.snapshot_reserve > saved.saturating_mul(2).max(ESTIMATE_CHECKED_FROM) {
+            self.request_snapshot(now, stored.snapshot);
         }
         TRIM_PAUSE_MIN
     }
 
     fn measure(&mut self, now: Instant, stored: Stored) -> Option<Usage> {
         let used = self.shared.memory.usage().map_or(0, |before| before.used);
-        let copies = self.copies.bytes(stored.snapshot, stored.log.bytes, used);
-        let rough = self.limits.measure(Heap::default(), copies)?;
+        let snapshot_reserve = self.snapshot_reserve.bytes(stored.snapshot, stored.log.bytes, used);
+        // Measure without the allocator first. Asking it about freed memory blocks allocations, so that is done only
+        // near the limit.
+        let rough = self.limits.measure(Heap::default(), snapshot_reserve)?;
         if rough.level(self.level) == Level::Fine {
             self.heap = Heap::default();
             return Some(rough);
         }
-        if now >= self.trim_at {
+        if now >= self.next_trim {
             self.heap = Heap::trimmed();
-            self.trim_at = now + (now.elapsed() * TRIM_PAUSE_FACTOR).clamp(TRIM_PAUSE_MIN, TRIM_PAUSE_MAX);
+            self.next_trim = now + (now.elapsed() * TRIM_PAUSE_FACTOR).clamp(TRIM_PAUSE_MIN, TRIM_PAUSE_MAX);
         }
-        self.limits.measure(self.heap, copies)
+        self.limits.measure(self.heap, snapshot_reserve)
     }
 
     fn publish(&mut self, now: Instant, usage: Option<Usage>) {
@@ -213,18 +232,23 @@ impl MemoryWatch {
             return;
         }
         if is_full {
-            self.full_until = now + FULL_MIN;
+            self.full_until = now + FULL_DURATION_MIN;
         }
         if let Err(error) = self.shared.advertise(|meta| meta.tags.set(MEMORY_TAG, if is_full { FULL } else { "" })) {
-            log!(WARN, node, "the other nodes do not learn that the memory of this one is full: {error}");
+            log!(
+                WARN,
+                node,
+                "this node cannot tell the others that its memory is full, because its tag was refused: {error}"
+            );
         }
     }
 
-    /// Deleted data stays in the log and in the snapshots, and without writes no new snapshot would replace them.
-    fn shorten_log(&mut self, now: Instant, snapshot: Option<StoredSnapshot>) {
-        if now >= self.save_at && snapshot.is_none_or(|saved| saved.index < self.shared.applied.borrow().index) {
+    /// Asks for a snapshot, at a limited rate. Deleted data stays in the log and in the old snapshots, and without
+    /// writes no new snapshot would replace them.
+    fn request_snapshot(&mut self, now: Instant, snapshot: Option<StoredSnapshot>) {
+        if now >= self.next_snapshot && snapshot.is_none_or(|saved| saved.index < self.shared.applied.borrow().index) {
             let bytes = snapshot.map_or(0, |saved| saved.bytes);
-            self.save_at = now + FULL_MIN + Duration::from_micros(bytes / SAVED_PER_MICROSECOND);
+            self.next_snapshot = now + FULL_DURATION_MIN + Duration::from_micros(bytes / SAVED_PER_MICROSECOND);
             // The push fails only if the node has stopped.
             let _ = self.shared.inbox.push(Request::TakeSnapshot);
         }
@@ -235,13 +259,15 @@ fn limit_text(usage: &Usage) -> String {
     format!("memory limit of {} MiB, from {}", usage.limit >> 20, usage.origin)
 }
 
+/// The value of the gossiped tag.
 const FULL: &str = "full";
+/// A reserve for snapshots below this size is not worth a correction.
 const ESTIMATE_CHECKED_FROM: u64 = 4 << 20;
-/// Each change of the tag is gossip, and an event on every member.
-const FULL_MIN: Duration = Duration::from_secs(2);
+/// A full node stays full for this long, because each change of its tag causes gossip, and an event on every member.
+const FULL_DURATION_MIN: Duration = Duration::from_secs(2);
 /// The limit of a running container can change.
-const FIND_EVERY: Duration = Duration::from_secs(5);
-/// The next look comes before 1 GB/s could have filled the room.
+const LIMIT_LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
+/// In bytes. The next measurement comes before a growth of 1 GB/s could use up the free memory.
 const GROWTH_PER_MICROSECOND: u64 = 1_000;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

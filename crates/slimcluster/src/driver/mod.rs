@@ -1,30 +1,35 @@
-//! The event loop owns the I/O of a node, and makes no protocol decisions. Everything that happens becomes an `Input`
-//! of the core (`slimcluster_core`). The loop carries out every `Output` of the core immediately, in order.
+//! The driver: the event loop and the threads that do the I/O of a node.
+//!
+//! The *core* (`slimcluster_core`) has Raft and SWIM as pure state machines without I/O, and makes all protocol
+//! decisions. Everything that happens becomes an `Input` of the core. The event loop carries out every `Output` of the
+//! core immediately, in order.
 //!
 //! ```text
 //!  application ──► inbox ──►┌────────────────────────────┐──► links, datagrams, multicast, discovery
 //!  (submit, read)           │ event_loop: core::Node     │◄── (local tasks on the same thread)
 //!  wal_thread ◄── writes ───│ one thread per node        │
-//!      └──────► inbox ─────►│                            │──► publish ──► snapshots, events (application)
+//!      └──────► inbox ─────►│                            │──► publish ──► status, events (application)
 //!  apply_thread ◄── runs ───└────────────────────────────┘
 //!      └──────► inbox (Applied), and the applied index straight to readers
 //! ```
 //!
-//! In each turn, the loop reads the sockets, gives all input to the core, carries out the outputs, lets the links write
-//! their frames, publishes what has changed, and waits. Input that arrives meanwhile is for the next turn.
+//! A *turn* is one iteration of the loop. In it, the loop reads the sockets, gives all input to the core, carries out
+//! the outputs, lets the *links* (the connections to other nodes) write their frames, publishes what has changed, and
+//! waits. Input that arrives meanwhile is for the next turn.
 //!
-//! The driver names no service. It passes their requests on unread, and gives them the outputs that it does not know.
+//! The driver does not depend on the *services* (locks, keys, tasks, messages). It passes their requests on unread, and
+//! gives them the outputs that it does not handle itself.
 //!
 //! * `start` creates the thread and the node. If a step fails, nothing is left behind.
 //!   `stop` lets the servers of the application end before the node.
 //! * `inbox` is the only queue from other threads into the loop; `shared` is what these threads see of the node.
-//! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them with `timer`, and `pulse` shows
-//!   a stall. `gather` lets requests wait briefly for a larger batch.
+//! * `event_loop` runs the turns, by the time of `clock`; `sleeper` waits between them with `timer`.
+//!   `stall_detector` notices a blocked loop. `batch_window` lets requests wait briefly for a larger batch.
 //! * `hooks` has the traits that the services implement.
 //! * `answers` are the application's pending requests; `refusals` turns the refusals of the core into errors.
 //! * `net` has the sockets. Its tasks reach the loop through `arrivals`.
 //! * `group` applies the log, and `log_threads` write and read it. `threads` starts and ends them.
-//! * `publish` turns events and status into snapshots and log lines; `problem_log` warns of problems that last.
+//! * `publish` makes events and status visible, and logs them; `problem_log` warns of problems that last.
 //!   `timings` counts the durations of commits and syncs.
 //! * `side_thread` takes work that grows with the number of clients.
 //! * `memory_watch` reports that the memory runs out, and tells the other nodes.
@@ -73,9 +78,9 @@
 
 mod answers;
 mod arrivals;
+mod batch_window;
 mod clock;
 mod event_loop;
-mod gather;
 mod group;
 mod hooks;
 mod inbox;
@@ -84,11 +89,11 @@ mod memory_watch;
 mod net;
 mod problem_log;
 mod publish;
-mod pulse;
 mod refusals;
 mod shared;
 mod side_thread;
 mod sleeper;
+mod stall_detector;
 mod start;
 mod stop;
 mod threads;
@@ -103,7 +108,7 @@ pub(crate) use hooks::{ApplyObserver, Hooks, LoopHooks};
 pub(crate) use inbox::{Inbox, Refusal, Request, Room, ServiceRequest};
 pub use net::rehearse;
 #[cfg(feature = "http")]
-pub(crate) use net::{Carrier, SideDoor, SideStream};
+pub(crate) use net::{Carrier, ForwardedStream, ForwardedStreams};
 #[cfg(test)]
 pub(crate) use shared::tests::shared;
 pub(crate) use shared::{Attached, Note, Shared, View};

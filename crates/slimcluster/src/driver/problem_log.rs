@@ -1,4 +1,7 @@
-//! Writes the problems that last into the log. Each start, stop and election has some for a moment.
+//! Logs a warning for each health problem that persists, repeats it at a limited rate, and logs its end.
+//!
+//! Each start, shutdown and election causes some problems for a moment. So each kind has a grace period, in which it is
+//! not logged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,24 +11,28 @@ use slimcluster_core::Instant;
 use crate::log;
 use crate::status::{Problem, ProblemKind};
 
+/// The history of each kind of problem, by its name.
 #[derive(Default)]
-pub(super) struct ProblemLog(BTreeMap<&'static str, Course>);
+pub(super) struct ProblemLog(BTreeMap<&'static str, ProblemHistory>);
 
 #[derive(Default)]
-struct Course {
-    /// `None` while there is no problem of this kind.
+struct ProblemHistory {
+    /// When the current problem of this kind began. `None` while there is none.
     since: Option<Instant>,
+    /// When the last warning of this kind was logged.
     warned: Option<Instant>,
 }
 
 impl ProblemLog {
-    pub fn look(&mut self, now: Instant, node: &str, problems: &[Problem]) {
+    /// Takes the current problems, and logs the warnings that are due.
+    pub fn update(&mut self, now: Instant, node: &str, problems: &[Problem]) {
         for problem in self.due(now, problems) {
             let effect = if problem.kind.stops_writes() { "commands fail" } else { "the cluster is at risk" };
             log!(WARN, node, problem = problem.name(), "{effect}, because {problem}");
         }
-        for (name, course) in self.0.iter_mut().filter(|(name, _)| problems.iter().all(|it| it.name() != **name)) {
-            if course.since.take().is_some_and(|since| course.warned >= Some(since)) {
+        for (name, history) in self.0.iter_mut().filter(|(name, _)| problems.iter().all(|it| it.name() != **name)) {
+            // Log the end only of a problem whose beginning was logged.
+            if history.since.take().is_some_and(|since| history.warned >= Some(since)) {
                 log!(INFO, node, problem = name, "the problem is over");
             }
         }
@@ -36,15 +43,16 @@ impl ProblemLog {
         let mut due = Vec::new();
         for same in problems.chunk_by(|a, b| a.name() == b.name()) {
             let kind = same[0].kind;
-            let course = self.0.entry(same[0].name()).or_default();
-            let since = *course.since.get_or_insert(now);
-            // A risk may last for days. A problem that comes and goes must not fill the log either.
-            let is_known_risk = !kind.stops_writes() && course.warned >= Some(since);
+            let history = self.0.entry(same[0].name()).or_default();
+            let since = *history.since.get_or_insert(now);
+            // A problem that does not stop writes may last for days, so it is repeated only every ten minutes. All
+            // other warnings are a minute apart, so that a flapping problem cannot fill the log.
+            let is_known_risk = !kind.stops_writes() && history.warned >= Some(since);
             let pause = Duration::from_secs(if is_known_risk { 600 } else { 60 });
-            if usual_time(kind).is_some_and(|usual| now.since(since) >= usual)
-                && course.warned.is_none_or(|warned| now.since(warned) >= pause)
+            if grace_period(kind).is_some_and(|grace| now.since(since) >= grace)
+                && history.warned.is_none_or(|warned| now.since(warned) >= pause)
             {
-                course.warned = Some(now);
+                history.warned = Some(now);
                 due.extend(same);
             }
         }
@@ -52,8 +60,9 @@ impl ProblemLog {
     }
 }
 
-/// How long a problem may last in a healthy cluster. `None`: it is intended, or its source has logged it.
-fn usual_time(kind: ProblemKind) -> Option<Duration> {
+/// How long a problem may last in a healthy cluster. `None` means that it is never logged here, because it is intended,
+/// or its source has logged it.
+fn grace_period(kind: ProblemKind) -> Option<Duration> {
     use ProblemKind::*;
     let seconds = match kind {
         Stopped | VoterStopped | SnapshotFailed | OtherCluster | Restoring => return None,
@@ -76,8 +85,8 @@ mod tests {
         let (mut log, problem) = (ProblemLog::default(), [Problem::new(kind, "it hurts")]);
         let is_warned = |second: &u64| {
             let now = Instant::from_micros(second * 1_000_000);
-            log.look(now, "n1", if exists(*second) { &problem } else { &[] });
-            log.0.get(kind.name()).is_some_and(|course| course.warned == Some(now))
+            log.update(now, "n1", if exists(*second) { &problem } else { &[] });
+            log.0.get(kind.name()).is_some_and(|history| history.warned == Some(now))
         };
         (0..700).filter(is_warned).collect()
     }

@@ -1,4 +1,9 @@
-//! Turns the core's status and events into what the application sees, and into log lines.
+//! Publishes the state of the node to the application, and logs its changes.
+//!
+//! After each iteration, the event loop passes in the status and the events of the core (the pure Raft and SWIM logic).
+//! This module converts them to the public types, and adds the health problems from outside the core. The result is a
+//! `View`: an immutable copy of the status and the members, which any thread can read. Building one is costly, so that
+//! happens only after a change, or every 500 ms.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -9,7 +14,7 @@ use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
 use super::hooks::LoopHooks;
-use super::net::{Gate, key_name};
+use super::net::{Encryption, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
 use crate::events::{Event, EventKind};
@@ -29,10 +34,11 @@ pub(super) struct Publisher {
     /// These events wait for the next view, so that their receivers find the members that they name.
     events: Vec<Event>,
     /// The leader that was last known.
-    led: Option<NodeId>,
+    last_leader: Option<NodeId>,
     problems: ProblemLog,
-    /// The problems of other threads, as of the last refresh. A look in each turn would contend for their locks.
-    of_threads: Vec<Problem>,
+    /// The problems of other threads, as of the last refresh. Reading them in each iteration would contend for their
+    /// locks.
+    thread_problems: Vec<Problem>,
 }
 
 // `last_seen` is only for people, so it may be this old.
@@ -46,55 +52,58 @@ impl Publisher {
             last_added: Vec::new(),
             members_at: Instant::ZERO,
             events: Vec::new(),
-            led: None,
+            last_leader: None,
             problems: ProblemLog::default(),
-            of_threads: Vec::new(),
+            thread_problems: Vec::new(),
         }
     }
 
+    /// Logs an event of the core, and queues it for the subscribers.
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
         let since_start = Duration::from_micros(now.as_micros());
         let member = if let io::Event::Flapping { member, .. } = &event { Some(member) } else { event.member() };
-        let namesake = member.filter(|member| self.has_namesake(member)).map(|member| member.id);
+        let ambiguous_id = member.filter(|member| self.has_duplicate_name(member)).map(|member| member.id);
         let kind = self.kind(node, event);
         let mut text = kind.to_string();
         if let EventKind::LeaderChanged(leader) = &kind {
             text += &self.former_leader(node, leader.as_ref());
-        } else if let Some(id) = namesake {
+        } else if let Some(id) = ambiguous_id {
             text += &format!(" (id {id}; another member has the same name)");
         }
-        self.narrate(&kind, &text);
+        self.log_event(&kind, &text);
         self.shared.note(text, Some(kind.clone()));
         self.events.push(Event { at: self.shared.started() + since_start, since_start, kind });
     }
 
+    /// Publishes a new view if the status has changed, or if the members are due for a refresh.
     pub fn view(
         &mut self,
         now: Instant,
         node: &Node,
-        gate: &Gate,
+        encryption: &Encryption,
         datagrams_dropped: u64,
         services: &mut impl LoopHooks,
     ) {
         let mut status = node.status();
         if let Stage::Forming { waiting } | Stage::WaitingForLeader { waiting } = &mut status.stage
-            && let Some(conflict) = gate.conflict()
+            && let Some(conflict) = encryption.conflict()
         {
             *waiting = format!("{waiting}; {conflict}");
         }
         let refresh = self.last.is_none() || !self.events.is_empty() || now.since(self.members_at) >= MEMBERS_REFRESH;
         if refresh {
-            self.shared.memory.look_at_voters(node);
-            self.of_threads = crate::logging::problem().into_iter().chain(self.verify_problem()).collect();
+            self.shared.memory.check_voters(node);
+            self.thread_problems = crate::logging::problem().into_iter().chain(self.verify_problem()).collect();
         }
-        let mut added = self.of_threads.clone();
+        let mut added = self.thread_problems.clone();
         self.shared.memory.add_problem(&mut added);
         services.add_problems(now, &mut added);
-        self.shared.disks.add_news(&mut status, &mut added);
-        // A caller that replaces a problem shows the old and the new one for a moment.
+        self.shared.disks.add_to_status(&mut status, &mut added);
+        // A problem that is being replaced is listed twice for a moment.
         added.dedup();
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
-        // These change all the time. So they alone are no reason for a new view.
+        // The indices and the progress of a transfer change all the time. Leave them out of the comparison, so that
+        // they alone cause no new view.
         let commit = std::mem::take(&mut status.commit);
         let applied = std::mem::take(&mut status.applied);
         let receiving = status.receiving;
@@ -104,7 +113,7 @@ impl Publisher {
             return;
         }
         if self.last.as_ref().is_none_or(|last| last.stage != status.stage) {
-            self.narrate_stage(&status.stage);
+            self.log_stage(&status.stage);
         }
         if status.ready {
             self.shared.was_ready.store(true, Ordering::Relaxed);
@@ -121,8 +130,8 @@ impl Publisher {
             view.dropped = Arc::clone(&before.dropped);
             view.status.keys_heard.clone_from(&before.status.keys_heard);
         } else {
-            view.dropped = dropped(node, gate, datagrams_dropped);
-            view.status.keys_heard = gate.keys_heard();
+            view.dropped = dropped(node, encryption, datagrams_dropped);
+            view.status.keys_heard = encryption.keys_heard();
             self.members_at = now;
         }
         if !view.configuration.voters().eq(before.configuration.voters()) {
@@ -130,7 +139,7 @@ impl Publisher {
             log!(INFO, node = self.shared.settings.node_name, "{text}");
             self.shared.note(text, None);
         }
-        self.problems.look(now, &self.shared.settings.node_name, &view.status.problems);
+        self.problems.update(now, &self.shared.settings.node_name, &view.status.problems);
         let differs = changed || !same_members(&before.members, &view.members);
         drop(before);
         services.before_view(node);
@@ -141,21 +150,22 @@ impl Publisher {
         }
     }
 
+    /// The problem of a storage whose background check for damage cannot run.
     fn verify_problem(&self) -> Option<Problem> {
         let error = self.shared.verify_error.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let remedy = "Check the owner of the data directory, and its disk. The node tries again each second";
         Some(Problem::custom("verify_failed", format!("this node cannot check or repair its files: {error}"), remedy))
     }
 
-    /// Publishes the last snapshot. If the disk hangs, `held` names the storage that the process still holds.
-    pub fn stopped(&self, reason: &str, held: Option<String>) {
+    /// Publishes the final view. If the disk hangs, `hung_storage` names the storage that the process still holds.
+    pub fn stopped(&self, reason: &str, hung_storage: Option<String>) {
         let mut view = View::clone(&self.shared.view.load());
         // If consensus stopped earlier because of a failure, keep that reason.
         let mut reason = match view.status.stage {
             Stage::Stopped { reason } => reason,
             _ => reason.to_owned(),
         };
-        if let Some(storage) = held {
+        if let Some(storage) = hung_storage {
             reason += &format!("; its disk does not answer, so this process still holds {storage}");
             log!(ERROR, node = self.shared.settings.node_name, "{reason}");
         }
@@ -205,7 +215,7 @@ impl Publisher {
         }
     }
 
-    fn narrate(&self, kind: &EventKind, text: &str) {
+    fn log_event(&self, kind: &EventKind, text: &str) {
         let node = self.shared.settings.node_name.as_str();
         match kind {
             EventKind::Failed(_)
@@ -220,17 +230,18 @@ impl Publisher {
         }
     }
 
-    /// A node that has lost its data has a new id, and the members still know its former self for a while.
-    fn has_namesake(&self, member: &io::Member) -> bool {
+    /// Whether another member has the same name. A node that has lost its data returns with a new id, and its old id
+    /// stays a member for a while.
+    fn has_duplicate_name(&self, member: &io::Member) -> bool {
         self.shared.view.load().members.iter().any(|other| other.name == member.name && other.id != member.id)
     }
 
-    /// The former leader, and its state, which is often the reason for a new one.
+    /// A suffix for the log line about a new leader: the former leader and its state, which often explains the change.
     fn former_leader(&mut self, node: &Node, leader: Option<&Leader>) -> String {
         let new = leader.map(|leader| leader.id);
         let members = node.members();
-        let former = members.iter().find(|member| Some(member.id) == self.led && self.led != new);
-        self.led = new.or(self.led);
+        let former = members.iter().find(|member| Some(member.id) == self.last_leader && self.last_leader != new);
+        self.last_leader = new.or(self.last_leader);
         let Some(former) = former else { return String::new() };
         let state = match former.state {
             _ if former.restarting => " and is restarting",
@@ -242,7 +253,7 @@ impl Publisher {
         format!("; {} led before{state}", former.name)
     }
 
-    fn narrate_stage(&self, stage: &Stage) {
+    fn log_stage(&self, stage: &Stage) {
         let text = match stage {
             Stage::Forming { waiting } => format!("no cluster yet: {waiting}"),
             Stage::WaitingForLeader { waiting } => format!("waiting for a leader: {waiting}"),
@@ -313,9 +324,11 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
     }
 }
 
+/// Describes the peers that have a connection to this node although gossip misses them, as when UDP is blocked.
 fn make_only_linked(node: &Node, shared: &Shared, peers: impl Iterator<Item = NodeId>) -> Vec<Member> {
     let describe = |mut peer: io::Member| {
-        // The greeting may be from before the start of the server, and gossip from after it.
+        // The peer's description dates from the start of its connection, perhaps before its HTTP server ran. Prefer the
+        // gossiped one if that knows of the server.
         let knows_more = |it: &io::Member| {
             (it.id, it.generation) == (peer.id, peer.generation)
                 && HttpServer::of(&it.meta) > HttpServer::of(&peer.meta)
@@ -356,9 +369,10 @@ fn make_leader<'a>(
     }
 }
 
-fn dropped(node: &Node, gate: &Gate, datagrams: u64) -> Arc<[(String, u64)]> {
+/// The number of refused messages for each reason.
+fn dropped(node: &Node, encryption: &Encryption, datagrams: u64) -> Arc<[(String, u64)]> {
     let own = (datagrams > 0).then(|| ("datagram: too long, or the node was too busy".to_owned(), datagrams));
-    node.drops().map(|(reason, count)| (reason.to_owned(), count)).chain(own).chain(gate.refusals()).collect()
+    node.drops().map(|(reason, count)| (reason.to_owned(), count)).chain(own).chain(encryption.refusals()).collect()
 }
 
 /// Whether the members are equal, apart from `last_seen`.

@@ -1,4 +1,7 @@
-//! Turns a refusal of the core into an error for the application, with the reason that the status knows.
+//! Converts the refusals of the core (the pure Raft logic) into the public errors `Refused` and `ReadError`.
+//!
+//! The core gives only the kind of a refusal. This file adds the details from the node's status, such as why there is
+//! no leader.
 
 use slimcluster_core::io;
 

@@ -1,4 +1,8 @@
-//! The application's view of a node: snapshots that the event loop publishes, and the queue back to the loop.
+//! The state that all threads of a node share: the event loop, its workers, and the application's handles.
+//!
+//! Information flows out of the event loop through the `View`, an immutable copy of the status and the members. Values
+//! that change with every command, such as the applied index, have fields of their own. Requests flow into the loop
+//! through the inbox. The *core* is the pure Raft and SWIM logic that the loop runs.
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,10 +20,11 @@ use slimcluster_core::storage::Stored;
 use slimcluster_core::{Index, LogTime, MachineId, NodeId};
 use tokio::sync::{broadcast, watch};
 
+use super::clock::Clock;
 use super::group::{Disks, Wakers};
 use super::inbox::{Inbox, Request};
 use super::memory_watch::MemoryState;
-use super::pulse::Pulse;
+use super::stall_detector::StallDetector;
 use super::stop::{Stop, StopPhase};
 use super::timings::Timings;
 use crate::events::{EVENTS_KEPT, Event, EventKind, Events};
@@ -32,17 +37,19 @@ use crate::versions::KnownVersions;
 
 pub(crate) struct Shared {
     pub settings: Settings,
-    /// The date at which the clock of the node began.
+    /// The wall-clock time at which the node started.
     started: Mutex<SystemTime>,
     pub inbox: Inbox,
-    pub pulse: Pulse,
+    pub stall_detector: StallDetector,
     pub view: Latest<Arc<View>>,
-    /// Counts the changes of the snapshot. New indices, counters or `last_seen` alone do not count.
+    /// Counts the changes of the view. New indices, counters or `last_seen` alone do not count.
     pub changes: watch::Sender<u64>,
-    /// Readers wait for this index, so it is published before the next snapshot.
+    /// How far the log is applied. Readers wait for this index, so it is published at once, without waiting for a view.
     pub applied: watch::Sender<AppliedState>,
-    /// Whether this node has been ready since it started. So it holds everything that it has ever shown.
+    /// Whether this node has caught up since it started. From then on, its state includes everything that it showed
+    /// before a restart.
     pub was_ready: AtomicBool,
+    /// The ids that the log has assigned to the attached state machines, by name.
     pub machines: watch::Sender<BTreeMap<String, MachineId>>,
     pub attached: Mutex<BTreeMap<String, Attached>>,
     pub late_attach: LateAttach,
@@ -50,24 +57,26 @@ pub(crate) struct Shared {
     pub memory: MemoryState,
     pub format: Latest<Arc<KnownFormat>>,
     pub versions: Mutex<KnownVersions>,
-    /// Every reader of a state machine holds this lock. So the event loop can see whether applying would block.
+    /// Every reader of a state machine holds this lock for reading. The event loop applies commands itself only if it
+    /// gets the write lock at once, so it never waits for a slow reader.
     pub readers: RwLock<()>,
-    /// The latest that the application has asked to advertise.
+    /// The HTTP address and the tags that the application has last asked to advertise.
     pub meta: Mutex<Meta>,
     /// Why the storage or consensus has failed, if it has.
     pub failed: watch::Sender<Option<Arc<str>>>,
     pub stop: Stop,
     #[cfg(feature = "http")]
-    pub side_door: super::SideDoor,
+    pub forwarded_streams: super::ForwardedStreams,
     /// The current commit index. `view` may have an older index, because it is not replaced after every command.
     pub commit_index: AtomicU64,
-    /// Of the latest leadership, and of the one before. The event loop publishes them before the outputs that follow.
+    /// The state with which a leader serves reads outside the event loop: that of its latest term, and that of the term
+    /// before. The loop updates it before it carries out each output.
     pub read_marks: Mutex<[ReadMark; 2]>,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
     /// Why the background check of the storage cannot do its work.
     pub verify_error: Mutex<Option<String>>,
-    /// Whether the operator wants no more work for this node.
+    /// Whether an operator has drained this node.
     pub drained: watch::Sender<bool>,
     /// The time from each submit to its outcome.
     pub commits: Timings,
@@ -86,7 +95,7 @@ pub(crate) struct Attached {
     pub wakers: Arc<Wakers>,
 }
 
-/// Something that has happened, in plain words.
+/// An entry in the dashboard's list of recent events.
 pub(crate) struct Note {
     pub since_start: Duration,
     pub text: String,
@@ -96,7 +105,7 @@ pub(crate) struct Note {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
     pub index: Index,
-    /// No sampled state has changed after this entry.
+    /// The last entry that has changed a state which the replicas compare by digest.
     pub changed_at: Index,
     /// The earliest deadline of the state machines.
     #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "a test waits until the deadlines have passed"))]
@@ -108,15 +117,17 @@ pub(crate) struct AppliedState {
 /// A consistent snapshot of the node. Its log indices may be old, because they change with every command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct View {
+    /// The id of this node.
     pub own: NodeId,
     pub status: Status,
     pub members: Arc<[Member]>,
-    /// The voters and learners that have a link, although gossip misses them.
+    /// The voters and learners that have a connection to this node although gossip misses them, as when UDP is blocked.
     pub only_linked: Vec<Member>,
     pub self_node: Member,
+    /// The number of refused messages for each reason.
     pub dropped: Arc<[(String, u64)]>,
     pub configuration: Configuration,
-    /// The peers whose links have had trouble.
+    /// The peers whose connections have had errors.
     pub links: Arc<[(NodeId, slimcluster_core::io::LinkHealth)]>,
 }
 
@@ -165,7 +176,7 @@ impl Shared {
             settings,
             started: Mutex::new(started),
             inbox: Inbox::default(),
-            pulse: Pulse::new(),
+            stall_detector: StallDetector::new(),
             view: Latest::new(Arc::new(view)),
             changes: watch::Sender::new(0),
             applied: watch::Sender::default(),
@@ -185,7 +196,7 @@ impl Shared {
             stored: Mutex::default(),
             verify_error: Mutex::default(),
             #[cfg(feature = "http")]
-            side_door: Default::default(),
+            forwarded_streams: Default::default(),
             drained: watch::Sender::new(false),
             commits: Timings::default(),
             syncs: Timings::default(),
@@ -194,11 +205,11 @@ impl Shared {
         }
     }
 
-    /// The start of this node by the present wall clock. All dates in the status derive from it, so none stays in the
-    /// future after the clock was corrected.
+    /// The start time of this node, computed from the present wall clock. All dates in the status derive from it, so
+    /// none stays in the future after the clock was corrected.
     pub fn started(&self) -> SystemTime {
         let mut known = self.started.lock().unwrap_or_else(PoisonError::into_inner);
-        let present = SystemTime::now().checked_sub(self.pulse.clock.elapsed()).unwrap_or(*known);
+        let present = SystemTime::now().checked_sub(self.clock().elapsed()).unwrap_or(*known);
         // The two clocks are not read at the same moment, and that jitter must not look like a change of the members.
         if present.duration_since(*known).unwrap_or_else(|earlier| earlier.duration()) > Duration::from_secs(1) {
             *known = present;
@@ -206,27 +217,33 @@ impl Shared {
         *known
     }
 
+    /// The monotonic clock of the node.
+    pub fn clock(&self) -> Clock {
+        self.stall_detector.clock
+    }
+
+    /// The status of the last view, updated with the values that change between two views.
     pub fn status(&self) -> Status {
         let view = self.view.load();
         let mut status = view.status.clone();
         status.machines = self.versions.lock().unwrap_or_else(PoisonError::into_inner).show(&view.configuration);
         let applied = self.applied.borrow().index;
-        // The apply thread is ahead of the snapshot, but never reports entry 1, which forms the cluster. So take the
-        // larger index. Applied entries are always committed.
+        // The apply thread is ahead of the view, but never reports entry 1, which forms the cluster. So take the larger
+        // index. Applied entries are always committed.
         status.applied_index = status.applied_index.max(applied);
         status.commit_index = Index(self.commit_index.load(Ordering::Relaxed)).max(status.applied_index);
         let stored = *self.stored.lock().unwrap_or_else(PoisonError::into_inner);
         status.log = stored.log;
         status.snapshot = stored.snapshot;
-        let of_pulse = self.pulse.problems(self.pulse.clock.now());
-        if !of_pulse.is_empty() && !matches!(status.stage, Stage::Stopped { .. }) {
-            // All other problems are as old as the last turn.
-            status.problems = of_pulse.into_iter().chain(crate::logging::problem()).collect();
+        let stall_problems = self.stall_detector.problems(self.clock().now());
+        if !stall_problems.is_empty() && !matches!(status.stage, Stage::Stopped { .. }) {
+            // The event loop is blocked, so all other problems in its last view may be outdated.
+            status.problems = stall_problems.into_iter().chain(crate::logging::problem()).collect();
             status.tolerates = None;
             status.critical_zones = None;
             status.condition.add_reported(&status.problems);
         }
-        // Other threads set these two, and must see their effect before the next turn.
+        // Other threads begin a shutdown or a drain, and must see the effect without waiting for the event loop.
         let unready_from =
             if self.settings.stop_delay.is_zero() { StopPhase::ServersEnd } else { StopPhase::HandsOver };
         status.condition.0.add_if(self.stop.has_reached(unready_from), Cause::Stopping);
@@ -268,7 +285,7 @@ impl Shared {
     pub fn may_be_outdated(&self) -> bool {
         let status = &self.view.load().status;
         let is_behind = status.condition.0.has(Cause::Behind);
-        is_behind || status.leader.is_none() || status.waiting().is_some() || self.pulse.is_stalled()
+        is_behind || status.leader.is_none() || status.waiting().is_some() || self.stall_detector.is_stalled()
     }
 
     /// Why consensus or apply has stopped on this node.
@@ -276,7 +293,7 @@ impl Shared {
         let halted = self.applied.borrow().halted.as_deref().map(str::to_owned);
         halted
             .or_else(|| self.status().waiting().map(str::to_owned))
-            .unwrap_or_else(|| "its status says why".to_owned())
+            .unwrap_or_else(|| "`slimcluster status` shows the reason".to_owned())
     }
 
     /// The names of these nodes. A node that is not a member any more is named by its id.
@@ -297,7 +314,7 @@ impl Shared {
             // The node has stopped, so the stream has already ended.
             None => broadcast::Sender::new(1).subscribe(),
         };
-        Events::new(receiver, self.pulse.clock)
+        Events::new(receiver, self.clock())
     }
 
     pub fn emit(&self, event: Event) {
@@ -313,14 +330,14 @@ impl Shared {
         if history.len() == NOTES_KEPT {
             history.pop_front();
         }
-        history.push_back(Note { since_start: self.pulse.clock.elapsed(), text, kind });
+        history.push_back(Note { since_start: self.clock().elapsed(), text, kind });
     }
 
     pub fn end_events(&self) {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Keeps a state machine for those who want it under the same name later.
+    /// Registers a state machine, so that a later `replicate` with the same name returns the same one.
     pub fn attach<S: StateMachine>(&self, name: &str, machine: Typed<S>) {
         let mut attached = self.attached.lock().unwrap_or_else(PoisonError::into_inner);
         attached.insert(name.to_owned(), Attached { machine: Box::new(machine), wakers: Arc::default() });
@@ -343,7 +360,7 @@ impl Shared {
     }
 }
 
-/// As many as people want to read.
+/// The number of recent events on the dashboard.
 const NOTES_KEPT: usize = 50;
 
 #[cfg(test)]

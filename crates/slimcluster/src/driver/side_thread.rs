@@ -1,4 +1,5 @@
-//! Runs work that grows with the number of clients beside the event loop, so that clients cannot delay a heartbeat.
+//! A background worker thread with a bounded queue. It takes CPU work that grows with the number of clients off the
+//! event loop, so that clients cannot delay a heartbeat.
 //!
 //! Tokio's blocking pool would not do: a name server that does not answer can occupy all its threads.
 
@@ -16,7 +17,8 @@ pub(crate) struct SideThread {
     jobs: Mutex<Option<SyncSender<Job>>>,
 }
 
-/// Each peer has at most 12 handshakes under way in each direction, and the watchers of keys have one job.
+/// The length of the queue. It is rarely reached: each peer has at most 12 handshakes under way in each direction, and
+/// the watchers of keys queue one job at a time.
 const JOBS_MAX: usize = 2_048;
 
 impl SideThread {
@@ -48,7 +50,9 @@ impl SideThread {
                 jobs.insert(sender)
             }
         };
-        sender.try_send(job).map_err(|_| io::Error::other(format!("the thread for {} takes no more work", self.name)))
+        sender
+            .try_send(job)
+            .map_err(|_| io::Error::other(format!("the thread for {} is overloaded or has ended", self.name)))
     }
 }
 

@@ -1,7 +1,8 @@
-//! How the event loop waits between two turns. This module knows nothing about the work that it waits for.
+//! How the event loop waits between two iterations (*turns*): adaptive spinning, and then sleeping.
 //!
-//! A sleeping core needs longer to wake than the loop needs for a turn. So while work arrives without pauses, the loop
-//! looks for it again and again (it spins). Between two looks, it offers its core to other threads.
+//! Waking a sleeping CPU takes longer than a turn. So while work arrives without long pauses, the loop polls for it (it
+//! *spins*) for up to 500 µs. Between two polls, it yields the CPU to other threads. It does not spin on a host with
+//! one CPU, or while other threads compete for the CPU.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -16,22 +17,28 @@ use super::timer::Timer;
 pub(super) struct Sleeper {
     clock: Clock,
     timer: Timer,
-    pace: Pace,
-    /// With fewer than two cores, spinning would take processor time from the application.
-    has_cores: bool,
-    /// The last wait has not asked the kernel for news of the sockets.
+    spin_policy: SpinPolicy,
+    /// With a single CPU, spinning would take processor time from the application.
+    has_several_cpus: bool,
+    /// Whether the last wait has returned without polling the sockets.
     has_skipped_poll: bool,
 }
 
 impl Sleeper {
     pub fn new(clock: Clock) -> Self {
-        let has_cores = std::thread::available_parallelism().is_ok_and(|cores| cores.get() >= 2);
-        Sleeper { clock, has_cores, timer: Timer::new(clock), pace: Pace::default(), has_skipped_poll: false }
+        let has_several_cpus = std::thread::available_parallelism().is_ok_and(|cores| cores.get() >= 2);
+        Sleeper {
+            clock,
+            has_several_cpus,
+            timer: Timer::new(clock),
+            spin_policy: SpinPolicy::default(),
+            has_skipped_poll: false,
+        }
     }
 
     /// Waits for work or for the deadline. The socket tasks run meanwhile, even if there is work already.
     pub async fn wait(&mut self, inbox: &Inbox, deadline: Option<Instant>) {
-        // The links write the frames of this turn first.
+        // Let the connection tasks write the frames of this turn first.
         run_woken_tasks().await;
         let began = self.clock.now();
         let has_work = inbox.has_work();
@@ -39,7 +46,7 @@ impl Sleeper {
             if !self.spin(inbox, deadline.into_iter().fold(began + SPIN_MAX, Instant::min)).await {
                 self.sleep(inbox, deadline).await;
             }
-            self.pace.on_waited(self.clock.now().since(began));
+            self.spin_policy.on_waited(self.clock.now().since(began));
         }
         // Spinning and sleeping poll the sockets. A turn often causes a second one, as after applying commands, and
         // that needs no poll of its own. But a busy loop must not starve its sockets.
@@ -52,19 +59,20 @@ impl Sleeper {
         }
     }
 
-    /// Each commit now wakes the thread of a machine on disk. Spinning would only take the core from that thread.
-    pub fn leave_core(&mut self) {
-        self.pace.short_waits = 0;
+    /// Stops spinning for the next waits. The loop calls this when a commit wakes the thread of an on-disk state
+    /// machine, because spinning would take the CPU from that thread.
+    pub fn stop_spinning(&mut self) {
+        self.spin_policy.short_waits = 0;
     }
 
     /// Returns whether work has arrived.
     async fn spin(&mut self, inbox: &Inbox, until: Instant) -> bool {
         let mut now = self.clock.now();
-        while self.has_cores && now < until && self.pace.allows_spinning(now) {
+        while self.has_several_cpus && now < until && self.spin_policy.allows_spinning(now) {
             std::thread::yield_now();
             tokio::task::yield_now().await;
-            let offered = std::mem::replace(&mut now, self.clock.now());
-            self.pace.crowding.on_core_returned(now, now.since(offered));
+            let yielded_at = std::mem::replace(&mut now, self.clock.now());
+            self.spin_policy.contention.on_yield_ended(now, now.since(yielded_at));
             if inbox.has_work() {
                 return true;
             }
@@ -78,12 +86,13 @@ impl Sleeper {
             () = poll_fn(|cx| inbox.poll_work(cx)) => {}
             () = self.timer.sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {}
         }
-        // A later wake-up would end a `yield_now` before the sockets are read.
+        // Remove the waker. A wake-up through it could otherwise end a later `yield_now` before the sockets are polled.
         inbox.forget_waker();
     }
 }
 
-/// Goes to the end of this thread's queue of tasks. Tokio's `yield_now` also polls the sockets, with a system call.
+/// Yields to the other tasks of this thread. Tokio's `yield_now` would also poll the sockets, which costs a system
+/// call.
 async fn run_woken_tasks() {
     let mut has_yielded = false;
     let once = poll_fn(|cx| {
@@ -98,15 +107,15 @@ async fn run_woken_tasks() {
 
 /// Decides whether spinning is useful.
 #[derive(Default)]
-struct Pace {
+struct SpinPolicy {
     /// One bit for each of the last 32 waits. It is set if the wait was short.
     short_waits: u32,
-    crowding: Crowding,
+    contention: CpuContention,
 }
 
-impl Pace {
+impl SpinPolicy {
     fn allows_spinning(&self, now: Instant) -> bool {
-        self.short_waits.count_zeros() <= LONG_WAITS_MAX && !self.crowding.lasts_at(now)
+        self.short_waits.count_zeros() <= LONG_WAITS_MAX && !self.contention.lasts_at(now)
     }
 
     fn on_waited(&mut self, time: Duration) {
@@ -114,29 +123,35 @@ impl Pace {
     }
 }
 
-/// A busy thread keeps an offered core for milliseconds, but a thread that wakes would get it at once. So the loop
-/// does not offer its core on a crowded machine, and loses at most 5 % of its time by trying again.
+/// Detects that other threads compete for the CPU, and suspends spinning then.
+///
+/// After a yield, a busy thread keeps the CPU for milliseconds, whereas a sleeping loop would get it back at once when
+/// it is woken. So after a slow yield, spinning is off for 20 times as long, but at most for 2 s. The attempts thus
+/// cost about 5 % of the time.
 #[derive(Default)]
-struct Crowding {
+struct CpuContention {
+    /// Spinning is off until then.
     until: Instant,
 }
 
-impl Crowding {
+impl CpuContention {
     fn lasts_at(&self, now: Instant) -> bool {
         now < self.until
     }
 
-    fn on_core_returned(&mut self, now: Instant, away: Duration) {
-        if away > AWAY_MAX {
-            self.until = now + (20 * away).min(Duration::from_secs(2));
+    fn on_yield_ended(&mut self, now: Instant, yield_time: Duration) {
+        if yield_time > YIELD_TIME_MAX {
+            self.until = now + (20 * yield_time).min(Duration::from_secs(2));
         }
     }
 }
 
 /// Enough for the sync of a fast disk, or for a round trip in a data centre.
 const SPIN_MAX: Duration = Duration::from_micros(500);
+/// The loop spins only if at most this many of its last 32 waits were longer than `SPIN_MAX`.
 const LONG_WAITS_MAX: u32 = 3;
-const AWAY_MAX: Duration = Duration::from_millis(1);
+/// A yield that takes longer shows that another thread wants the CPU.
+const YIELD_TIME_MAX: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
 mod tests {
@@ -144,15 +159,15 @@ mod tests {
 
     #[test]
     fn the_loop_spins_only_for_work_without_pauses_and_on_a_free_core() {
-        let (mut pace, now, millis) = (Pace::default(), Instant::ZERO, Duration::from_millis);
+        let (mut spin_policy, now, millis) = (SpinPolicy::default(), Instant::ZERO, Duration::from_millis);
         // A leader gets the answers to each heartbeat from four followers.
         for wait in [50, 0, 0, 0, 0].repeat(20) {
-            pace.on_waited(millis(wait));
-            assert!(!pace.allows_spinning(now));
+            spin_policy.on_waited(millis(wait));
+            assert!(!spin_policy.allows_spinning(now));
         }
-        (0..32).for_each(|_| pace.on_waited(millis(0)));
-        assert!(pace.allows_spinning(now));
-        pace.crowding.on_core_returned(now, millis(3));
-        assert!(!pace.allows_spinning(now + millis(59)) && pace.allows_spinning(now + millis(60)));
+        (0..32).for_each(|_| spin_policy.on_waited(millis(0)));
+        assert!(spin_policy.allows_spinning(now));
+        spin_policy.contention.on_yield_ended(now, millis(3));
+        assert!(!spin_policy.allows_spinning(now + millis(59)) && spin_policy.allows_spinning(now + millis(60)));
     }
 }

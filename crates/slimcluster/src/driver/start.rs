@@ -1,4 +1,7 @@
-//! Starts a node. The order of the steps ensures that a failed start leaves nothing behind.
+//! Starts a node: creates its thread and runtime, opens the storage, binds the transport, starts the worker threads,
+//! and runs the event loop.
+//!
+//! The order of the steps ensures that a failed start leaves no thread, socket or lock behind.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -22,7 +25,7 @@ use super::event_loop::EventLoop;
 use super::group::{Store, Workers};
 use super::hooks::Hooks;
 use super::memory_watch;
-use super::net::{Gate, Network, advertised, check_seeds};
+use super::net::{Encryption, Network, advertised, check_seeds};
 use super::publish::Publisher;
 use super::shared::Shared;
 use super::stop::{StopPhase, stop_after_servers};
@@ -56,10 +59,13 @@ pub(crate) async fn start<T: Send + 'static>(
     thread.spawn(move || run(settings, plug_ins, hooks, report)).map_err(StartError::Thread)?;
     match started.await {
         Ok(result) => result,
-        Err(_) => Err(StartError::State("the node's thread ended while it started".to_owned())),
+        Err(_) => Err(StartError::State(
+            "the node's thread panicked during the start; the panic message has the cause".to_owned(),
+        )),
     }
 }
 
+/// The main function of the node's thread. It calls `report` once, with the result of the start.
 fn run(
     settings: Settings,
     plug_ins: PlugIns,
@@ -67,7 +73,7 @@ fn run(
     report: impl FnOnce(Result<Arc<Shared>, StartError>),
 ) {
     // `ended` is dropped last, even if this thread panics, so that no caller waits forever for a node that has ended.
-    let ended = Ended { shared: RefCell::default(), hooks: Arc::clone(&hooks) };
+    let ended = EndGuard { shared: RefCell::default(), hooks: Arc::clone(&hooks) };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // Custom sources of addresses may resolve names on these threads.
@@ -110,13 +116,13 @@ fn run(
 }
 
 /// Reports on drop that the node has ended.
-struct Ended<H: Hooks> {
+struct EndGuard<H: Hooks> {
     /// `None` if the start has failed.
     shared: RefCell<Option<Arc<Shared>>>,
     hooks: Arc<H>,
 }
 
-impl<H: Hooks> Drop for Ended<H> {
+impl<H: Hooks> Drop for EndGuard<H> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.take() {
             shared.stop.advance_to(StopPhase::NodeEnds);
@@ -131,6 +137,7 @@ impl<H: Hooks> Drop for Ended<H> {
     }
 }
 
+/// Opens the storage and the transport, and assembles the event loop.
 async fn open<H: Hooks>(
     mut settings: Settings,
     plug_ins: PlugIns,
@@ -146,7 +153,9 @@ async fn open<H: Hooks>(
             // Verifying a large store takes seconds, and a silent start looks like a hang.
             log!(INFO, node = settings.node_name, "reading the storage: {}", storage.describe());
             let Opened { recovered, writer, reader, snapshots } = storage.open(&ids).or_else(|error| {
-                let Some(cluster_id) = settings.tidy_cluster_id.take() else { return Err(error) };
+                // The variable with the cluster id has spaces or quotes, and the storage may have been created without
+                // them. So try the trimmed id, too.
+                let Some(cluster_id) = settings.trimmed_cluster_id.take() else { return Err(error) };
                 settings.cluster_id.clone_from(&cluster_id);
                 storage.open(&OpenOptions { cluster_id, ..ids }).map_err(|_| error)
             })?;
@@ -161,19 +170,22 @@ async fn open<H: Hooks>(
                 }),
             )
         }
-        _ => (nothing_recovered(&settings.cluster_id)?, None),
+        _ => (fresh_state(&settings.cluster_id)?, None),
     };
-    if let Some(tidy) = &settings.tidy_cluster_id {
+    if let Some(trimmed) = &settings.trimmed_cluster_id {
         let typed = &settings.cluster_id;
-        let text =
-            format!("SLIMCLUSTER_CLUSTER {typed:?} has spaces or quotes, so this node is not in the cluster {tidy:?}");
+        let text = format!(
+            "SLIMCLUSTER_CLUSTER {typed:?} has spaces or quotes, so this node is not in the cluster {trimmed:?}"
+        );
         log!(WARN, node = settings.node_name, "{text}: remove them, unless all nodes have them");
     }
     let sources = sources(&settings, &plug_ins);
-    // A node with a cluster knows its peers, and a single node works without any.
+    // Only a new node that needs others depends on discovery. A node with a cluster has stored its peers, and a single
+    // node needs none.
     let is_fresh = recovered.identity.phase == Phase::Fresh;
     let needs_others = settings.consensus.as_ref().is_some_and(|raft| raft.node_count > 1 || !raft.may_found);
-    // A list with `none` and a key accepts plaintext explicitly, like `allow_insecure()`.
+    // A list of keys that includes `none` counts as a key here: it accepts plaintext explicitly, like
+    // `allow_insecure()`.
     let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
     options.depends_on_multicast = needs_others && is_fresh && sources.is_empty();
     let endpoint = plug_ins.transport.bind(options).await?;
@@ -181,14 +193,14 @@ async fn open<H: Hooks>(
     if needs_others && is_fresh && sources.len() == 1 && endpoint.multicast.is_none() {
         check_seeds(&settings.seeds, endpoint.address, address).await?;
     }
-    say_what_runs(&settings, &plug_ins, &endpoint, address);
+    log_startup_settings(&settings, &plug_ins, &endpoint, address);
 
     let own = recovered.identity.node;
     let generation = recovered.identity.generation;
     let node_options = node_options(&settings, &plug_ins, &endpoint, address)?;
     let shared = Arc::new(Shared::new(settings, own, address));
     let settings = &shared.settings;
-    let clock = shared.pulse.clock;
+    let clock = shared.clock();
     let node = Node::new(node_options, recovered, random_u64()?, Instant::ZERO).map_err(StartError::State)?;
     let workers = match store {
         Some(store) => {
@@ -209,14 +221,14 @@ async fn open<H: Hooks>(
         stop_on_signals(&shared)?;
     }
     spawn_local(stop_after_servers(Arc::clone(&shared)));
-    let gate = Gate::new(settings.ring.clone()).map_err(StartError::Thread)?;
+    let encryption = Encryption::new(settings.ring.clone()).map_err(StartError::Thread)?;
     let arrivals = Arrivals::new(Arc::clone(&shared));
-    let network = Network::start(endpoint, gate, sources, &arrivals);
+    let network = Network::start(endpoint, encryption, sources, &arrivals);
     Ok(EventLoop { node, clock, shared, arrivals, network, workers })
 }
 
 /// A node without consensus keeps nothing. It gets a new identity at each start.
-fn nothing_recovered(cluster_id: &str) -> Result<Recovered, StartError> {
+fn fresh_state(cluster_id: &str) -> Result<Recovered, StartError> {
     Ok(Recovered {
         identity: Identity {
             node: NodeId(random_u128()?),
@@ -270,7 +282,7 @@ fn node_options(
             }
             _ => None,
         },
-        // Data in memory does not come back.
+        // Whether the node comes back with its data after a stop. Data in memory does not come back.
         returns: settings.stable_identity
             && plug_ins.storage.as_ref().is_none_or(|storage| storage.durability() == Durability::Fsync),
         restart_within: RESTART_WITHIN,
@@ -285,7 +297,8 @@ fn consensus_options(
     has_discovery: bool,
     address: SocketAddr,
 ) -> ConsensusOptions {
-    // Tests and trials use these addresses, and should form their cluster at once.
+    // A new node first listens for a running cluster, so that it does not bootstrap a second one. Tests and trials on
+    // localhost skip that wait.
     let is_localhost = address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST;
     let listen_first = match &settings.membership {
         _ if is_localhost || !has_discovery => Duration::ZERO,
@@ -318,6 +331,7 @@ fn consensus_options(
     }
 }
 
+/// All discovery sources: the seeds, the static members, and those of the application.
 fn sources(settings: &Settings, plug_ins: &PlugIns) -> Vec<Arc<dyn Discover>> {
     let mut sources: Vec<Arc<dyn Discover>> = Vec::new();
     if !settings.seeds.addresses().is_empty() {
@@ -330,7 +344,7 @@ fn sources(settings: &Settings, plug_ins: &PlugIns) -> Vec<Arc<dyn Discover>> {
     sources
 }
 
-fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, address: SocketAddr) {
+fn log_startup_settings(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, address: SocketAddr) {
     let node = settings.node_name.as_str();
     let bound = endpoint.address;
     match settings.ring.sealing() {
@@ -338,7 +352,8 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
             log!(
                 WARN,
                 node,
-                "key {} is in use, but `none` in the list of keys lets nodes without a key in",
+                "key {} is in use, but `none` in the list of keys lets nodes without a key in; remove `none` once all \
+                 nodes have the key",
                 key.name()
             );
         }
@@ -354,7 +369,8 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
             log!(
                 WARN,
                 node,
-                "other hosts reach {bound} without encryption or proof of identity, as allow_insecure() accepts"
+                "other hosts can reach {bound} without encryption or authentication, because of allow_insecure(): set \
+                 SLIMCLUSTER_KEY unless you trust this network"
             );
         }
         None => {}
@@ -362,7 +378,7 @@ fn say_what_runs(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endpoint, a
     let cluster = &settings.cluster_id;
     log!(INFO, node, "node of cluster {cluster:?}: bound to {bound}, advertised as {address}");
     if let (Some(_), Some(storage)) = (&settings.consensus, &plug_ins.storage) {
-        log!(INFO, node, "its state is kept in {}", storage.describe());
+        log!(INFO, node, "this node's state is kept in {}", storage.describe());
     }
     for source in sources(settings, plug_ins) {
         log!(INFO, node, "looking for members by {}", source.describe());

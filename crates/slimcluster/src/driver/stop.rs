@@ -1,4 +1,7 @@
-//! The phases of a stop. A server beside the node must end first, because its requests need a living node.
+//! The phases of a graceful shutdown, which takes at most ten seconds.
+//!
+//! The order matters. A leader first transfers its leadership, while its HTTP server still takes forwarded requests.
+//! The application's servers then finish their requests, which need a running node. The node itself stops last.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,27 +19,28 @@ use crate::{Index, log};
 pub(crate) enum StopPhase {
     #[default]
     Running,
-    /// A stop was requested, and a leader hands over. The servers work as before.
+    /// A stop was requested, and a leader transfers its leadership. The servers work as before.
     HandsOver,
     /// The application knows of the stop, and its servers finish their requests. The node still takes commands.
     ServersEnd,
-    /// The core gives up its locks and its tasks, and says goodbye.
+    /// The node releases its locks, ends its tasks, and tells its peers that it stops.
     NodeEnds,
     /// The node has released everything, except a disk or a state machine that hangs.
     Ended,
 }
 
+/// The progress of the shutdown, for all threads.
 #[derive(Default)]
 pub(crate) struct Stop {
     phase: watch::Sender<StopPhase>,
     /// How many servers must end before the node.
     servers: watch::Sender<usize>,
     began: OnceLock<Instant>,
-    /// Each receiver is a [`LastRead`](crate::LastRead).
+    /// Set while the log stays open for a last read, as by a backup. Each receiver is a [`LastRead`](crate::LastRead).
     pub final_log: watch::Sender<Option<FinalLog>>,
 }
 
-/// The log of a node whose core has stopped in order.
+/// The log of a node that has stopped gracefully. It can be read up to `committed`, until the time `until`.
 #[derive(Clone)]
 pub(crate) struct FinalLog {
     pub reader: Arc<dyn StorageReader>,
@@ -83,7 +87,7 @@ impl Shared {
     }
 }
 
-/// A requested stop waits for a while as long as such a value exists.
+/// A guard for a running server of the application. A requested stop waits for all such guards, with a timeout.
 pub(crate) struct OwnServer<'a>(&'a Shared);
 
 impl<'a> OwnServer<'a> {
@@ -126,11 +130,14 @@ pub(super) async fn stop_after_servers(shared: Arc<Shared>) {
     let _ = shared.inbox.push(Request::Shutdown);
 }
 
-/// The disks need the rest of the ten seconds.
+/// The last reads of the log end this long after the stop began. Closing the storage needs the rest of the ten seconds.
 const LAST_READS_END_BY: Duration = Duration::from_secs(8);
-/// Leader tasks get 3 s to end, and the next leader an election timeout to catch up.
+/// The timeout of the leadership transfer. Leader tasks get 3 s to end, and the next leader an election timeout to
+/// catch up.
 const TRANSFER_MAX: Duration = Duration::from_secs(4);
-/// The stopping node answers the requests that still wait for a quorum after this time.
+/// The time in which the servers may finish their requests. The node then stops, and fails those that still wait for a
+/// quorum.
 const REQUESTS_MAX: Duration = Duration::from_secs(3);
-/// The rest of the stop is for the node, whose holders of locks get 3 s.
+/// The servers' time ends at the latest this long after the stop began. The node needs the rest, because the holders of
+/// its locks get 3 s.
 const REQUESTS_END_BY: Duration = Duration::from_secs(5);

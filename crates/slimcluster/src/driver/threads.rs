@@ -1,4 +1,4 @@
-//! The start and the end of the threads beside the event loop.
+//! Starts the threads that call the storage, and waits for the end of a thread with a timeout.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -26,6 +26,7 @@ pub(super) fn spawn_for_storage(
     })
 }
 
+/// Whether the thread ends within `wait`. It polls, because `JoinHandle::join` has no timeout.
 pub(super) fn ends_within(wait: Duration, thread: &JoinHandle<()>) -> bool {
     let deadline = Instant::now() + wait;
     while !thread.is_finished() && Instant::now() < deadline {

@@ -1,7 +1,8 @@
-//! The timer of the event loop.
+//! The high-resolution timer of the event loop.
 //!
 //! The timers of tokio count whole milliseconds, which is longer than a commit takes. They also wake their thread once
-//! more on the way to most deadlines. So on Linux, the loop has a timer of the kernel.
+//! more on the way to most deadlines. So on Linux, the loop uses a `timerfd`. Elsewhere, or if that fails, it falls
+//! back to tokio.
 
 use slimcluster_core::Instant;
 
@@ -10,7 +11,7 @@ use super::clock::Clock;
 pub(super) struct Timer {
     clock: Clock,
     #[cfg(target_os = "linux")]
-    of_kernel: Option<linux::Timer>,
+    timerfd: Option<linux::Timer>,
 }
 
 impl Timer {
@@ -18,13 +19,13 @@ impl Timer {
         Timer {
             clock,
             #[cfg(target_os = "linux")]
-            of_kernel: linux::Timer::new().ok(),
+            timerfd: linux::Timer::new().ok(),
         }
     }
 
     pub async fn sleep_until(&mut self, deadline: Instant) {
         #[cfg(target_os = "linux")]
-        if let Some(timer) = &mut self.of_kernel
+        if let Some(timer) = &mut self.timerfd
             && timer.sleep_until(self.clock, deadline).await.is_ok()
         {
             return;
@@ -48,6 +49,7 @@ mod linux {
 
     pub struct Timer {
         descriptor: AsyncFd<OwnedFd>,
+        /// The time at which the armed timer fires.
         set_to: Option<Instant>,
     }
 
@@ -66,7 +68,8 @@ mod linux {
                 if deadline <= now {
                     return Ok(());
                 }
-                // An earlier time stays, because each message of the leader moves the deadline of a follower.
+                // Keep a timer that fires too early, and arm it again afterwards. Each message of the leader postpones
+                // a follower's deadline, and must not cost a system call.
                 if self.set_to.is_none_or(|at| at <= now || at > deadline) {
                     let it_value = Timespec::try_from(deadline.since(now)).map_err(io::Error::other)?;
                     let once = Itimerspec { it_value, it_interval: Timespec::default() };
@@ -95,7 +98,7 @@ mod tests {
         let of_tokio = Timer {
             clock,
             #[cfg(target_os = "linux")]
-            of_kernel: None,
+            timerfd: None,
         };
         for mut timer in [Timer::new(clock), of_tokio] {
             for micros in [[3_600_000_000, 300], [10_000, 30_000]] {

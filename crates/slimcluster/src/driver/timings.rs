@@ -1,4 +1,4 @@
-//! Counts durations in buckets. Any thread may add and read without a lock.
+//! A lock-free latency histogram, for the metrics of commits and fsyncs. Any thread may add and read.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::http2;
 use super::sealed::{EncryptedStream, confirm_server_id};
-use crate::driver::{Carrier, SideStream};
+use crate::driver::{Carrier, ForwardedStream};
 use crate::spawn::boxed;
 use crate::transport::Stream;
 use crate::{Cluster, NodeId, descriptors};
@@ -243,7 +243,7 @@ impl fmt::Display for Route {
 }
 
 async fn connect_sealed(from: &Cluster, to: NodeId, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
-    let SideStream { carrier, session, .. } = from.shared().side_door.dial(address).await?;
+    let ForwardedStream { carrier, session, .. } = from.shared().forwarded_streams.dial(address).await?;
     let mut stream = match carrier {
         Carrier::Tcp(stream) => EncryptedStream::new(prepare_stream(TcpStream::from_std(stream)?)?, session, None),
         Carrier::Other(stream, room) => {

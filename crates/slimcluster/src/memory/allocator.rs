@@ -1,4 +1,7 @@
-//! Asks the allocator of glibc about freed memory, which it keeps forever. Other allocators return it by themselves.
+//! Asks glibc's `malloc` how much of its memory is free, and makes it return free pages to the system.
+//!
+//! glibc keeps freed memory, so the resident size of the process can stay high after data was deleted. Other allocators
+//! return such memory by themselves.
 
 /// The bytes that the allocator has taken from the system. Both are 0 if it does not say.
 #[derive(Clone, Copy, Debug, Default)]
@@ -8,7 +11,8 @@ pub(crate) struct Heap {
 }
 
 impl Heap {
-    /// Returns free pages to the system, and counts. This visits every free block, and blocks allocations meanwhile.
+    /// Returns free pages to the system, and then measures the heap. This visits every free block, and blocks
+    /// allocations meanwhile.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     #[expect(unsafe_code, reason = "glibc has no safe interface")]
     pub fn trimmed() -> Self {

@@ -82,7 +82,8 @@ mod tests {
             ("no room", [900, 400], 0),
         ] {
             let [limit, used, held] = [1_000, used, held].map(|mib: u64| mib << 20);
-            let usage = Usage { origin: "", limit, unusable: 0, used, retained: 0, copies: 0, is_setting: true };
+            let usage =
+                Usage { origin: "", limit, unusable: 0, used, retained: 0, snapshot_reserve: 0, is_setting: true };
             assert_eq!(cache_budget(&usage, held) >> 20, expected, "{case}");
         }
     }

@@ -1,4 +1,4 @@
-//! Reads the memory limits of Linux's control groups, in version 1 and 2.
+//! Reads the memory limit and usage of a container from Linux's control groups (cgroups), in version 1 and 2.
 
 use std::fs::read_to_string;
 use std::path::{Component, Path, PathBuf};
@@ -12,12 +12,12 @@ pub(super) struct Cgroup {
 impl Cgroup {
     /// The group of this process and its parents, as far as they have a limit. `proc` is `/proc/self`.
     pub fn all(proc: &Path) -> Vec<Cgroup> {
-        // The name of any other mount may be no UTF-8.
+        // Decode lossily, because the path of an unrelated mount may be invalid UTF-8.
         let read = |name| String::from_utf8_lossy(&std::fs::read(proc.join(name)).unwrap_or_default()).into_owned();
         let groups = read("cgroup");
         let mounts = read("mountinfo");
         let mut all = Vec::new();
-        for (mount, own) in mounts.lines().filter_map(|mount| place(mount, &groups)) {
+        for (mount, own) in mounts.lines().filter_map(|mount| mount_and_group(mount, &groups)) {
             all.extend(own.ancestors().filter_map(|group| Cgroup::at(&mount.join(group))));
         }
         all
@@ -44,8 +44,9 @@ impl Cgroup {
     }
 }
 
-/// The folder of a line of `mountinfo`, and the group of this process within it. `None` for other file systems.
-fn place<'a>(mount: &str, groups: &'a str) -> Option<(PathBuf, &'a Path)> {
+/// Parses a line of `mountinfo`. Returns the mount point, and the path of this process's cgroup below it. Returns
+/// `None` unless the mount is a cgroup file system with the memory controller.
+fn mount_and_group<'a>(mount: &str, groups: &'a str) -> Option<(PathBuf, &'a Path)> {
     let (paths, system) = mount.split_once(" - ")?;
     let controller = match system.split(' ').collect::<Vec<_>>()[..] {
         ["cgroup2", ..] => "",

@@ -1,4 +1,7 @@
-//! Finds the memory limits of this process, and measures the usage under them.
+//! Finds the memory limits of this process, and measures the usage under each.
+//!
+//! A limit comes from the node's setting, from a cgroup (a container), or from `ulimit`. The one with the least free
+//! memory counts.
 
 use std::path::Path;
 
@@ -13,7 +16,8 @@ pub(crate) struct Limits(Vec<Limit>);
 enum Limit {
     Setting(u64),
     Cgroup(Cgroup),
-    /// A limit of addresses, whether they hold data or not. `counter` is their line in `/proc/self/status`.
+    /// A limit on the address space, from `ulimit`. It also counts mappings that hold no data. `counter` names the line
+    /// in `/proc/self/status` that has the usage.
     Addresses {
         origin: &'static str,
         counter: &'static str,
@@ -46,27 +50,30 @@ impl Limits {
     }
 
     /// The usage under the limit with the least room. `None` without a limit, or if the system does not tell.
-    pub fn measure(&self, heap: Heap, copies: u64) -> Option<Usage> {
-        // The name of the program may be no UTF-8.
+    pub fn measure(&self, heap: Heap, snapshot_reserve: u64) -> Option<Usage> {
+        // Read bytes, because the name of the program may be invalid UTF-8.
         let status = std::fs::read("/proc/self/status").ok()?;
-        self.nearest(&String::from_utf8_lossy(&status), heap, copies)
+        self.nearest(&String::from_utf8_lossy(&status), heap, snapshot_reserve)
     }
 
-    fn nearest(&self, status: &str, heap: Heap, copies: u64) -> Option<Usage> {
+    fn nearest(&self, status: &str, heap: Heap, snapshot_reserve: u64) -> Option<Usage> {
         let bytes_of = |name| field(status, name).map(|kib| kib.saturating_mul(1024));
         let resident = bytes_of("RssAnon:").or_else(|| bytes_of("VmRSS:"))?;
         let used = heap.used_of(resident);
-        // The last snapshot may have data that was deleted since. A new one is no larger than this process.
+        // Memory that the program has freed, but the allocator has kept.
         let retained = resident - used;
-        let copies = copies.min(used);
-        let own = |origin, limit| Usage { origin, limit, unusable: 0, used, retained, copies, is_setting: false };
+        // The last snapshot may have data that was deleted since. A new one is no larger than this process.
+        let snapshot_reserve = snapshot_reserve.min(used);
+        let own =
+            |origin, limit| Usage { origin, limit, unusable: 0, used, retained, snapshot_reserve, is_setting: false };
         let usages = self.0.iter().filter_map(|limit| match *limit {
             Limit::Setting(bytes) => Some(Usage { is_setting: true, ..own("its setting", bytes) }),
             Limit::Cgroup(ref group) => {
                 Some(Usage { used: group.used()?.saturating_sub(retained), ..own("its cgroup", group.limit) })
             }
             Limit::Addresses { origin, counter, bytes } => {
-                // Each thread has a heap of its own, and cannot use the free addresses of another one.
+                // Mapped addresses without data are unusable, except half of the free heap. Each thread has a heap of
+                // its own, and cannot use the free blocks of another one.
                 let unusable = bytes_of(counter)?.saturating_sub(used).saturating_sub(heap.free / 2);
                 Some(Usage { unusable, retained: 0, ..own(origin, bytes) })
             }
@@ -92,7 +99,11 @@ mod tests {
             ("blocks that were never touched", [900, 0], [300, 0, 200]),
         ] {
             let usage = limits.nearest(STATUS, Heap { used: used << 20, free: free << 20 }, 200 << 20).unwrap();
-            assert_eq!([usage.used, usage.retained, usage.copies].map(|bytes| bytes >> 20), expected, "{case}");
+            assert_eq!(
+                [usage.used, usage.retained, usage.snapshot_reserve].map(|bytes| bytes >> 20),
+                expected,
+                "{case}"
+            );
         }
         assert_eq!(limits.nearest("", Heap::default(), 0), None);
     }

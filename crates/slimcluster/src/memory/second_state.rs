@@ -1,9 +1,12 @@
-//! Decides whether a node may load a second copy of a state, to check its snapshot.
+//! Decides whether there is enough memory to verify a new snapshot.
+//!
+//! A node verifies a snapshot by loading it, so it holds a second copy of the state for a moment.
 
 use super::cgroup::field;
 use super::usage::Usage;
 
-/// A map of small items takes several times the size of its encoding.
+/// The assumed size of a loaded state, as a multiple of its encoded size. A map of small items takes several times the
+/// size of its encoding.
 const LOADED_PER_ENCODED: u64 = 8;
 /// A state up to this size is checked even on a full node. Its copy lasts a moment, but an unloadable snapshot would
 /// replace the log forever.
@@ -21,7 +24,7 @@ pub(crate) fn has_room_for_state(
     // The copy is no larger than this process, which has the original.
     let fits = |room: u64, used: u64| bytes.saturating_mul(LOADED_PER_ENCODED).min(used) <= room;
     usage.is_none_or(|usage| fits(usage.room(), usage.used))
-        // Several nodes may share the host.
+        // Use only half of the host's free memory, because several nodes may share the host.
         && on_host().is_none_or(|host| fits(host.available / 2, host.resident))
 }
 
@@ -35,7 +38,7 @@ pub(crate) struct HostMemory {
 
 /// `None` if the system does not tell.
 pub(crate) fn available_on_host() -> Option<HostMemory> {
-    // The name of the program may be no UTF-8.
+    // Decode lossily, because the name of the program may be invalid UTF-8.
     let bytes_of =
         |file, name| Some(field(&String::from_utf8_lossy(&std::fs::read(file).ok()?), name)?.saturating_mul(1024));
     Some(HostMemory {
@@ -67,7 +70,7 @@ mod tests {
                 unusable: 0,
                 used,
                 retained: 0,
-                copies: state,
+                snapshot_reserve: state,
                 is_setting: true,
             };
             let host = available.map(|available: u64| HostMemory { available: available << 20, resident: used });

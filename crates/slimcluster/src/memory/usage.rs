@@ -1,9 +1,13 @@
-//! Decides from a measurement whether the state may grow.
+//! Turns a measurement of the memory into a level, which decides whether the node accepts more data.
+//!
+//! The *room* is the limit, minus the memory in use, the reserve for snapshots, and a safety margin. The level is `Low`
+//! when the room is at most a fifth of the usable memory, and `Full` when there is no room.
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     #[default]
     Fine,
+    /// The node warns, but still accepts new data.
     Low,
     /// The state must not grow.
     Full,
@@ -12,7 +16,7 @@ pub(crate) enum Level {
 /// The memory under one limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// The kind of the limit, for people.
+    /// Where the limit comes from, for messages, such as "its cgroup".
     pub origin: &'static str,
     pub limit: u64,
     /// The part of the limit that cannot hold data, such as the address space of stacks.
@@ -21,13 +25,14 @@ pub(crate) struct Usage {
     /// Freed memory that still counts against the limit. The allocator uses it again.
     pub retained: u64,
     /// The room that snapshots will need.
-    pub copies: u64,
-    /// The user has given this limit to the node.
+    pub snapshot_reserve: u64,
+    /// Whether the limit comes from the node's settings, and not from the system.
     pub is_setting: bool,
 }
 
 impl Usage {
-    /// The level that follows `before`. A level ends later than it begins, so that it does not flap.
+    /// The new level, given the level `before`. It has hysteresis: leaving a level needs more room than entering it, so
+    /// that it does not flap.
     pub fn level(&self, before: Level) -> Level {
         let slack = |level| if before >= level { self.margin() / 8 } else { 0 };
         match self.room() {
@@ -40,9 +45,9 @@ impl Usage {
     /// The bytes until growth is refused.
     pub fn room(&self) -> u64 {
         let free = self.usable().saturating_sub(self.used);
-        // Retained memory may be in pieces that fit no new data. So half of the margin must be really free.
+        // Retained memory may be too fragmented for new data. So half of the margin must be free without it.
         let untouched = free.saturating_sub(self.retained).saturating_sub(self.margin() / 2);
-        free.saturating_sub(self.copies).saturating_sub(self.margin()).min(untouched)
+        free.saturating_sub(self.snapshot_reserve).saturating_sub(self.margin()).min(untouched)
     }
 
     /// The room at which the node warns.
@@ -52,9 +57,10 @@ impl Usage {
 
     /// The room for commands that are under way when the refusal begins, and for reads and deletes.
     pub(super) fn margin(&self) -> u64 {
-        // A program may fill its container with other things. To refuse its few keys would not help it.
+        // Under a limit of the system, a small state gets a small margin. The program may fill its container with other
+        // things, and refusing its few keys would not help.
         let by_state =
-            if self.is_setting { u64::MAX } else { self.copies.saturating_mul(2).max(MARGIN_OF_SMALL_STATE) };
+            if self.is_setting { u64::MAX } else { self.snapshot_reserve.saturating_mul(2).max(MARGIN_OF_SMALL_STATE) };
         (self.usable() / 5).min(by_state).clamp(MARGIN_MIN, MARGIN_MAX)
     }
 
@@ -95,8 +101,8 @@ mod tests {
             ("reserved addresses are no room", [1000, 900, 80, 0, 0], Fine, Full),
             ("no memory", [0, 10, 0, 0, 0], Fine, Full),
         ] {
-            let [limit, unusable, used, retained, copies] = numbers.map(|mib: u64| mib << 20);
-            let usage = Usage { origin: "", limit, unusable, used, retained, copies, is_setting: true };
+            let [limit, unusable, used, retained, snapshot_reserve] = numbers.map(|mib: u64| mib << 20);
+            let usage = Usage { origin: "", limit, unusable, used, retained, snapshot_reserve, is_setting: true };
             assert_eq!(usage.level(before), expected, "{case}");
         }
     }
@@ -104,7 +110,15 @@ mod tests {
     #[test]
     fn a_small_state_may_grow_beside_a_large_cache() {
         let (limit, used) = (512 << 20, 450 << 20);
-        let with = |copies| Usage { origin: "", limit, unusable: 0, used, retained: 0, copies, is_setting: false };
-        assert_eq!([4 << 20, 30 << 20].map(|copies| with(copies).level(Fine)), [Low, Full]);
+        let with = |snapshot_reserve| Usage {
+            origin: "",
+            limit,
+            unusable: 0,
+            used,
+            retained: 0,
+            snapshot_reserve,
+            is_setting: false,
+        };
+        assert_eq!([4 << 20, 30 << 20].map(|snapshot_reserve| with(snapshot_reserve).level(Fine)), [Low, Full]);
     }
 }

@@ -1,4 +1,7 @@
-//! The request of an operator about one row of a table, such as a queue or a database, and its answer.
+//! The request and the response of an admin action, which an extension offers over HTTP.
+//!
+//! An extension shows a table on the dashboard, with a row for each of its queues or databases. An *action* is an
+//! operator's request about one such row, such as a query of a database.
 
 use std::{fmt, io};
 

@@ -1,4 +1,4 @@
-//! Reads the metrics from a node when they are asked for.
+//! `Cluster::metrics`, which collects all metrics of a node on demand. Each function here adds one group of them.
 
 use std::collections::BTreeMap;
 
@@ -126,7 +126,7 @@ fn tables(all: &mut Metrics, cluster: &Cluster) {
             let (kind, suffix) = if column.is_counter { (COUNTER, "_total") } else { (GAUGE, "") };
             let values = rows.iter().map(|(name, values)| (name.as_str(), values[at]));
             let name = format!("{}_{}{suffix}", table.name, column.name);
-            // Prometheus would refuse all metrics of the node.
+            // Skip a duplicate or invalid name, because Prometheus would otherwise refuse all metrics of the node.
             let is_taken = all.iter().any(|metric| metric.name.strip_prefix("slimcluster_") == Some(&name));
             if is_taken || name.contains(|it: char| !it.is_ascii_alphanumeric() && it != '_') {
                 log!(WARN, "the metric {name:?} is left out: give it a new name of letters, digits and `_`");

@@ -1,4 +1,4 @@
-//! The types of metrics.
+//! The data types of metrics. They follow the model of Prometheus: gauges, counters and histograms, with labels.
 
 /// All metrics of one node at one moment. `to_string()` gives the text for Prometheus.
 #[derive(Clone, Debug, PartialEq)]

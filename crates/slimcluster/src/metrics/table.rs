@@ -1,4 +1,7 @@
-//! Tables of numbers that an application or another crate adds to the metrics and to the page.
+//! Custom metrics: tables of numbers that an application or another crate adds to the metrics and to the dashboard.
+//!
+//! Each column becomes a metric, and the name of each row becomes a label. A table may also handle *actions*: the admin
+//! requests of operators about one of its rows.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,12 +40,14 @@ type Row = (String, Vec<u64>);
 
 type Answering = Pin<Box<dyn Future<Output = Result<ActionAnswer>> + Send>>;
 
+/// A registered table, with the callbacks that supply its rows and handle its actions.
 struct Source {
     table: Table,
     rows: Box<dyn Fn() -> Vec<Row> + Send + Sync>,
     actions: OnceLock<Box<dyn Fn(Action) -> Answering + Send + Sync>>,
 }
 
+/// All registered tables of a node.
 #[derive(Default)]
 pub(crate) struct Sources(Mutex<Vec<Arc<Source>>>);
 
@@ -70,8 +75,8 @@ impl Table {
 /// # For extensions: tables on the dashboard
 impl Cluster {
     /// Shows a table in the [metrics](Cluster::metrics), in `GET /cluster` and on the dashboard. `rows` returns the
-    /// name of each row with a value for each column; a missing one counts as 0. It is called for every look, so it
-    /// must be quick.
+    /// name of each row with a value for each column; a missing one counts as 0. It is called for each such request, so
+    /// it must be quick.
     ///
     /// Tables of the same name are shown as one, with the columns of the first. Everybody who may read the metrics sees
     /// the names of the rows.

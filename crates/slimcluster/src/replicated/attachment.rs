@@ -1,4 +1,11 @@
-//! A state machine on this node, without its types: everything that machines in memory and on disk have in common.
+//! The untyped part of a state machine's handle, which `Replicated` (in memory) and `OnDisk` share.
+//!
+//! It has the steps of the three kinds of calls:
+//!
+//! * A command gets its *fence* (the proof that a hold is still valid) if it has a hold, and goes to the event loop.
+//! * A linearizable read asks the leader for its commit index (Raft's ReadIndex), and waits until the *host*, which
+//!   runs the state machines, has applied that index.
+//! * A subscriber reads the *journal*, the buffer of the machine's recent events.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -20,9 +27,10 @@ use crate::error::{ReadError, Refused, SubmitError};
 use crate::time::until;
 use crate::{Cluster, Hold};
 
-/// The core always answers a read before its deadline. This margin is for a core that hangs.
+/// The event loop always answers a read before its deadline. A caller waits this much longer, in case the loop hangs.
 const MARGIN: Duration = Duration::from_millis(500);
-/// `OnDisk::latest_during` promises this.
+/// A leader may postpone the confirmation of a read only if a quorum has answered it this recently.
+/// `OnDisk::latest_during` documents this bound.
 const UNCONFIRMED_AGE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
@@ -49,8 +57,8 @@ impl Attachment {
         Box::pin(async move {
             let id = self.announced_id(deadline).await?;
             if let Some(version) = self.format_wanted {
-                // The node raises the format by itself, but the first command must not overtake that. Beside an older
-                // node, the machine goes on with the usual encoding.
+                // The node raises the log format by itself, but the first command must not overtake that. An error is
+                // ignored: while an older node is in the cluster, the machine uses the usual encoding.
                 let _ = until(deadline, self.cluster.use_format(version)).await;
             }
             Ok(*self.id.get_or_init(|| id))
@@ -62,7 +70,7 @@ impl Attachment {
         if let Some(id) = shared.machines.borrow().get(&*self.name) {
             return Ok(*id);
         }
-        // If this node cannot serve requests, this finds out at once.
+        // Fail early, with the right reason, if this node cannot serve requests.
         read_index(shared, false, deadline).await?;
         let mut machines = shared.machines.subscribe();
         let mut applied = shared.applied.subscribe();
@@ -79,6 +87,7 @@ impl Attachment {
         }
     }
 
+    /// Like `machine_id`, but cached, and with the request timeout.
     pub async fn known_id(&self) -> Result<MachineId, Refused> {
         if let Some(id) = self.id.get() {
             return Ok(*id);
@@ -156,23 +165,27 @@ impl Attachment {
         wait_applied(shared, index, deadline).await.inspect(|()| shared.late_attach.on_waited())
     }
 
-    /// Like [`Attachment::catch_up`], but a leader skips its round. The read then counts only after `confirm`.
+    /// Like [`Attachment::catch_up`], but a leader does not ask a quorum first. It returns a `ReadMark` instead, and
+    /// the read is valid only after `confirm` has accepted that mark.
     pub async fn catch_up_unconfirmed(&self, deadline: Instant) -> Result<Option<ReadMark>, ReadError> {
         let [mark, _] = self.read_marks();
-        let is_recent = self.cluster.shared().pulse.clock.now().since(mark.heard) < UNCONFIRMED_AGE_MAX;
+        let is_recent = self.cluster.shared().clock().now().since(mark.heard) < UNCONFIRMED_AGE_MAX;
         match mark.index.filter(|_| is_recent && self.id.get().is_some()) {
             Some(index) => wait_applied(self.cluster.shared(), index, deadline).await.map(|()| Some(mark)),
             None => self.catch_up(false, deadline).await.map(|()| None),
         }
     }
 
+    /// Checks that this node was still the leader when it took `mark`. A later commit or quorum round in the same term
+    /// proves that.
     pub async fn confirm(&self, mark: ReadMark) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
         let is_confirmed = || self.read_marks().iter().any(|later| mark.is_confirmed_by(later));
         if is_confirmed() {
             return Ok(());
         }
-        // Another leader may give this answer, so it proves nothing by itself.
+        // Start a quorum round. Its success alone proves nothing, because another leader may have answered. So check
+        // the marks again.
         let refused = read_index(shared, false, shared.deadline()).await.err().unwrap_or(io::Refused::NoLeader);
         if is_confirmed() { Ok(()) } else { Err(ReadError::new(refused, shared)) }
     }
@@ -181,7 +194,7 @@ impl Attachment {
         *self.cluster.shared().read_marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails unless the host has applied everything that this node has ever shown.
+    /// Fails until this node has caught up after its start. An earlier local read could go back in time.
     pub fn check_local(&self) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
         let is_loaded = shared.machines.borrow().contains_key(&*self.name);
@@ -213,12 +226,13 @@ impl Attachment {
         // A subscriber that is far behind must let other tasks run.
         tokio::task::coop::consume_budget().await;
         loop {
-            // Each wait begins before its look, so that no event falls between them.
+            // Register for the notification before reading the journal, so that no event in between is missed.
             let emitted = self.wakers.events.notified();
             let uuid = self.formed().await;
-            // The last events come before the error.
+            // Check for a stop before reading the journal, so that the last events are delivered before the error.
             let running = self.check_running();
             let next = match uuid.map(|uuid| EventPosition::new(uuid, position.place)) {
+                // The position is from another cluster.
                 Some(here) if here != *position => Err(Missed),
                 Some(_) => self.journal.read().unwrap_or_else(PoisonError::into_inner).next(&mut position.place),
                 None => Ok(None),
@@ -227,7 +241,7 @@ impl Attachment {
                 (Ok(Some(event)), _) => return Ok(Emitted { event, position: *position }),
                 (Err(Missed), _) => return Err(EventError::Missed { after: *position }),
                 (Ok(None), Ok(())) => {
-                    self.wakers.batching.hurry();
+                    self.wakers.batching.on_caller_waiting();
                     emitted.await;
                 }
                 (Ok(None), Err(ReadError::Failed { reason })) => return Err(EventError::Stopped { reason }),
@@ -257,11 +271,12 @@ async fn read_index(shared: &Shared, by_lease: bool, deadline: Instant) -> Resul
     until(deadline + MARGIN, index.wait()).await.unwrap_or(Err(io::Refused::NoLeader))
 }
 
-/// Spares a leader with a lease the way through its event loop.
+/// The fast path of a lease read: a leader with a valid lease knows the index without asking its event loop.
 fn leased_index(shared: &Shared) -> Option<Index> {
     let [mark, _] = *shared.read_marks.lock().unwrap_or_else(PoisonError::into_inner);
-    // A loop that has ended withdraws no mark, and the next node on its storage may lead within the old lease.
-    if shared.stop.has_reached(StopPhase::NodeEnds) { None } else { mark.leased_index(shared.pulse.clock.now()) }
+    // A stopped event loop no longer withdraws its lease, and the next process on this storage may lead before that
+    // lease expires. So ignore the lease from then on.
+    if shared.stop.has_reached(StopPhase::NodeEnds) { None } else { mark.leased_index(shared.clock().now()) }
 }
 
 async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Result<(), ReadError> {

@@ -1,4 +1,7 @@
-//! Turns a command into the bytes of the log, and refuses one that a replica could not apply.
+//! Encodes a command for the log, and checks that it can be decoded again.
+//!
+//! A committed command that cannot be decoded would halt the state machine on every node. So such a command is refused
+//! before it is submitted.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -48,14 +51,17 @@ impl<S: StateMachine> Replicated<S> {
         Ok(taken)
     }
 
-    /// A command that needs the human-readable codec only has to wait for the end of the upgrade.
+    /// Improves the error of a command that needs the human-readable codec, before the log has the format for it. Such
+    /// a command is not wrong: it only has to wait for the end of the rolling upgrade.
     fn unless_too_early(&self, codec: u8, refused: Refused) -> Refused {
         if !S::HUMAN_READABLE || codec == CODEC_HUMAN_READABLE {
             return refused;
         }
         let shared = self.cluster().shared();
         match shared.format.load().older_than(FORMAT_HUMAN_READABLE) {
-            [] => Refused::NoLeader { reason: "no leader has raised the format of the log yet".to_owned() },
+            [] => Refused::NoLeader {
+                reason: "this command needs a newer log format, which no leader has enabled yet".to_owned(),
+            },
             older => Refused::Unreadable { nodes: shared.names_of(older) },
         }
     }

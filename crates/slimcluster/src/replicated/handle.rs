@@ -1,4 +1,6 @@
-//! The handle of a replicated state machine, and the submit of one command.
+//! `Replicated`, the application's handle of a state machine in memory, and the submit of one command.
+//!
+//! The other files of this folder add reads, retries and subscriptions to it.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! The position of an event, and its text.
+//! `EventPosition`, the cursor with which a subscriber resumes the events of a state machine, also on another node.
+//!
+//! Its text is `CLUSTER-INDEX-NUMBER`: a hash of the cluster's uuid, the log index of the command, and the number of
+//! the event within that command.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,8 +16,10 @@ use super::subscriber::EventError;
 ///
 /// Its text has at most 48 characters, and fits the `id` of a server-sent event. Serde uses the same text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "cursor")]
 pub struct EventPosition {
-    /// A recovered cluster uses log positions again, and has another uuid.
+    /// The cluster's uuid, folded to 64 bits. A recovered cluster reuses log indices, and only its new uuid tells its
+    /// positions from the old ones.
     pub(super) cluster: u64,
     pub(super) place: Place,
 }

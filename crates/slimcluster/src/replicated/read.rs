@@ -1,4 +1,7 @@
-//! Reads of the state: linearizable, by lease, and local.
+//! The three ways to read a replicated state: linearizable, by lease, and local.
+//!
+//! The first two wait until this node has applied all acknowledged commands. All three then run the caller's closure on
+//! this node's state.
 
 use std::sync::{PoisonError, TryLockError};
 
@@ -54,7 +57,8 @@ impl<S: StateMachine> Replicated<S> {
 
     pub(crate) fn read_applied<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         let readers = &self.cluster().shared().readers;
-        // The lock guards no data, so a panic under it does no harm.
+        // Holding this lock tells the event loop not to apply commands itself, where it would wait for this reader. The
+        // lock guards no data, so poisoning does no harm.
         let _reading = match readers.try_read() {
             Ok(reading) => Some(reading),
             // The event loop holds it while it applies commands itself, and must not wait for itself.

@@ -1,4 +1,7 @@
-//! Submits a list of commands, one batch after the other.
+//! `Replicated::submit_all`, which submits a list of commands in order.
+//!
+//! The list is cut into *parts*, each of which is one batch. A part is sent only after the previous one has its
+//! outcomes, so that no command can overtake a failed one.
 
 use std::vec;
 
@@ -12,9 +15,9 @@ use crate::{Replicated, StateMachine};
 
 /// Consecutive commands of one call of [`Replicated::submit_all`].
 struct Part {
-    /// Those that could be encoded.
+    /// The commands that could be encoded.
     commands: Option<CommandBuffer>,
-    /// One item for each command of the list: why it is not among `commands`, if so.
+    /// One item for each command of this part: `None` if it is in `commands`, or else why it was refused.
     refused: Vec<Option<Box<Refused>>>,
 }
 
@@ -64,7 +67,7 @@ impl<S: StateMachine> Replicated<S> {
                     }
                     (None, Err(error)) => Err(error.clone()),
                 };
-                has_failed |= result.as_ref().is_err_and(ends_list);
+                has_failed |= result.as_ref().is_err_and(stops_later_parts);
                 results.push(result);
             }
         }
@@ -89,6 +92,7 @@ impl<S: StateMachine> Replicated<S> {
                     None => part.commands = Some(begin()),
                 }
             });
+            // A command that begins the next part is recorded there, not here.
             part.refused.extend(next.is_none().then(|| added.err().map(Box::new)));
         }
         part
@@ -102,8 +106,8 @@ impl<S: StateMachine> Replicated<S> {
     }
 }
 
-/// Whether the later commands must wait. They need not if the error concerns only this one command.
-fn ends_list(error: &SubmitError) -> bool {
+/// Whether the later parts must not be sent. They may be if the error concerns only this one command.
+fn stops_later_parts(error: &SubmitError) -> bool {
     use Refused::{Codec, TooLarge, Unreadable};
     !matches!(error, SubmitError::Reply(_) | SubmitError::NotCommitted(TooLarge { .. } | Codec(_) | Unreadable { .. }))
 }

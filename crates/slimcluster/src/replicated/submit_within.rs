@@ -1,4 +1,7 @@
-//! Submits one command, and tries again until it has an outcome or the time is up.
+//! `Replicated::submit_within`, which retries a command until it has an outcome or the time is up.
+//!
+//! A command that was refused is submitted again. A command with an unknown outcome is *resubmitted* under its old id
+//! instead, so that it is never applied twice.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +14,8 @@ use crate::{Replicated, StateMachine};
 
 /// The pause between two attempts. It matters only if an attempt fails at once, as under overload.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A node that cannot read the command may be replaced at any moment. Each attempt until then is an entry of the log.
+/// The pause while some node's build cannot read the command, as in a rolling upgrade. It is longer, because each such
+/// attempt adds an entry to the log.
 const PAUSE_OF_A_DEPLOYMENT: Duration = Duration::from_secs(1);
 
 impl<S: StateMachine> Replicated<S> {
@@ -41,7 +45,7 @@ impl<S: StateMachine> Replicated<S> {
     }
 }
 
-/// The time in which new attempts may begin.
+/// The retry policy of one call: new attempts may begin until `time` has passed.
 pub(crate) struct Retries {
     began: Instant,
     time: Duration,
@@ -81,10 +85,14 @@ impl Retries {
         }
     }
 
-    /// Returns false at once if there is no `pause`, or no time is left.
+    /// Sleeps before the next attempt, and returns true. Returns false at once if there is no `pause`, or no time is
+    /// left.
     async fn pause(&self, pause: Option<Duration>) -> bool {
         let left = self.time.saturating_sub(self.began.elapsed());
-        let Some(pause) = pause.filter(|_| !left.is_zero()) else { return false };
+        let Some(pause) = pause else { return false };
+        if left.is_zero() {
+            return false;
+        }
         sleep(left.min(pause)).await;
         true
     }

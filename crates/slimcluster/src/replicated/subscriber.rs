@@ -1,5 +1,7 @@
-//! Follows the events of a state machine. A subscriber is only a position in the machine's journal, so all subscribers
-//! share each event, and a slow one delays nobody.
+//! `Subscriber`, which receives the events that a state machine emits.
+//!
+//! The machine keeps its recent events in a bounded buffer, the *journal*. A subscriber is only a position in it, so
+//! all subscribers share each event, and a slow one delays nobody.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -76,7 +78,8 @@ impl<S: StateMachine> Replicated<S> {
     ) -> Result<(R, Subscriber<S, E>), ReadError> {
         let (value, place) = self
             .read(|state| {
-                // The last event may be long ago. Other nodes can continue from a later position more often.
+                // Begin at the applied index if that is after the last event. A later position is more likely to be
+                // still in the journal of another node, if the subscriber resumes there.
                 let applied = Place::end_of(self.cluster().shared().applied.borrow().index);
                 let place = self.machine.journal().end().max(applied);
                 (read(state), place)

@@ -1,4 +1,5 @@
-//! Waits until the state meets a condition.
+//! `Replicated::wait_for`, which waits until the state meets a condition. It checks the condition again after each
+//! change.
 
 use crate::error::ReadError;
 use crate::{Replicated, StateMachine};
@@ -49,7 +50,7 @@ impl<S: StateMachine> Replicated<S> {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn wait_for<F: Found>(&self, mut condition: impl FnMut(&S) -> F) -> Result<F::Value, ReadError> {
-        // Each wait begins before its look, so that no change falls between them.
+        // Register for the notification before each check of the condition, so that no change in between is missed.
         let mut changed = self.attachment.wakers.state.notified();
         if let Some(value) = self.read(|state| condition(state).value()).await? {
             return Ok(value);
@@ -57,6 +58,7 @@ impl<S: StateMachine> Replicated<S> {
         loop {
             changed.await;
             changed = self.attachment.wakers.state.notified();
+            // Check for a stop first, but report it only after the condition has seen the final state.
             let running = self.attachment.check_running();
             if let Some(value) = self.read_applied(|state| condition(state).value())? {
                 return Ok(value);

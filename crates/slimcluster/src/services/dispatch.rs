@@ -92,7 +92,7 @@ impl LoopHooks for ServicesOnLoop {
     fn on_output(&mut self, output: Output) {
         let services = &*self.services;
         let shared = self.arrivals.shared();
-        let clock = shared.pulse.clock;
+        let clock = shared.clock();
         let inbox = &shared.inbox;
         match output {
             Output::Lock(event) => {

@@ -1,4 +1,6 @@
-//! The builder fills the settings of a node, and checks them before the start.
+//! `ClusterBuilder`, which collects the settings of a node, and validates them at its start.
+//!
+//! Some settings fall back to environment variables here. `environment.rs` builds a whole builder from variables.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,10 +12,10 @@ use slimcluster_core::bootstrap::{ZONE_BYTES_MAX, is_zone};
 use slimcluster_core::swim::{HTTP_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX, Tags, is_plain};
 use slimcluster_seal::Keyring;
 
-use super::claims::{BACKUP, Claims};
 use super::consensus::Raft;
 use super::deployment::Deployment;
 use super::environment::{self, BUILD, REQUIRE_TOKEN, ZONE};
+use super::known_variables::{BACKUP, KnownVariables};
 use super::membership::Membership;
 use super::naming::Naming;
 use super::node::{PlugIns, Settings};
@@ -52,8 +54,9 @@ pub struct ClusterBuilder {
     settings: Settings,
     plug_ins: PlugIns,
     pub(crate) extensions: Extensions,
-    claims: Claims,
-    /// The data directory at the call of `forbid_founding`. No later call may undo that one.
+    known_variables: KnownVariables,
+    /// Set by `forbid_founding`, to the data directory at that call (which may be `None`). `finish` enforces both, so
+    /// that no later call of the builder can undo them.
     only_joins_in: Option<Option<PathBuf>>,
     /// `None` unless the options come from variables.
     deployment: Option<Deployment>,
@@ -75,7 +78,7 @@ impl ClusterBuilder {
             settings,
             plug_ins,
             extensions: Extensions::default(),
-            claims: Claims::default(),
+            known_variables: KnownVariables::default(),
             only_joins_in: None,
             deployment: None,
             node_name: None,
@@ -89,7 +92,7 @@ impl ClusterBuilder {
     #[cfg(feature = "testing")]
     pub(crate) fn in_test(mut self, time: Arc<crate::time::Time>) -> Self {
         self.settings.time = time;
-        self.claims.covers_all = true;
+        self.known_variables.covers_all = true;
         self
     }
 
@@ -99,8 +102,9 @@ impl ClusterBuilder {
         self
     }
 
+    /// Records that the settings come from environment variables. `names` are the variables that were read.
     pub(super) fn of_variables(mut self, deployment: Deployment, names: Vec<&'static str>) -> Self {
-        self.claims.names = names;
+        self.known_variables.names = names;
         ClusterBuilder { deployment: Some(deployment), ..self }
     }
 
@@ -292,13 +296,14 @@ impl ClusterBuilder {
 
     /// Adds an [`Extension`]. Extensions take each step in the order of these calls.
     pub fn with(mut self, extension: impl Extension) -> Self {
-        self.claims.names.extend(extension.variables());
+        self.known_variables.names.extend(extension.variables());
         let extension: Arc<dyn Extension> = Arc::new(extension);
         self.extensions.to_start.push_back(Arc::clone(&extension));
         self.extensions.to_attach.push(extension);
         self
     }
 
+    /// Whether start errors should name the builder's methods or the environment variables.
     pub(crate) fn naming(&self) -> Naming {
         match self.deployment {
             Some(_) => Naming::Variables { advertise: self.settings.advertise.clone() },
@@ -310,24 +315,26 @@ impl ClusterBuilder {
     pub(crate) fn finish(mut self) -> Result<(Settings, PlugIns), StartError> {
         if let Some(directory) = self.only_joins_in.take() {
             if directory != self.wal_directory() {
-                let remedy = "a restore expects another one: add the backups after the extension that changes it";
+                let remedy = "the backups would restore into another data directory: add the backup extension after \
+                              the extension that changes the storage";
                 return Err(StartError::option("storage", self.wal_directory().unwrap_or_default().display(), remedy));
             }
             self.forbid_founding();
         }
         let deployment = self.deployment.take();
-        let claims = std::mem::take(&mut self.claims);
+        let known_variables = std::mem::take(&mut self.known_variables);
         self.settings.data_directory = self.wal_directory().and_then(|path| std::path::absolute(path).ok());
         let (mut settings, plug_ins) = self.validated()?;
-        claims.warn_of_others(&settings.node_name);
-        // A second node of the process, in memory, is not the one that the environment means.
+        known_variables.warn_of_unused(&settings.node_name);
+        // Find out whether variables ask for backups that no extension makes. They do not apply to a node in memory
+        // that the program has configured itself, such as a second node in the process.
         let is_durable = plug_ins.storage.as_ref().is_some_and(|it| it.durability() != Durability::Ephemeral);
         let wants_backups = deployment.as_ref().is_some_and(|it| it.wants_backups)
             || (is_durable || deployment.is_some()) && environment::wants_backups(values::variable);
-        settings.lacks_backups = wants_backups && settings.has_consensus() && !claims.covers(BACKUP);
+        settings.lacks_backups = wants_backups && settings.has_consensus() && !known_variables.covers(BACKUP);
         if let Some(deployment) = deployment {
             deployment.enforce(&mut settings, &plug_ins)?;
-            environment::warn_of_slips(&settings.cluster_id, &settings.node_name);
+            environment::warn_of_template_leftovers(&settings.cluster_id, &settings.node_name);
         }
         Ok((settings, plug_ins))
     }
@@ -391,13 +398,14 @@ impl ClusterBuilder {
             return Err(StartError::option(
                 REQUIRE_TOKEN,
                 true,
-                format!("the token comes from the key: set {KEY}, too"),
+                format!("the API token is derived from the cluster key: set {KEY}, too"),
             ));
         }
         settings.memory_limit = match settings.memory_limit {
-            Some(bytes) => {
-                Some(values::enough(bytes).map_err(|problem| StartError::option("memory_limit", bytes, problem))?)
-            }
+            Some(bytes) => Some(
+                values::checked_memory_limit(bytes)
+                    .map_err(|problem| StartError::option("memory_limit", bytes, problem))?,
+            ),
             None => environment::memory_limit()?,
         };
         settings.sql_cache = match settings.sql_cache {
@@ -419,6 +427,7 @@ impl ClusterBuilder {
     }
 
     /// Lets the node only join. Returns the number of nodes with which it would have founded a cluster, if any.
+    #[doc(alias = "forbid_bootstrap")]
     pub fn forbid_founding(&mut self) -> Option<usize> {
         self.only_joins_in = Some(self.wal_directory());
         let only_joins = self.deployment.as_ref().is_some_and(|given| given.joins || given.never_votes);
@@ -460,7 +469,8 @@ impl KeySource {
                 let refused = |problem| StartError::Key { origin: KEY_FILE.to_owned(), problem };
                 Ok(Some(KeySource::File(values::path(path).map_err(refused)?)))
             }
-            // A secret that nothing has filled in must not leave the node without a key.
+            // The variable is set but empty, as after a secret that was not filled in. Let that fail as an invalid key,
+            // so that the node does not run unencrypted.
             (None, None) if values::variable(KEY_FILE).is_some() => Ok(Some(KeySource::Text(KEY_FILE, String::new()))),
             (_, None) => Ok(text()),
         }

@@ -1,4 +1,4 @@
-//! The options of consensus.
+//! `Raft`, the public settings of consensus: which nodes bootstrap (*found*) the cluster, the timing, and snapshots.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,9 +13,11 @@ pub struct Raft {
     pub(crate) node_count: usize,
     pub(crate) initial_names: Option<Vec<String>>,
     pub(crate) options: raft::Options,
+    /// The least number of log bytes between two snapshots.
     pub(crate) snapshot_after: u64,
     /// On a disk, the interval of snapshots grows with the state up to this size.
     pub(crate) snapshot_spacing: u64,
+    /// Whether this node may bootstrap a new cluster.
     pub(crate) may_found: bool,
     pub(crate) may_vote: bool,
     pub(crate) replace_after: Duration,
@@ -58,6 +60,7 @@ impl Raft {
     /// This node never forms a cluster. It waits for one, and joins it. So a node that is added later never begins a
     /// second cluster, even if it does not find the first one.
     #[must_use]
+    #[doc(alias = "join_only")]
     pub fn never_founds(mut self) -> Self {
         self.may_found = false;
         self
@@ -129,7 +132,7 @@ impl Raft {
             let mut sorted: Vec<&String> = names.iter().collect();
             sorted.sort();
             if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
-                let problem = "it stands there twice; give each node a name of its own";
+                let problem = "this name is listed twice; give each node a name of its own";
                 return Err(StartError::option("initial_names", pair[0], problem));
             }
             if !names.iter().any(|name| name == node_name) {
@@ -154,7 +157,7 @@ impl Raft {
             return Err(StartError::option(
                 "Raft::replace_after",
                 format!("{:?}", self.replace_after),
-                format!("a voter that is silent for a moment must stay; give at least {REPLACE_AFTER_MIN:?}"),
+                format!("a short pause must not cause the replacement of a voter; give at least {REPLACE_AFTER_MIN:?}"),
             ));
         }
         self.options.clone().validated().map(drop).map_err(|error| StartError::Timing(error.to_string()))

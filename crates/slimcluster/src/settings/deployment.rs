@@ -1,4 +1,8 @@
-//! Guards the variables that protect data against other variables, and against later calls of the builder.
+//! Enforces the environment variables that protect data, even against the program's own calls of the builder.
+//!
+//! A program may change the builder after `Cluster::from_env`, and so undo an operator's setting by accident. For
+//! example, replacing `Raft` would drop `SLIMCLUSTER_JOIN`, and the node could bootstrap (*found*) a second cluster. So
+//! these values are kept aside, and applied again just before the start.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,6 +24,7 @@ pub(super) struct Deployment {
     pub cluster: String,
     pub data: Option<PathBuf>,
     pub http: Option<String>,
+    /// Whether `SLIMCLUSTER_ADVERTISE_HTTP` is set.
     pub is_http_mapped: bool,
     pub stop_delay: Duration,
     pub is_ephemeral: bool,
@@ -33,8 +38,10 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
+    /// Applies the values to the final settings. Fails if the node would keep its data in memory although the operator
+    /// has given a data directory.
     pub fn enforce(self, settings: &mut Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
-        settings.tidy_cluster_id = Some(self.cluster).filter(|tidy| *tidy != settings.cluster_id);
+        settings.trimmed_cluster_id = Some(self.cluster).filter(|trimmed| *trimmed != settings.cluster_id);
         settings.http = self.http;
         settings.is_http_mapped = self.is_http_mapped;
         settings.stop_delay = self.stop_delay;
@@ -48,7 +55,7 @@ impl Deployment {
                 raft.node_count = names.len();
                 raft.initial_names = Some(names);
             }
-            for variable in overruled(&self.raft, raft).filter(|_| !self.is_development) {
+            for variable in overridden_variables(&self.raft, raft).filter(|_| !self.is_development) {
                 let cause = "this program gives .consensus(..) another value. Make both equal";
                 log!(WARN, node = settings.node_name, "{variable} has no effect, because {cause}");
             }
@@ -68,14 +75,16 @@ impl Deployment {
         if could_hold_data(&data) {
             return Err(StartError::option("SLIMCLUSTER_DATA", data.display(), problem));
         }
-        // The Deployment of release 0.1.2 inherits such a directory from its image, and must still start.
+        // Only warn if the directory is empty and not writable. The Kubernetes Deployment of release 0.1.2 inherits
+        // such a directory from its container image, and must still start.
         log!(WARN, node = settings.node_name, "the data directory {data:?} is not used: {problem}");
         Ok(())
     }
 }
 
-/// The variables that have described `given`, and whose values the program has replaced.
-fn overruled(given: &Raft, used: &Raft) -> impl Iterator<Item = &'static str> {
+/// The variables whose values the program has replaced. `given` comes from the variables, and `used` from the final
+/// builder. A value that equals the default counts as not set.
+fn overridden_variables(given: &Raft, used: &Raft) -> impl Iterator<Item = &'static str> {
     let values = |raft: &Raft| {
         let options = &raft.options;
         [
@@ -95,6 +104,7 @@ fn overruled(given: &Raft, used: &Raft) -> impl Iterator<Item = &'static str> {
     (given.node_count != used.node_count).then_some("SLIMCLUSTER_NODES").into_iter().chain(others)
 }
 
+/// Whether the directory has files, or this process could write there.
 fn could_hold_data(directory: &Path) -> bool {
     let nearest = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     has_content(directory) || access(nearest, Access::WRITE_OK | Access::EXEC_OK).is_ok()

@@ -1,6 +1,8 @@
-//! The settings of a lone node that a developer starts with `cargo run`.
+//! Development mode: the default settings of a single node that a developer starts with `cargo run`, without any
+//! variable.
 //!
-//! Three deployed nodes with these settings would be three databases. So any sign of a deployment turns them off.
+//! Three deployed nodes with these settings would be three separate clusters. So any sign of a deployment turns this
+//! mode off: a release build, Kubernetes, or a `SLIMCLUSTER_` variable.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -9,9 +11,10 @@ use std::{env, fs};
 
 use tracing::Level;
 
-use super::claims::PREFIX;
+use super::known_variables::PREFIX;
 use crate::log;
 
+/// Added to the error about missing variables.
 pub(super) const HINT: &str =
     "\nFor a trial, use `slimcluster dev -- PROGRAM`, or `cargo run` without --release and any SLIMCLUSTER variable";
 const FOLDER: &str = ".slimcluster";
@@ -33,6 +36,7 @@ fn data_of(is_debug: bool, program: &Path, variables: &BTreeMap<OsString, OsStri
     (is_debug && !is_deployed && !is_test).then_some(data)
 }
 
+/// The values that replace the environment variables in development mode.
 pub(super) fn variable(name: &str) -> Option<String> {
     let value = match name {
         "SLIMCLUSTER_CLUSTER" => "dev",

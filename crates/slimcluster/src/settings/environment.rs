@@ -1,4 +1,7 @@
-//! Reads the options of a node from environment variables.
+//! Builds a `ClusterBuilder` from the `SLIMCLUSTER_*` environment variables, for `Cluster::from_env`.
+//!
+//! The values come from a lookup function, so a command line can supply them, too. `values.rs` parses each single
+//! value.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -8,9 +11,9 @@ use std::time::Duration;
 use slimcluster_core::swim::{NAME_BYTES_MAX, is_plain};
 
 use super::builder::{ClusterBuilder, check_http};
-use super::claims::BACKUP;
 use super::consensus::Raft;
 use super::deployment::Deployment;
+use super::known_variables::BACKUP;
 use super::node::PORT_DEFAULT;
 use super::{development, values};
 use crate::error::StartError;
@@ -21,13 +24,13 @@ use crate::transport::IpTransport;
 
 /// Describes a node by variables. [`Cluster::from_env`](crate::Cluster::from_env) lists them.
 pub(crate) fn builder_from(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
-    describe(&variable, None)
+    build_from_variables(&variable, None)
 }
 
 pub(crate) fn builder_from_env() -> Result<ClusterBuilder, StartError> {
     match development::data() {
-        Some(data) => describe(&development::variable, Some(data)),
-        None => describe(&values::variable, None).map_err(|mut error| {
+        Some(data) => build_from_variables(&development::variable, Some(data)),
+        None => build_from_variables(&values::variable, None).map_err(|mut error| {
             if let StartError::Missing { variable: "SLIMCLUSTER_NODES", remedy } = &mut error {
                 remedy.push_str(development::HINT);
             }
@@ -36,13 +39,14 @@ pub(crate) fn builder_from_env() -> Result<ClusterBuilder, StartError> {
     }
 }
 
-fn describe(
+fn build_from_variables(
     variable: &dyn Fn(&'static str) -> Option<String>,
     development_data: Option<PathBuf>,
 ) -> Result<ClusterBuilder, StartError> {
     let wants_backups = wants_backups(variable);
-    let asked = RefCell::new(Vec::new());
-    let variable = |name| variable(name).inspect(|_| asked.borrow_mut().push(name));
+    // Record each variable that has a value, so that the node can warn about those that nothing reads.
+    let read_names = RefCell::new(Vec::new());
+    let variable = |name| variable(name).inspect(|_| read_names.borrow_mut().push(name));
     let variables = Variables(&variable);
     let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
     variables.read("SLIMCLUSTER_TRANSPORT", |text| values::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
@@ -54,7 +58,7 @@ fn describe(
     let transport = IpTransport::from_variables(variable)?;
     let is_alone = nodes == Some(1) && !joins && !never_votes;
     let finds_others = !seeds.is_empty() || variables.get("SLIMCLUSTER_MULTICAST").is_some();
-    let tidy = variables.get("SLIMCLUSTER_CLUSTER").unwrap_or_default();
+    let trimmed = variables.get("SLIMCLUSTER_CLUSTER").unwrap_or_default();
     let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
     let is_ephemeral = variables.flag("SLIMCLUSTER_EPHEMERAL")?;
     let is_http_mapped = variables.get(ADVERTISE_HTTP).is_some();
@@ -67,7 +71,7 @@ fn describe(
             finds_others || is_alone,
             "how are the other nodes found? Give addresses of some, or a group in SLIMCLUSTER_MULTICAST",
         ),
-        ("SLIMCLUSTER_CLUSTER", !tidy.is_empty(), "give the cluster a name that all its nodes share"),
+        ("SLIMCLUSTER_CLUSTER", !trimmed.is_empty(), "give the cluster a name that all its nodes share"),
         (
             "SLIMCLUSTER_DATA",
             data.is_some() || is_ephemeral || is_development,
@@ -75,7 +79,7 @@ fn describe(
         ),
     ])?;
 
-    let mut raft = variables.timed(Raft::nodes(nodes.unwrap_or_default()))?;
+    let mut raft = variables.with_raft_timing(Raft::nodes(nodes.unwrap_or_default()))?;
     if let Some(bytes) = variables.read("SLIMCLUSTER_SNAPSHOT_BYTES", values::bytes)? {
         raft = raft.snapshot_after(bytes);
     }
@@ -88,7 +92,7 @@ fn describe(
 
     // Release 0.1.1 kept spaces and single quotes, and its nodes must stay in one cluster with this one.
     let cluster = variable("SLIMCLUSTER_CLUSTER").filter(|typed| is_plain(typed, NAME_BYTES_MAX));
-    let cluster = cluster.unwrap_or_else(|| tidy.clone());
+    let cluster = cluster.unwrap_or_else(|| trimmed.clone());
     let mut builder = ClusterBuilder::new(cluster)
         .transport(transport)
         .membership(variables.swim()?)
@@ -129,7 +133,7 @@ fn describe(
     }
     let http = variables.get("SLIMCLUSTER_HTTP");
     let deployment = Deployment {
-        cluster: tidy,
+        cluster: trimmed,
         data,
         http,
         is_http_mapped,
@@ -143,24 +147,27 @@ fn describe(
         wants_backups,
         is_development,
     };
-    Ok(variables.advertised(builder)?.of_variables(deployment, asked.take()))
+    Ok(variables.advertised(builder)?.of_variables(deployment, read_names.take()))
 }
 
-/// Warns of variables that are probably not meant as they stand. Release 0.1.1 accepted them, so they are no errors.
-pub(super) fn warn_of_slips(cluster_id: &str, node_name: &str) {
+/// Warns of a name that contains an unexpanded variable or a comment. Release 0.1.1 accepted such names, so they are no
+/// errors.
+pub(super) fn warn_of_template_leftovers(cluster_id: &str, node_name: &str) {
     for (variable, value) in [("SLIMCLUSTER_CLUSTER", cluster_id), ("SLIMCLUSTER_NAME", node_name)] {
-        if let Some(problem) = values::leftover(value) {
-            log!(WARN, node = node_name, "{variable} {value:?} counts as it stands, although {problem}");
+        if let Some(problem) = values::template_leftover(value) {
+            log!(WARN, node = node_name, "{variable} {value:?} is used literally, although {problem}: check its value");
         }
     }
 }
 
-/// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the key, it counts for every node of the process.
+/// Reports all missing variables at once, one on each line. Each item has the name of a variable, whether its
+/// requirement is met, and the remedy.
 pub(super) fn requires_token() -> Result<Option<bool>, StartError> {
     Variables(values::variable).read(REQUIRE_TOKEN, values::flag)
 }
 
-/// A key alone counts too, because the name of the target may have a typing error.
+/// Whether a variable asks for backups. A backup key alone counts, too, because the variable of the target may be
+/// misspelled.
 pub(super) fn wants_backups(variable: impl Fn(&'static str) -> Option<String>) -> bool {
     [BACKUP, "SLIMCLUSTER_BACKUP_KEY", "SLIMCLUSTER_BACKUP_KEY_FILE"]
         .iter()
@@ -205,7 +212,7 @@ impl IpTransport {
     }
 }
 
-/// The values of variables. An empty one counts as missing, because containers set such.
+/// Looks variables up by name. An empty value counts as missing, because container platforms often set empty ones.
 pub(super) struct Variables<F>(pub F);
 
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
@@ -233,7 +240,7 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         if let Some(http) = self.get(ADVERTISE_HTTP) {
             let http = http.strip_prefix("http://").unwrap_or(&http).trim_end_matches('/');
             let remedy = "give the HOST:PORT at which other nodes reach this HTTP server, without TLS";
-            // People give the bound address, the argument of `docker -p`, or a variable that nothing has expanded.
+            // Refuse the usual mistakes: the bound address, the argument of `docker -p`, and an unexpanded variable.
             let is_no_host =
                 |host: &str| ["0.0.0.0", "[::]"].contains(&host) || host.parse::<u16>().is_ok() || host.contains('$');
             if check_http(http).is_err() || http.rsplit_once(':').is_none_or(|(host, _)| is_no_host(host)) {
@@ -281,7 +288,7 @@ fn with_port(address: &str, port: u16) -> String {
     }
 }
 
-/// The last colon of a bare IPv6 address begins no port.
+/// Parses a host, and refuses `HOST:PORT` or a URL. The colons of a bare IPv6 address are allowed.
 fn without_port(text: &str) -> Result<String, String> {
     let text = values::clean(text);
     let is_host = |host: &str| !host.contains(':') || host.ends_with(']');

@@ -1,4 +1,4 @@
-//! The options of SWIM, and fixed lists of members.
+//! The public settings of membership: the timing of the failure detector SWIM, or a fixed list of members instead.
 
 use std::time::Duration;
 

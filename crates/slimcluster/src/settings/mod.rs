@@ -8,19 +8,19 @@
 // * `node` has the settings of one node and their defaults. A new setting is a field there and a method in `builder`.
 // * `builder` fills and checks them. `consensus` and `membership` are the settings of Raft and of SWIM.
 // * `environment` fills a builder from variables. `naming` makes its errors name these variables.
-//   `deployment` guards the variables that protect data, `timing` reads those for Raft and SWIM, and `claims` finds
-//   those that nothing reads. `development` stands in for them under `cargo run`.
+//   `deployment` guards the variables that protect data, `timing` reads those for Raft and SWIM, and
+//   `known_variables` finds those that nothing reads. `development` stands in for them under `cargo run`.
 // * `values` parses single values.
 //
 // This folder starts nothing, and knows neither the driver nor a service.
 
 // The crate root exports the public types of these modules. A `pub use` here would give them a second path.
 pub(crate) mod builder;
-mod claims;
 pub(crate) mod consensus;
 mod deployment;
 mod development;
 mod environment;
+mod known_variables;
 pub(crate) mod membership;
 mod naming;
 mod node;

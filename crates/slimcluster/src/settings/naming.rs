@@ -1,15 +1,18 @@
-//! Makes the errors of a start name the settings as the user has given them.
+//! Rewords start errors, so that they name a setting as the user has given it.
+//!
+//! The checks name the builder's methods, such as `.node_name(..)`. A user of `Cluster::from_env` needs to read
+//! `SLIMCLUSTER_NAME` instead.
 
 use std::net::SocketAddr;
 
 use crate::error::StartError;
 
+/// How the user has given the settings.
 pub(crate) enum Naming {
     /// The errors name methods already.
     Methods,
-    Variables {
-        advertise: Option<String>,
-    },
+    /// The settings come from environment variables. `advertise` is the value of `SLIMCLUSTER_ADVERTISE`.
+    Variables { advertise: Option<String> },
 }
 
 impl Naming {
@@ -42,6 +45,7 @@ fn without_methods(remedy: String) -> String {
     })
 }
 
+/// The name of each setting in the errors of the builder, and its environment variable.
 const VARIABLES: [(&str, &str); 9] = [
     ("cluster id", "SLIMCLUSTER_CLUSTER"),
     ("node_name", "SLIMCLUSTER_NAME"),

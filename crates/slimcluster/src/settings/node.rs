@@ -20,8 +20,9 @@ use crate::transport::{IpTransport, Transport};
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub cluster_id: String,
-    /// The id without the spaces or quotes that its variable has. The storage may have this one.
-    pub tidy_cluster_id: Option<String>,
+    /// Set if `SLIMCLUSTER_CLUSTER` has spaces or quotes around it: the id without them. The storage may have been
+    /// created with either form.
+    pub trimmed_cluster_id: Option<String>,
     pub node_name: String,
     pub data_directory: Option<PathBuf>,
     pub advertise: Option<String>,
@@ -33,8 +34,9 @@ pub(crate) struct Settings {
     pub is_http_mapped: bool,
     /// For this long after the begin of a stop, the node is not ready, but its servers take requests.
     pub stop_delay: Duration,
-    /// A variable asks for backups, and no extension has claimed it.
+    /// A variable asks for backups, but the program has no extension that reads it.
     pub lacks_backups: bool,
+    /// The cluster keys. The first one encrypts, and all are accepted.
     pub ring: Keyring,
     /// Whether clients on this host need the API token, too. `None` if the user has not decided it.
     pub requires_token: Option<bool>,
@@ -66,7 +68,7 @@ impl Settings {
     pub fn new(cluster_id: String) -> Self {
         Settings {
             cluster_id,
-            tidy_cluster_id: None,
+            trimmed_cluster_id: None,
             node_name: String::new(),
             data_directory: None,
             advertise: None,
@@ -106,7 +108,7 @@ impl Settings {
         self.ring.keys().next().is_some()
     }
 
-    /// The name of the key that seals.
+    /// The name of the key with which this node encrypts.
     pub fn key_name(&self) -> Option<String> {
         self.ring.sealing().map(|key| key.name().to_string())
     }

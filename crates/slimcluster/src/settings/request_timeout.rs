@@ -1,4 +1,4 @@
-//! How long a submit or a read may take.
+//! The request timeout: how long a submit or a read may take. It is fixed, except in a test cluster.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,12 +8,13 @@ pub(crate) const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) enum RequestTimeout {
     Fixed(Duration),
-    /// A test cluster chooses the time by its faults.
+    /// A test cluster computes the timeout for each request; see `testing/timeouts.rs`.
     #[cfg(feature = "testing")]
     Varying(std::sync::Arc<dyn Fn() -> Duration + Send + Sync + std::panic::RefUnwindSafe>),
 }
 
 impl RequestTimeout {
+    /// The timeout for a request that begins now.
     pub fn now(&self) -> Duration {
         match self {
             RequestTimeout::Fixed(timeout) => *timeout,

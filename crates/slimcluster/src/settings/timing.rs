@@ -1,4 +1,7 @@
-//! Reads the timing of Raft and SWIM from variables. A time that is not given follows the one that it must fit.
+//! Reads the timing of Raft and SWIM from environment variables.
+//!
+//! The values depend on each other. So a default adapts to the value that is given: a short election timeout also
+//! shortens the heartbeat interval, and the probe timeout is half of the probe interval.
 
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -13,16 +16,17 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
-    pub(super) fn timed(&self, mut raft: Raft) -> Result<Raft, StartError> {
+    pub(super) fn with_raft_timing(&self, mut raft: Raft) -> Result<Raft, StartError> {
         if let Some(range) = self.read("SLIMCLUSTER_ELECTION_TIMEOUT", election_timeout)? {
-            // The interval never grows by itself: during a rolling change, other nodes still have the short timeout.
+            // A longer election timeout does not lengthen the heartbeat interval. During a rolling change, other nodes
+            // still have the short timeout, and would start elections.
             let interval = raft.options.heartbeat_interval.min(range.start / 4);
             raft = raft.heartbeat_interval(interval).election_timeout(range);
         }
         let shortest = raft.options.election_timeout_min;
-        let most = (shortest / 2).min(raft.options.election_timeout_max - shortest);
+        let longest = (shortest / 2).min(raft.options.election_timeout_max - shortest);
         let interval = self.read("SLIMCLUSTER_HEARTBEAT_INTERVAL", |text| {
-            time_in(text, MILLISECOND..=most)
+            time_in(text, MILLISECOND..=longest)
                 .map_err(|remedy| remedy + "; for more, raise SLIMCLUSTER_ELECTION_TIMEOUT")
         })?;
         Ok(interval.into_iter().fold(raft, Raft::heartbeat_interval))
@@ -33,9 +37,10 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         if let Some(time) = self.read("SLIMCLUSTER_PROBE_INTERVAL", |text| time_in(text, 10 * MILLISECOND..=MINUTE))? {
             swim = swim.probe_interval(time).probe_timeout(time / 2);
         }
-        let most = swim.options.probe_interval - MILLISECOND;
+        let longest = swim.options.probe_interval - MILLISECOND;
         let timeout = self.read("SLIMCLUSTER_PROBE_TIMEOUT", |text| {
-            time_in(text, MILLISECOND..=most).map_err(|remedy| remedy + "; for more, raise SLIMCLUSTER_PROBE_INTERVAL")
+            time_in(text, MILLISECOND..=longest)
+                .map_err(|remedy| remedy + "; for more, raise SLIMCLUSTER_PROBE_INTERVAL")
         })?;
         let factor = self.read("SLIMCLUSTER_SUSPICION_MULT", |text| {
             let factor = values::clean(text).parse().ok().filter(|factor| (1..=100).contains(factor));
@@ -45,7 +50,8 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     }
 }
 
-/// `1s..3s`, or `1s` for the range up to twice that. The limit refuses `150`, which means milliseconds elsewhere.
+/// Parses `1s..3s`, or `1s` for the range from 1 s to 2 s. The upper limit refuses a bare `150`, which would be seconds
+/// here, but means milliseconds in other products.
 fn election_timeout(text: &str) -> Result<Range<Duration>, String> {
     let text = values::clean(text);
     let (start, end) = text.split_once("..").map_or((text, None), |(start, end)| (start, Some(end)));
@@ -69,7 +75,8 @@ mod tests {
         let variables = Variables(|name: &'static str| {
             given.split(',').find_map(|pair| Some(pair.strip_prefix(&name["SLIMCLUSTER_".len()..])?[1..].to_owned()))
         });
-        let raft = variables.timed(Raft::nodes(3)).map_err(|error| error.to_string())?.options.validated().unwrap();
+        let raft =
+            variables.with_raft_timing(Raft::nodes(3)).map_err(|error| error.to_string())?.options.validated().unwrap();
         let swim = variables.swim().map_err(|error| error.to_string())?.options.validated().unwrap();
         let range = raft.election_timeout_min..raft.election_timeout_max;
         Ok(format!("{:?} {range:?} {:?} {:?}", raft.heartbeat_interval, swim.probe_timeout, swim.suspicion_time()))

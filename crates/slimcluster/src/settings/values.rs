@@ -1,4 +1,7 @@
-//! The parsers of single values.
+//! Parses single values of settings, such as flags, durations, sizes and paths.
+//!
+//! The parsers tolerate what editors, templates and container platforms add, such as quotes and line ends. Each error
+//! is the remedy, such as "give true or false".
 
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -113,10 +116,10 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 
 /// A size of memory. A small number has probably lost its unit.
 pub fn memory(text: &str) -> Result<u64, String> {
-    bytes(text).and_then(enough)
+    bytes(text).and_then(checked_memory_limit)
 }
 
-pub(super) fn enough(bytes: u64) -> Result<u64, String> {
+pub(super) fn checked_memory_limit(bytes: u64) -> Result<u64, String> {
     if bytes >= 1 << 20 {
         Ok(bytes)
     } else {
@@ -150,6 +153,7 @@ pub fn path(given: impl AsRef<OsStr>) -> Result<PathBuf, String> {
     }
 }
 
+/// Expands `~`, and refuses a path with signs of a mistake, such as a quote or an unexpanded variable.
 fn meant_path(text: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
     let problem = if text.contains(char::is_control) || text.contains("\\r") || text.contains("\\n") {
         "it contains a control character"
@@ -157,7 +161,7 @@ fn meant_path(text: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
         "it is not UTF-8"
     } else if text.starts_with(['"', '\'']) || text.contains('"') {
         "it contains a quote"
-    } else if let Some(problem) = leftover(text) {
+    } else if let Some(problem) = template_leftover(text) {
         problem
     } else if let Some(rest) = text.strip_prefix('~') {
         match home.filter(|_| rest.is_empty() || rest.starts_with('/')) {
@@ -171,11 +175,11 @@ fn meant_path(text: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
 }
 
 /// Names a part of a template or an env file that has remained in a value.
-pub(super) fn leftover(text: &str) -> Option<&'static str> {
+pub(super) fn template_leftover(text: &str) -> Option<&'static str> {
     let is_variable =
         |part: &str| part.starts_with('$') || part.len() > 2 && part.starts_with('%') && part.ends_with('%');
     if text.split('/').any(is_variable) || ["${", "$(", "{{"].iter().any(|start| text.contains(start)) {
-        return Some("it contains a variable that nothing has replaced");
+        return Some("it contains a variable that was not expanded");
     }
     (text.contains(" #") || text.contains("\t#")).then_some("it contains a comment")
 }

@@ -1,4 +1,4 @@
-//! The trait that opens a storage.
+//! `Storage`, the trait for a place where a node keeps its Raft state. `Wal` and `Memory` implement it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Storage that ends with the process.
+//! `Memory`, a storage that keeps the log and the snapshots in memory, and loses them when the process ends.
+//!
+//! The log is a map of *runs*, which are sequences of consecutive entries. A *baseline* describes the entry just before
+//! the start of the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -58,7 +61,8 @@ struct Log {
     runs: BTreeMap<Index, Run>,
     bytes: usize,
     summary: LogSummary,
-    /// The baseline of a log from which nothing was forgotten.
+    /// The baseline that the node's identity implies, before any compaction. In a formed cluster, it stands for entry
+    /// 1.
     founding: Baseline,
     /// The first failure. After it, all reads and writes fail.
     failed: Option<String>,
@@ -92,6 +96,7 @@ impl Log {
         Ok(())
     }
 
+    /// Compacts the log: drops the runs that a snapshot at `baseline` covers.
     fn forget(&mut self, baseline: &Baseline) {
         self.summary.forget(baseline.clone());
         while let Some(oldest) = self.runs.first_entry().filter(|run| run.get().last() <= baseline.last.index) {
@@ -105,6 +110,7 @@ impl Log {
         self.failed.as_ref().map_or(Ok(()), refuse)
     }
 
+    /// Appends a run, after truncating the entries that it replaces.
     fn splice(&mut self, run: Run) {
         let first = run.first();
         while let Some(last) = self.runs.last_entry().filter(|last| last.get().last() >= first) {

@@ -1,4 +1,7 @@
-//! The way back from an export to a data directory.
+//! Restores a backup (an `Export`) into a data directory.
+//!
+//! The restore first writes everything into a staging folder, and `commit` then makes that the node's data. So an
+//! interrupted restore never leaves half a state.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -86,6 +89,8 @@ impl StagedRestore {
         StagedRestore::stage(directory, node_name, cluster_id, export, log, true)
     }
 
+    /// Writes the export and the log into the staging folder. With `asks_first`, the restored node checks at its start
+    /// that the original cluster has no leader.
     fn stage(
         directory: &Path,
         node_name: &str,
@@ -99,6 +104,7 @@ impl StagedRestore {
             let mut backup = Backup::stream(export, "the backup".to_owned())?;
             if let Some(id) = cluster_id.filter(|id| *id != backup.head.cluster_id) {
                 check_cluster_id(id)?;
+                // A clone with another cluster id cannot disturb the original cluster, so it need not ask.
                 asks_first = false;
                 backup.head.uuid = founding_uuid(id, &backup.head.founders);
                 id.clone_into(&mut backup.head.cluster_id);
@@ -106,6 +112,7 @@ impl StagedRestore {
             let staging = Staging::begin(directory)?;
             let ids = FreshIds { node: NodeId(random_u128()?), store: StoreId(random_u128()?) };
             let mut wal = backup.restore(staging.disk()?, ids)?;
+            // Each run of entries must continue the log: at the next index, and with the hash of the log so far.
             let mut next = (backup.head.baseline.last.index.next(), backup.head.baseline.chain);
             for runs in log {
                 for run in &runs {

@@ -1,4 +1,5 @@
-//! Storage in a directory: the write-ahead log of `slimcluster-wal`.
+//! `Wal`, the durable storage in a data directory. It checks the directory, and opens the write-ahead log of the crate
+//! `slimcluster-wal` there.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,6 +50,7 @@ impl Storage for Wal {
                 trace.display()
             )));
         }
+        // Mention a file system that needs care, such as one whose locks do not reach other hosts.
         match caveat(&self.directory) {
             Some(caveat @ Caveat::LocalLock(_)) => log!(WARN, "the data directory {path}: {caveat}"),
             Some(caveat) => log!(INFO, "the data directory {path}: {caveat}"),

@@ -1,18 +1,21 @@
-//! Lets time pass in a test cluster. The time of the log and the wall clock jump. The timeouts between the nodes stay
-//! in real time, so the jump causes no election.
+//! `TestCluster::advance`, which fast-forwards the time of a test cluster.
+//!
+//! The log time and the wall clock jump. The timeouts between the nodes stay in real time, so the jump causes no
+//! election.
 
 use std::time::{Duration, Instant};
 
-use super::cluster::{PATIENCE, TestCluster, check_clock, ready, wait_for};
+use super::cluster::{TEST_TIMEOUT, TestCluster, check_clock, ready, wait_for};
 use super::error::TestError;
 use crate::Cluster;
 use crate::boxed::SyncBoxFuture;
 use crate::error::BoxError;
 use crate::services::tasks::TaskStage;
 
-/// The dates of schedules and the microseconds of the log have room for much more.
+/// The limit for the sum of all jumps. It is far below the point at which dates or the log time would overflow.
 const SKIPPED_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
-/// A task that no connected node may run never begins.
+/// How long a jump waits for all tasks to begin. It needs a limit, because a task that no connected node may run never
+/// begins.
 const TASKS_BEGIN_WITHIN: Duration = Duration::from_secs(10);
 
 impl<T> TestCluster<T> {
@@ -59,6 +62,8 @@ fn jump<'a>(
     time: Duration,
 ) -> SyncBoxFuture<'a, Result<(), BoxError>> {
     Box::pin(async move {
+        // A node keeps its locks through a lease (its *presence*), which the jump would expire. So extend the leases of
+        // the connected nodes first, and end the locks of the nodes that are cut off.
         let mut presences = Vec::new();
         for cluster in connected {
             presences.push(cluster.outlast(time).await?);
@@ -77,8 +82,8 @@ fn jump<'a>(
             if has_jumped && leader.shared().applied.borrow().deadline.is_none_or(|deadline| deadline > goal) {
                 break;
             }
-            if began.elapsed() > PATIENCE {
-                return Err(format!("a state machine still has a deadline in the past after {PATIENCE:?}").into());
+            if began.elapsed() > TEST_TIMEOUT {
+                return Err(format!("a state machine still has a deadline in the past after {TEST_TIMEOUT:?}").into());
             }
         }
         for presence in presences {

@@ -1,4 +1,5 @@
-//! Starts the nodes of a test, and makes their faults.
+//! `TestCluster`, which runs several nodes in one process, and injects faults: crashes, restarts, lost data and network
+//! partitions.
 
 use std::ops::Index;
 use std::path::PathBuf;
@@ -19,13 +20,13 @@ use crate::error::{BoxError, StartError};
 use crate::time::Time;
 use crate::{Cluster, ClusterBuilder, Raft, Swim, Wal};
 
-/// Only a cluster that cannot work takes so long, even on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-/// Each node has five threads.
+/// A generous timeout: only a cluster that cannot work exceeds it, even on a busy host.
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The limit is low, because each node has five threads.
 const NODES_MAX: usize = 15;
-/// A wiped node gets the vote of its former self after this time.
+/// A wiped node returns with a new id, and replaces its old id as a voter after this time.
 const REPLACE_AFTER: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Several nodes in this process. They have the numbers 0, 1, 2 and so on, and the names `n0`, `n1`, `n2`.
 ///
@@ -37,11 +38,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// fails after the usual 5 s. [`ClusterBuilder::request_timeout`] replaces both times.
 pub struct TestCluster<T> {
     nodes: Vec<(Cluster, T)>,
-    plan: Plan<T>,
+    factory: NodeFactory<T>,
 }
 
 /// Everything that a start of a node needs.
-struct Plan<T> {
+struct NodeFactory<T> {
     count: usize,
     settings: Box<dyn Fn(usize, ClusterBuilder) -> ClusterBuilder + Send + Sync>,
     setup: Arc<dyn Fn(Cluster) -> BoxFuture<'static, Result<T, BoxError>> + Send + Sync>,
@@ -84,7 +85,7 @@ impl<T: Send + 'static> TestCluster<T> {
         }
         check_clock()?;
         let network = Network::default();
-        let plan = Plan {
+        let factory = NodeFactory {
             count,
             settings: Box::new(settings),
             setup: Arc::new(move |cluster| Box::pin(setup(cluster))),
@@ -94,13 +95,13 @@ impl<T: Send + 'static> TestCluster<T> {
             data: tempfile::Builder::new().prefix("slimcluster-test-").tempdir()?,
         };
         // The setups run at the same time, because one may wait for the others.
-        let mut starts: JoinSet<_> = (0..count).map(|node| plan.start(node)).collect();
+        let mut starts: JoinSet<_> = (0..count).map(|node| factory.start(node)).collect();
         let mut nodes = Vec::new();
         while let Some(started) = starts.join_next().await {
             nodes.push(started.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))?);
         }
         nodes.sort_by_key(|(node, _)| *node);
-        let test = TestCluster { nodes: nodes.into_iter().map(|(_, started)| started).collect(), plan };
+        let test = TestCluster { nodes: nodes.into_iter().map(|(_, started)| started).collect(), factory };
         ready(test.connected()).await?;
         Ok(test)
     }
@@ -112,7 +113,7 @@ impl<T: Send + 'static> TestCluster<T> {
     /// There is no such node, or it did not start, or its setup has failed.
     pub async fn restart(&mut self, node: usize) -> Result<(), TestError> {
         self.checked(node)?.shutdown().await;
-        self.nodes[node] = self.plan.start(node).await?.1;
+        self.nodes[node] = self.factory.start(node).await?.1;
         Ok(())
     }
 }
@@ -162,7 +163,7 @@ impl<T> TestCluster<T> {
     /// There is no such node, or its directory cannot be removed.
     pub async fn wipe(&mut self, node: usize) -> Result<(), TestError> {
         self.crash(node).await?;
-        match fs::remove_dir_all(self.plan.directory(node)) {
+        match fs::remove_dir_all(self.factory.directory(node)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
@@ -174,13 +175,13 @@ impl<T> TestCluster<T> {
     /// There is no such node.
     pub fn cut(&mut self, node: usize) -> Result<(), TestError> {
         self.checked(node)?;
-        self.plan.network.cut().insert(port_of(node));
+        self.factory.network.cut().insert(port_of(node));
         Ok(())
     }
 
     /// Connects all nodes again.
     pub fn heal(&mut self) {
-        self.plan.network.cut().clear();
+        self.factory.network.cut().clear();
     }
 
     fn checked(&self, node: usize) -> Result<&Cluster, TestError> {
@@ -194,17 +195,17 @@ impl<T> TestCluster<T> {
     }
 
     pub(super) fn running(&self, is_cut: bool) -> Vec<(usize, Cluster)> {
-        let cut = self.plan.network.cut();
+        let cut = self.factory.network.cut();
         let all = self.nodes.iter().map(|(cluster, _)| cluster.clone()).enumerate();
         all.filter(|(node, cluster)| !cluster.is_stopped() && cut.contains(&port_of(*node)) == is_cut).collect()
     }
 
     pub(super) fn time(&self) -> &Arc<Time> {
-        &self.plan.time
+        &self.factory.time
     }
 }
 
-impl<T> Plan<T> {
+impl<T> NodeFactory<T> {
     fn start(&self, node: usize) -> impl Future<Output = Result<(usize, (Cluster, T)), TestError>> + use<T> {
         let builder = Cluster::builder("test")
             .node_name(name_of(node))
@@ -245,7 +246,7 @@ fn port_of(node: usize) -> u16 {
     node as u16 + 1
 }
 
-/// A paused clock does not move while the thread works.
+/// Fails if tokio's clock is paused. Such a clock does not advance during a blocking sleep.
 pub(super) fn check_clock() -> Result<(), TestError> {
     let before = tokio::time::Instant::now();
     std::thread::sleep(Duration::from_micros(10));
@@ -254,7 +255,7 @@ pub(super) fn check_clock() -> Result<(), TestError> {
 
 pub(super) fn ready(nodes: Vec<(usize, Cluster)>) -> SyncBoxFuture<'static, Result<usize, TestError>> {
     Box::pin(async move {
-        let look = || {
+        let check = || {
             let leading = nodes.iter().find(|(_, cluster)| cluster.is_leader());
             for (_, cluster) in &nodes {
                 let status = cluster.status();
@@ -268,32 +269,34 @@ pub(super) fn ready(nodes: Vec<(usize, Cluster)>) -> SyncBoxFuture<'static, Resu
         };
         let began = Instant::now();
         loop {
-            let leader = wait_for(began + PATIENCE, look).await.map_err(|reason| TestError::Unavailable { reason })?;
-            // A status can be outdated, and a read cannot.
+            let leader =
+                wait_for(began + TEST_TIMEOUT, check).await.map_err(|reason| TestError::Unavailable { reason })?;
+            // The status may be outdated, so confirm it with a linearizable read on each node.
             let mut reads = Ok(());
             for (_, cluster) in &nodes {
                 reads = reads.and(cluster.catch_up().await);
             }
             match reads {
-                Ok(()) if look() == Ok(leader) => return Ok(leader),
-                Err(error) if began.elapsed() >= PATIENCE => {
+                Ok(()) if check() == Ok(leader) => return Ok(leader),
+                Err(error) if began.elapsed() >= TEST_TIMEOUT => {
                     return Err(TestError::Unavailable { reason: error.to_string() });
                 }
-                _ => tokio::time::sleep(LOOK_EVERY).await,
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     })
 }
 
-/// Returns the first success of `look`, or its error at the deadline. No single signal covers several nodes.
-pub(super) async fn wait_for<T, E>(deadline: Instant, look: impl Fn() -> Result<T, E>) -> Result<T, E> {
+/// Polls `check` until it succeeds, or returns its error at the deadline. It polls because no single notification
+/// covers several nodes.
+pub(super) async fn wait_for<T, E>(deadline: Instant, check: impl Fn() -> Result<T, E>) -> Result<T, E> {
     while Instant::now() < deadline {
-        if let Ok(found) = look() {
+        if let Ok(found) = check() {
             return Ok(found);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    look()
+    check()
 }
 
 impl<T> Index<usize> for TestCluster<T> {
@@ -312,8 +315,8 @@ impl<T> Drop for TestCluster<T> {
             let _ = cluster.shared().inbox.push(Request::Abort);
         }
         let began = Instant::now();
-        while self.nodes.iter().any(|(cluster, _)| !cluster.is_stopped()) && began.elapsed() < PATIENCE {
-            std::thread::sleep(LOOK_EVERY);
+        while self.nodes.iter().any(|(cluster, _)| !cluster.is_stopped()) && began.elapsed() < TEST_TIMEOUT {
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

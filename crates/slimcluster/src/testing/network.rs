@@ -1,4 +1,7 @@
-//! A network in memory whose nodes can be cut off.
+//! The network of a test cluster: a `MemoryNetwork` with simulated partitions.
+//!
+//! Each node's transport is wrapped in a filter, which drops all traffic from and to the nodes that are *cut off*. A
+//! node is identified by its port.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,88 +27,90 @@ pub(super) struct Network {
 
 impl Network {
     pub fn port(&self, port: u16) -> impl Transport {
-        Gated { inner: self.memory.port(port), gate: Gate { network: self.clone(), port } }
+        Filtered { inner: self.memory.port(port), filter: PartitionFilter { network: self.clone(), port } }
     }
 
-    /// The ports that reach no other one.
+    /// The ports of the nodes that are cut off.
     pub fn cut(&self) -> MutexGuard<'_, BTreeSet<u16>> {
         self.cut.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The way of one node into the network.
+/// Decides whether one node can reach a peer.
 #[derive(Clone)]
-struct Gate {
+struct PartitionFilter {
     network: Network,
     port: u16,
 }
 
-impl Gate {
-    /// A refused connection would tell the node that the peer's process is gone.
+impl PartitionFilter {
+    /// Fails if either side is cut off. The error is "unreachable", because "refused" would tell the node that the
+    /// peer's process has ended.
     fn check(&self, peer: SocketAddr) -> io::Result<()> {
         let cut = self.network.cut();
         let is_cut = peer.port() != self.port && (cut.contains(&self.port) || cut.contains(&peer.port()));
         if is_cut { Err(io::ErrorKind::HostUnreachable.into()) } else { Ok(()) }
     }
 
-    fn around<T>(&self, inner: T) -> Gated<T> {
-        Gated { inner, gate: self.clone() }
+    fn wrap<T>(&self, inner: T) -> Filtered<T> {
+        Filtered { inner, filter: self.clone() }
     }
 }
 
-struct Gated<T> {
+/// A transport, socket or stream behind a filter.
+struct Filtered<T> {
     inner: T,
-    gate: Gate,
+    filter: PartitionFilter,
 }
 
-impl Transport for Gated<MemoryTransport> {
+impl Transport for Filtered<MemoryTransport> {
     fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
         Box::pin(async move {
             let Endpoint { address, datagrams, streams, multicast } = self.inner.bind(options).await?;
-            let datagrams = Box::new(self.gate.around(datagrams));
-            let streams = Arc::new(self.gate.around(streams));
+            let datagrams = Box::new(self.filter.wrap(datagrams));
+            let streams = Arc::new(self.filter.wrap(streams));
             Ok(Endpoint { address, datagrams, streams, multicast })
         })
     }
 }
 
-impl DatagramSocket for Gated<Box<dyn DatagramSocket>> {
+impl DatagramSocket for Filtered<Box<dyn DatagramSocket>> {
     fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>> {
         self.inner.poll_receive(cx, buffer)
     }
 
     fn try_send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-        self.gate.check(to).map_or(Ok(()), |()| self.inner.try_send(bytes, to))
+        self.filter.check(to).map_or(Ok(()), |()| self.inner.try_send(bytes, to))
     }
 }
 
-impl StreamListener for Gated<Arc<dyn StreamListener>> {
+impl StreamListener for Filtered<Arc<dyn StreamListener>> {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Box<dyn Stream>, SocketAddr)>> {
-        self.inner.poll_accept(cx).map_ok(|(stream, from)| (Box::new(self.gate.around((stream, from))) as _, from))
+        self.inner.poll_accept(cx).map_ok(|(stream, from)| (Box::new(self.filter.wrap((stream, from))) as _, from))
     }
 
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let gate = self.gate.clone();
+        let filter = self.filter.clone();
         let inner = Arc::clone(&self.inner);
         Box::pin(async move {
-            gate.check(to)?;
-            Ok(Box::new(gate.around((inner.connect(to).await?, to))) as _)
+            filter.check(to)?;
+            Ok(Box::new(filter.wrap((inner.connect(to).await?, to))) as _)
         })
     }
 }
 
 /// A stream and its peer. It breaks at the first write after a cut. The bytes that were sent before still arrive.
-type GatedStream = Gated<(Box<dyn Stream>, SocketAddr)>;
+type FilteredStream = Filtered<(Box<dyn Stream>, SocketAddr)>;
 
-impl AsyncRead for GatedStream {
+impl AsyncRead for FilteredStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner.0).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for GatedStream {
+impl AsyncWrite for FilteredStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.gate.check(self.inner.1)?;
+        self.filter.check(self.inner.1)?;
         Pin::new(&mut self.inner.0).poll_write(cx, bytes)
     }
 

@@ -1,6 +1,6 @@
 //! Chooses the request timeout of each node by the faults of the test.
 //!
-//! A busy machine can delay a sound request beyond the usual 5 s, and the test would fail by chance. One long timeout
+//! A busy machine can delay a valid request beyond the usual 5 s, and the test would fail by chance. One long timeout
 //! would fix that, but each test that expects an error without a majority would then wait for it. The test cluster
 //! knows its own faults, so it gives the long timeout only to nodes that can reach a majority.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use super::cluster::PATIENCE;
+use super::cluster::TEST_TIMEOUT;
 use super::network::Network;
 use crate::Cluster;
 use crate::driver::{Shared, StopPhase};
@@ -35,7 +35,7 @@ impl Timeouts {
     }
 
     fn choose(&self, port: u16) -> Duration {
-        if self.reaches_majority(port) { PATIENCE } else { REQUEST_TIMEOUT_DEFAULT }
+        if self.reaches_majority(port) { TEST_TIMEOUT } else { REQUEST_TIMEOUT_DEFAULT }
     }
 
     fn reaches_majority(&self, port: u16) -> bool {

@@ -1,4 +1,5 @@
-//! Waits for an address or a name that comes after the process, as with DHCP, a VPN or a new record in DNS.
+//! Lets a starting node wait for an IP address or a DNS name that does not exist yet, as with DHCP, a VPN or a new DNS
+//! record.
 
 use std::fmt::Display;
 use std::io;
@@ -9,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::log;
 
-/// Enough for DHCP, and for a name server that remembers a missing name. A mistyped address fails after this time.
+/// Enough for DHCP, and for a name server's negative cache to expire. A mistyped address fails after this time.
 pub(crate) const ADDRESS_WAIT_MAX: Duration = Duration::from_secs(30);
 const TRY_EVERY: Duration = Duration::from_millis(250);
 
@@ -43,6 +44,7 @@ impl AddressWait {
     }
 }
 
+/// The thing that the start waits for.
 #[derive(Clone, Copy)]
 pub(crate) enum Missing<'a> {
     /// A host name without a port.
@@ -58,7 +60,7 @@ impl<'a> Missing<'a> {
         Missing::Name(parts.map_or("", |(name, _)| name))
     }
 
-    /// A URL or a mistyped IP address never resolves.
+    /// Whether waiting can help. A URL or a mistyped IP address never resolves.
     fn may_come(self) -> bool {
         let Missing::Name(name) = self else { return true };
         name.contains(char::is_alphabetic) && name.chars().all(|c| c.is_alphanumeric() || "-._".contains(c))

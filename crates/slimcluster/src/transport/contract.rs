@@ -1,4 +1,5 @@
-//! The traits of a transport.
+//! The traits that a transport implements. A transport carries bytes between nodes: datagrams for SWIM, streams for
+//! Raft, and optionally multicast for discovery.
 
 use std::any::Any;
 use std::io;
@@ -13,7 +14,7 @@ use super::address_wait::ADDRESS_WAIT_MAX;
 use crate::discovery::BoxFuture;
 use crate::error::StartError;
 
-/// Carries bytes between nodes. If the node has a key, all bytes are sealed before the transport gets them.
+/// Carries bytes between nodes. If the node has a key, all bytes are encrypted before the transport gets them.
 pub trait Transport: Send + Sync + 'static {
     /// Checks the options as far as that is possible without binding anything.
     ///

@@ -1,4 +1,5 @@
-//! The addresses of this host, and which of them other hosts can reach.
+//! Lists the network interfaces of this host, and finds out which of them other hosts can reach. The node needs that to
+//! choose its advertised address, and to join a multicast group.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +24,7 @@ pub(crate) fn interfaces() -> io::Result<Vec<Interface>> {
     let described = usable.map(|found| Interface {
         address: found.ip(),
         index: found.index.unwrap_or(0),
-        leads_out: found.is_oper_up() && !is_local(found.ip()) && !is_for_guests(&found.name),
+        leads_out: found.is_oper_up() && !is_local(found.ip()) && !is_virtual_bridge(&found.name),
         name: found.name,
     });
     Ok(described.collect())
@@ -43,12 +44,13 @@ fn is_link_local(ip: IpAddr) -> bool {
 
 /// Whether this is a bridge to the containers or virtual machines of this host. Only its name tells it from a bridge to
 /// the network, such as `br0`.
-fn is_for_guests(name: &str) -> bool {
+fn is_virtual_bridge(name: &str) -> bool {
     let is_docker_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    name.strip_prefix("br-").is_some_and(is_docker_id) || GUESTS.iter().any(|prefix| name.starts_with(prefix))
+    name.strip_prefix("br-").is_some_and(is_docker_id)
+        || VIRTUAL_BRIDGE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-const GUESTS: [&str; 8] = ["docker", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr", "vboxnet"];
+const VIRTUAL_BRIDGE_PREFIXES: [&str; 8] = ["docker", "podman", "cni", "virbr", "lxcbr", "lxdbr", "incusbr", "vboxnet"];
 
 #[cfg(test)]
 mod tests {
@@ -56,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_bridge_to_the_network_is_not_one_for_guests() {
-        assert!(["docker0", "br-3f2a9c01b7de", "virbr0", "cni-podman0"].into_iter().all(is_for_guests));
-        assert!(!["eth0", "br0", "br-lan", "vmbr0", "wg0"].into_iter().any(is_for_guests));
+        assert!(["docker0", "br-3f2a9c01b7de", "virbr0", "cni-podman0"].into_iter().all(is_virtual_bridge));
+        assert!(!["eth0", "br0", "br-lan", "vmbr0", "wg0"].into_iter().any(is_virtual_bridge));
     }
 }

@@ -1,4 +1,4 @@
-//! UDP and TCP on one port number.
+//! `IpTransport`, the default transport: UDP for datagrams and TCP for streams, on the same port number.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -95,7 +95,8 @@ impl IpTransport {
         multicast::join(group, bound.ip(), AddressWait::new(options.address_wait_max)).await.map(Some)
     }
 
-    /// Each attempt resolves the name again, because it may still have the address of an earlier host.
+    /// The address to bind. Waits while the host lacks it. Each attempt resolves the name again, because it may still
+    /// have the address of an earlier host.
     async fn awaited_address(&self, options: BindOptions) -> Result<SocketAddr, StartError> {
         let mut wait = AddressWait::new(options.address_wait_max);
         loop {
@@ -170,7 +171,7 @@ impl Transport for IpTransport {
     }
 }
 
-/// `::` stands for all addresses, also on a host whose kernel has no IPv6.
+/// Replaces the wildcard `::` by `0.0.0.0` if the kernel has no IPv6.
 pub fn bindable(address: SocketAddr) -> SocketAddr {
     let is_without_ipv6 = || Socket::new(Domain::IPV6, Type::DGRAM, None).is_err();
     if address.ip().is_unspecified() && is_without_ipv6() {
@@ -323,7 +324,8 @@ const UDP_BUFFER_BYTES: usize = 4 << 20;
 const UDP_BUFFER_BYTES_LOW: usize = 128 << 10;
 #[cfg(target_os = "linux")]
 const NOTSENT_LOWAT_BYTES: u32 = 128 << 10;
-// Echoes watch the links. Earlier probes would be most packets of a large idle cluster, which has a link for each pair.
+// TCP keepalive begins late, because the nodes ping their connections themselves. Earlier probes would be most of the
+// traffic of a large idle cluster, which has a connection for each pair of nodes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
 // A connection is dead if the peer acknowledges no bytes for this long, even if the kernel would still retransmit.

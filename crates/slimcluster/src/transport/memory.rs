@@ -1,4 +1,4 @@
-//! A network inside one process.
+//! `MemoryNetwork`, a transport that connects the nodes of one process through channels instead of sockets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,6 +42,7 @@ pub struct MemoryTransport {
     port: u16,
 }
 
+/// The channels through which one bound node receives datagrams and connections.
 #[derive(Debug)]
 struct Mailbox {
     datagrams: mpsc::Sender<(Bytes, SocketAddr)>,

@@ -2,7 +2,7 @@
 //!
 //! One socket receives, and shares its port with the other nodes of the host. For each interface, another socket sends.
 //! It is bound to the interface's address, because receivers ping the source of an announcement. Announcements have a
-//! TTL of 1, so they never leave the network. A task follows the interfaces, which may come and go at any time.
+//! TTL of 1, so they never leave the network. A task polls the interfaces, which may come and go.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -73,10 +73,10 @@ pub(super) async fn join(
     let to = SocketAddr::new(group.address, group.port);
     let refuse = |problem: String| StartError::address(to, problem);
     let interfaces = loop {
-        let found = chosen(group.address, bound)
+        let found = matching_interfaces(group.address, bound)
             .map_err(|error| refuse(format!("the interfaces of this host cannot be listed ({error})")))?;
-        let is_early = bound.is_unspecified() && !found.iter().any(|interface| interface.leads_out);
-        if !is_early || !wait.waits_for(Missing::Network).await {
+        let lacks_network = bound.is_unspecified() && !found.iter().any(|interface| interface.leads_out);
+        if !lacks_network || !wait.waits_for(Missing::Network).await {
             break found;
         }
     };
@@ -123,7 +123,7 @@ struct Multicast {
 
 impl Multicast {
     fn refresh(self: Arc<Self>) {
-        let Ok(interfaces) = chosen(self.to.ip(), self.bound) else { return };
+        let Ok(interfaces) = matching_interfaces(self.to.ip(), self.bound) else { return };
         let before = self.describe();
         for problem in self.use_only(interfaces) {
             log!(DEBUG, "multicast group {} is not used on interface {problem}", self.to.ip());
@@ -133,7 +133,8 @@ impl Multicast {
         }
     }
 
-    /// Returns the problems of the interfaces that cannot join.
+    /// Joins the group on these interfaces, and stops sending on all others. Returns the problems of those that cannot
+    /// join.
     fn use_only(&self, interfaces: Vec<Interface>) -> Vec<String> {
         let before = self.senders.load();
         let mut senders = Vec::new();
@@ -198,7 +199,7 @@ impl MulticastSocket for Arc<Multicast> {
 }
 
 /// The interfaces to use, each once, with an address of the group's family (IPv4 or IPv6).
-fn chosen(group: IpAddr, bound: IpAddr) -> io::Result<Vec<Interface>> {
+fn matching_interfaces(group: IpAddr, bound: IpAddr) -> io::Result<Vec<Interface>> {
     let mut all = interfaces()?;
     let mut seen = BTreeSet::new();
     // An interface may keep a self-assigned address beside the one from DHCP.
@@ -227,7 +228,7 @@ fn open_receiver(group: &Group) -> io::Result<Socket> {
         socket.set_only_v6(true)?;
     }
     // If the system allows it, bind to the group's address, so that the socket receives no other traffic to this port.
-    // A group of one link, such as ff02::1, can only be bound for a single interface.
+    // A link-local group, such as ff02::1, can only be bound for a single interface.
     let is_of_one_link = matches!(group.address, IpAddr::V6(v6) if v6.segments()[0] & 0xf <= 2);
     let bound = if is_of_one_link { Ipv6Addr::UNSPECIFIED.into() } else { group.address };
     socket.bind(&SocketAddr::new(bound, group.port).into())?;

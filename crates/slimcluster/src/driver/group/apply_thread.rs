@@ -1,10 +1,15 @@
-//! The thread that applies commands, so that a slow state machine never delays a heartbeat. It also writes snapshots,
-//! unless the state machines offer copies of their states. A second thread writes such copies. It also reads each
-//! snapshot back, and finishes the samples that the nodes compare.
+//! The apply thread, which applies committed log entries, so that a slow state machine never delays a heartbeat.
 //!
-//! The event loop can apply a few commands itself, which saves two wake-ups. It does so only if all state machines are
-//! `INLINE` (they promise to be quick), no reader is active, no earlier command waits, and the work fits into one slice
-//! (about 1 ms).
+//! The core's `Host` owns all state machines of the node. This file runs it in *slices* of about 1 ms, and publishes
+//! the replies after each slice.
+//!
+//! A second thread, the snapshot thread, runs the jobs of `snapshot_jobs.rs`. It writes a snapshot if all state
+//! machines offer a frozen copy of their state; otherwise the apply thread writes it. It also verifies each snapshot,
+//! and finishes the *samples*: the digests of the states, which the nodes compare to detect diverging replicas.
+//!
+//! The event loop can apply a few commands itself (*inline*), which saves two wake-ups. It does so only if all state
+//! machines are `INLINE` (they promise to be quick), no reader is active, no earlier job waits, and the work fits into
+//! one slice. The mutex around the `Applier` ensures that only one thread applies at a time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +28,7 @@ use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, LogTime, NodeId, Run};
 use tokio::sync::oneshot;
 
-use super::side_work::{Finished, SideWork, Unloadable, thread_time};
+use super::snapshot_jobs::{SnapshotJob, SnapshotJobResult, Unloadable, thread_time};
 use crate::driver::clock::Clock;
 use crate::driver::hooks::ApplyObserver;
 use crate::driver::shared::{AppliedState, Shared};
@@ -31,22 +36,26 @@ use crate::driver::threads::ends_within;
 use crate::format::KnownFormat;
 use crate::log;
 
+/// Work for the apply thread.
 pub(super) enum Job {
+    /// Load the state that a snapshot has saved.
     Restore(Baseline),
+    /// Apply these committed entries.
     Apply(Vec<Run>),
-    /// A snapshot or a sample is due, or a machine on disk has done what the host may wait for.
-    Look,
-    /// The argument of [`Host::demand_snapshot`].
+    /// Only wakes the thread: a snapshot or a sample is due, or an on-disk state machine has made progress that the
+    /// host may wait for.
+    Wake,
+    /// Take a snapshot now; see [`Host::demand_snapshot`].
     TakeSnapshot {
         damaged: Option<Index>,
     },
-    /// The arguments of [`Host::receive`].
+    /// Store a piece of the leader's snapshot; see [`Host::receive`].
     Receive(Index, Option<(u64, Bytes)>),
     Register(String, Box<dyn Machine>),
     /// The node gave up an attempt to form a cluster, and took a new id.
     ChangeOwner(NodeId, Generation),
     CommandStatus(CommandId, oneshot::Sender<CommandStatus>),
-    /// The argument of [`Host::request_sample`], and its result.
+    /// Take a sample at this log time; see [`Host::request_sample`].
     Sample(Option<LogTime>, oneshot::Sender<LogTime>),
     /// End now, even if jobs are queued.
     End,
@@ -65,20 +74,20 @@ impl<O: ApplyObserver> ApplyThread<O> {
         let applier = Applier { host, observer, entries_max: 1, warned_at: None };
         let work = Arc::new(SharedApplier { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
         // This queue needs no limit, because the host begins only one snapshot and two samples at a time.
-        let (side, side_queue) = mpsc::channel::<SideWork>();
+        let (snapshot_jobs, snapshot_queue) = mpsc::channel::<SnapshotJob>();
         let on_thread = Arc::clone(&work);
         let builder = std::thread::Builder::new().name(format!("snapshot-{node_name}"));
         let writer = builder.spawn(move || {
             let mut unloadable = Unloadable::new();
-            for work in side_queue {
+            for work in snapshot_queue {
                 on_thread.on_finished(work.finish(&on_thread.shared, &mut unloadable));
             }
         })?;
         let on_thread = Arc::clone(&work);
         let builder = std::thread::Builder::new().name(format!("apply-{node_name}"));
         let thread = builder.spawn(move || {
-            on_thread.run(&queue, &side);
-            drop(side);
+            on_thread.run(&queue, &snapshot_jobs);
+            drop(snapshot_jobs);
             if let Err(panic) = writer.join() {
                 resume_unwind(panic);
             }
@@ -87,15 +96,15 @@ impl<O: ApplyObserver> ApplyThread<O> {
     }
 
     pub fn send(&self, job: Job) {
-        self.work.queued.fetch_add(usize::from(!matches!(job, Job::Look)), Ordering::SeqCst);
+        self.work.queued.fetch_add(usize::from(!matches!(job, Job::Wake)), Ordering::SeqCst);
         // The send cannot fail, because the thread runs until it gets [`Job::End`].
         let _ = self.jobs.send(job);
     }
 
-    /// A function for the threads of the machines on disk.
+    /// Returns a function with which the threads of on-disk state machines wake the apply thread.
     pub fn waker(&self) -> Box<dyn Fn() + Send + Sync> {
         let jobs = self.jobs.clone();
-        Box::new(move || drop(jobs.send(Job::Look)))
+        Box::new(move || drop(jobs.send(Job::Wake)))
     }
 
     /// Applies committed log entries on the calling thread if that is quick, or else on the apply thread.
@@ -110,16 +119,21 @@ impl<O: ApplyObserver> ApplyThread<O> {
     pub fn end(self) {
         let _ = self.jobs.send(Job::End);
         if !ends_within(END_WAIT_MAX, &self.thread) {
-            log!(WARN, "a state machine still applies a command or writes its state; its thread is left to itself");
+            log!(
+                WARN,
+                "the node stops without waiting for a state machine that still applies a command or writes a \
+                 snapshot. If this repeats, look for a call that blocks in that state machine"
+            );
         } else if self.thread.join().is_err() {
-            log!(ERROR, "the apply thread panicked");
+            log!(ERROR, "the apply thread panicked: the panic message above has the cause; please report it as a bug");
         }
     }
 }
 
+/// The state that the apply thread, the snapshot thread and the event loop share.
 struct SharedApplier<O> {
     applier: Mutex<Applier<O>>,
-    /// The jobs that must come before the next entries.
+    /// The number of unfinished jobs. The event loop applies inline only at 0, so that its entries overtake no job.
     queued: AtomicUsize,
     shared: Arc<Shared>,
 }
@@ -129,13 +143,14 @@ struct Applier<O> {
     observer: O,
     /// How many entries take about 1 ms, estimated from the last slice.
     entries_max: usize,
-    /// When the log last said that `apply` is too slow for the event loop.
+    /// When the last warning about a slow inline `apply` was logged.
     warned_at: Option<Instant>,
 }
 
 impl<O: ApplyObserver> SharedApplier<O> {
-    fn run(&self, queue: &Receiver<Job>, side: &Sender<SideWork>) {
-        let clock = self.shared.pulse.clock;
+    /// The main loop of the apply thread: runs all queued jobs, applies one slice, and repeats.
+    fn run(&self, queue: &Receiver<Job>, snapshot_jobs: &Sender<SnapshotJob>) {
+        let clock = self.shared.clock();
         let mut wait = Duration::MAX;
         loop {
             // This blocks only when nothing is left to apply.
@@ -146,7 +161,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             };
             wait = loop {
                 while let Some(job) = next {
-                    if self.take(job) {
+                    if self.run_job(job) {
                         return;
                     }
                     next = match queue.try_recv() {
@@ -155,10 +170,10 @@ impl<O: ApplyObserver> SharedApplier<O> {
                         Err(TryRecvError::Disconnected) => return,
                     };
                 }
-                self.take_snapshot(side);
+                self.take_snapshot(snapshot_jobs);
                 // Publish under the lock, or else the event loop could apply and publish later entries first.
                 let mut applier = self.applier();
-                applier.take_sample(clock, side);
+                applier.take_sample(clock, snapshot_jobs);
                 match applier.step(clock) {
                     Some(applied) => self.publish(&mut applier, applied),
                     None if applier.host.has_stopped_for_sample() => {}
@@ -170,7 +185,8 @@ impl<O: ApplyObserver> SharedApplier<O> {
         }
     }
 
-    fn take_snapshot(&self, side: &Sender<SideWork>) {
+    /// Begins a snapshot if one is due, and gives the rest of its work to the snapshot thread.
+    fn take_snapshot(&self, snapshot_jobs: &Sender<SnapshotJob>) {
         let mut applier = self.applier();
         while let Some(unblocked) = applier.host.poll_disks() {
             self.shared.inbox.report(unblocked.into());
@@ -180,19 +196,20 @@ impl<O: ApplyObserver> SharedApplier<O> {
             self.shared.change_versions(|known| known.note_snapshot(self.shared.view.load().own));
         }
         let work = match snapshot {
-            Some(snapshot) if snapshot.is_frozen() => SideWork::Write(snapshot),
+            Some(snapshot) if snapshot.is_frozen() => SnapshotJob::Write(snapshot),
             // The lock keeps the event loop from applying commands meanwhile.
-            Some(snapshot) => SideWork::ReadBack(snapshot.write()),
+            Some(snapshot) => SnapshotJob::ReadBack(snapshot.write()),
             None => return,
         };
-        // The send cannot fail, because the other thread runs until `side` is dropped.
-        let _ = side.send(work);
+        // The send cannot fail, because the other thread runs until `snapshot_jobs` is dropped.
+        let _ = snapshot_jobs.send(work);
     }
 
-    fn on_finished(&self, finished: Finished) {
+    /// Runs on the snapshot thread, and reports the result of a job to the host.
+    fn on_finished(&self, finished: SnapshotJobResult) {
         let Applier { host, observer, .. } = &mut *self.applier();
         let checks = match finished {
-            Finished::Snapshot { written, checks } => {
+            SnapshotJobResult::Snapshot { written, checks } => {
                 if let Some(taken) = host.end_snapshot(written) {
                     self.shared.inbox.report(Input::SnapshotTaken(taken));
                 }
@@ -201,7 +218,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
                 }
                 checks
             }
-            Finished::Sample { sampled, cost } => {
+            SnapshotJobResult::Sample { sampled, cost } => {
                 host.end_sample(&sampled, cost);
                 observer.on_sample(sampled.sample, sampled.is_requested);
                 sampled.checks
@@ -211,13 +228,13 @@ impl<O: ApplyObserver> SharedApplier<O> {
     }
 
     /// Does one job. Returns true for [`Job::End`].
-    fn take(&self, job: Job) -> bool {
+    fn run_job(&self, job: Job) -> bool {
         let mut applier = self.applier();
         match job {
             Job::Restore(baseline) => applier.restore(baseline),
             Job::Apply(runs) => applier.host.apply(runs),
             // This job only wakes the thread.
-            Job::Look => return false,
+            Job::Wake => return false,
             Job::TakeSnapshot { damaged } => applier.host.demand_snapshot(damaged),
             Job::Receive(index, piece) => {
                 let received = applier.host.receive(index, piece);
@@ -231,7 +248,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             // The send fails if the caller no longer waits.
             Job::CommandStatus(id, answer) => drop(answer.send(applier.host.command_status(id))),
             Job::Sample(at, answer) => {
-                let _ = answer.send(applier.host.request_sample(self.shared.pulse.clock.now(), at));
+                let _ = answer.send(applier.host.request_sample(self.shared.clock().now(), at));
             }
             Job::End => return true,
         }
@@ -257,7 +274,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
         let had_timer = applier.host.awaits_sample();
         applier.host.apply(runs);
         let mut began = Instant::now();
-        while let Some(applied) = applier.step(self.shared.pulse.clock) {
+        while let Some(applied) = applier.step(self.shared.clock()) {
             let took = began.elapsed();
             self.publish(&mut applier, applied);
             if took > INLINE_TIME_MAX && applier.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
@@ -267,19 +284,20 @@ impl<O: ApplyObserver> SharedApplier<O> {
             began = Instant::now();
         }
         let host = &applier.host;
+        // Only the apply thread keeps the timer for samples, and begins snapshots. So wake it if either is needed.
         let needs_timer = host.awaits_sample() && !had_timer;
-        (host.is_snapshot_due() || host.has_stopped_for_sample() || needs_timer).then_some(Job::Look)
+        (host.is_snapshot_due() || host.has_stopped_for_sample() || needs_timer).then_some(Job::Wake)
     }
 
     fn warn_of_slow_apply(&self, took: Duration) {
         // The application cannot change the state machines of the library, and those on disk have their own threads.
         let on_disk = self.shared.disks.all();
-        let is_own =
+        let is_application_machine =
             |name: &String| !name.starts_with(slimcluster_core::machine::LIBRARY) && !on_disk.contains_key(name);
         let attached = self.shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_own_machine = attached.keys().any(is_own);
+        let has_application_machine = attached.keys().any(is_application_machine);
         drop(attached);
-        if has_own_machine {
+        if has_application_machine {
             log!(
                 WARN,
                 node = self.shared.settings.node_name,
@@ -295,18 +313,23 @@ impl<O: ApplyObserver> SharedApplier<O> {
         self.applier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Makes the result of a slice visible: first to readers, and then to the core.
     fn publish(&self, applier: &mut Applier<O>, mut applied: Applied) {
         if let Some(builds) = &mut applied.builds {
             self.shared.format.store(Arc::new(KnownFormat::of(builds)));
             self.shared.change_versions(|known| known.update(std::mem::take(&mut builds.versions)));
         }
         let published = self.shared.applied.borrow().index;
-        // At the first slice, the state comes from a snapshot, so the conversion is old.
+        // Log the conversion only if it has just happened. At the first slice, it comes from a snapshot, and is old.
         if let LogFormat::Converted { at } = applied.format
             && (Index(1)..at).contains(&published)
         {
             let node = &self.shared.settings.node_name;
-            log!(INFO, node, "entry {at} has converted the data of release 0.1.0; older builds cannot open it");
+            log!(
+                INFO,
+                node,
+                "log entry {at} has converted the data of release 0.1.0 to a newer format; older builds cannot open it"
+            );
         }
         applier.observer.before_publish(&self.shared);
         let halted = match &applied.waiting {
@@ -327,7 +350,8 @@ impl<O: ApplyObserver> SharedApplier<O> {
         let machines = applied.machines.clone();
         self.shared.inbox.report(Input::Applied(applied));
         if !machines.is_empty() {
-            // The node must know the ids first. Callers that find them here ask the node at once.
+            // Publish new machine ids only after the report to the core. A caller that finds an id here submits at
+            // once, and the core must know the id by then.
             self.shared.machines.send_modify(|known: &mut BTreeMap<_, _>| known.extend(machines));
             self.shared.announce_change();
         }
@@ -337,7 +361,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
 impl<O> Applier<O> {
     fn restore(&mut self, baseline: Baseline) {
         if let Err(error) = self.host.restore(baseline) {
-            log!(ERROR, "the state cannot be restored: {error}");
+            log!(ERROR, "the state cannot be restored from this node's snapshot: {error}");
         }
     }
 
@@ -353,17 +377,18 @@ impl<O> Applier<O> {
         entries <= self.entries_max as u64 && bytes <= SLICE_BYTES_MAX
     }
 
-    fn take_sample(&mut self, clock: Clock, side: &Sender<SideWork>) {
+    fn take_sample(&mut self, clock: Clock, snapshot_jobs: &Sender<SnapshotJob>) {
         let now = clock.now();
         // Reading the processor time is a system call, so it must not come before each slice.
         if self.host.is_sample_due(now) {
             let began = thread_time();
             if let Some(sample) = self.host.begin_sample(now) {
-                let _ = side.send(SideWork::Sample { sample, cost: thread_time().saturating_sub(began) });
+                let _ = snapshot_jobs.send(SnapshotJob::Sample { sample, cost: thread_time().saturating_sub(began) });
             }
         }
     }
 
+    /// Applies one slice, and adapts the size of the next one to the measured speed.
     fn step(&mut self, clock: Clock) -> Option<Applied> {
         let begin = clock.now();
         let before = self.host.applied();
@@ -481,7 +506,7 @@ mod tests {
         let replay = work.apply_inline(ones(14, 100_000)).expect("a replay is for the thread");
         assert_eq!(total(), 10);
 
-        work.take(replay);
+        work.run_job(replay);
         work.applier().step(Clock::start()).unwrap();
         // The apply thread has begun the replay, and is between two slices.
         let begun = total();

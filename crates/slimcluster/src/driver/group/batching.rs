@@ -1,14 +1,17 @@
-//! Lets a machine on disk apply in batches while no caller on this node waits for it.
+//! Lets an on-disk state machine apply its commands in larger batches while no caller on this node waits for it.
 //!
-//! A follower without clients would otherwise wake a thread and write a file for each commit. The pause comes *after* a
-//! batch, so a command in a quiet cluster is never delayed, and the first caller ends it at once.
+//! A follower without clients would otherwise wake a thread and write a file for each commit. So the machine's thread
+//! pauses for 5 ms after a batch, and commands accumulate meanwhile. The pause comes *after* a batch, so a command in a
+//! quiet cluster is never delayed. The first caller that waits ends the pause at once.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Local reads can be this much more stale. So can a subscriber that has had no event for a second.
+/// The pause after a batch. It adds to the staleness of local reads, and to the latency of a subscriber that has had no
+/// event for a second.
 const PAUSE: Duration = Duration::from_millis(5);
-/// A caller often waits for more than its own command, such as for the answer of another node to it.
+/// There are no pauses for this long after a caller has waited. A caller often waits for more than its own command,
+/// such as for a command with which another node responds.
 const AWAITED_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -19,13 +22,14 @@ pub(crate) struct Batching {
 
 #[derive(Debug, Default)]
 struct State {
+    /// When a caller last began to wait for the machine.
     awaited_at: Option<Instant>,
     is_pausing: bool,
 }
 
 impl Batching {
-    /// A caller begins to wait for the machine.
-    pub fn hurry(&self) {
+    /// Ends the current pause, and prevents further ones for a while.
+    pub fn on_caller_waiting(&self) {
         let awaited = State { awaited_at: Some(Instant::now()), is_pausing: false };
         let before = std::mem::replace(&mut *self.state.lock().unwrap_or_else(PoisonError::into_inner), awaited);
         if before.is_pausing {
@@ -33,7 +37,7 @@ impl Batching {
         }
     }
 
-    /// The thread of the machine has applied all commands. New ones do not wake it here.
+    /// Blocks the machine's thread after a batch, unless a caller has waited lately. New commands do not end the pause.
     pub(super) fn pause(&self) {
         self.pause_for(PAUSE, Instant::now());
     }
@@ -59,7 +63,7 @@ mod tests {
                 assert!(!machine.is_finished(), "it pauses without a caller");
                 std::thread::yield_now();
             }
-            batching.hurry();
+            batching.on_caller_waiting();
         });
         assert!(began.elapsed() < long);
     }

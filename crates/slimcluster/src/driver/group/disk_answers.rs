@@ -1,5 +1,8 @@
-//! Brings the replies of a machine on disk to their callers. A caller learns the index of its command from the host,
-//! before or after the machine has applied it.
+//! Delivers the replies of an on-disk state machine to their callers, by the log index of each command.
+//!
+//! A caller learns that index when its command is committed. The machine applies the command on its own thread, so the
+//! reply may be ready before or after the caller asks for it. This table keeps whichever comes first: the waiting
+//! caller, or the unclaimed reply.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,8 +13,8 @@ use slimcluster_core::storage::Reply;
 use slimcluster_core::{CommandId, Index};
 use tokio::sync::oneshot;
 
-/// Replies that no caller has taken are forgotten beyond this size, the oldest first.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+/// Beyond this size, the oldest unclaimed replies are dropped.
+const UNCLAIMED_BYTES_MAX: usize = 32 << 20;
 /// The memory for one kept reply, apart from its bytes.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -22,16 +25,17 @@ pub(crate) struct DiskAnswers(Mutex<Answers>);
 struct Answers {
     // This map needs no limit, because the backlog limits the commands that are not applied.
     waiting: BTreeMap<Index, oneshot::Sender<Option<Reply>>>,
-    kept: BTreeMap<Index, Reply>,
-    kept_bytes: usize,
-    /// The last command that was answered.
+    /// The replies that no caller has asked for yet.
+    unclaimed: BTreeMap<Index, Reply>,
+    unclaimed_bytes: usize,
+    /// The index of the last applied command.
     through: Index,
-    /// The commands whose callers have run out of time, for `resubmit`.
-    late: BTreeMap<CommandId, Index>,
+    /// The indices of the commands whose callers have timed out. `resubmit` finds their replies by this.
+    timed_out: BTreeMap<CommandId, Index>,
     is_closed: bool,
 }
 
-/// Gets `None` if the reply is lost, and an error if the machine ends first.
+/// Receives a reply. It yields `None` if the reply is lost, and an error if the machine stops first.
 pub(crate) type Awaited = oneshot::Receiver<Option<Reply>>;
 
 impl DiskAnswers {
@@ -39,8 +43,8 @@ impl DiskAnswers {
         let (answer, awaited) = oneshot::channel();
         let mut answers = self.lock();
         if index <= answers.through {
-            let reply = answers.kept.remove(&index);
-            answers.kept_bytes -= reply.as_ref().map_or(0, size);
+            let reply = answers.unclaimed.remove(&index);
+            answers.unclaimed_bytes -= reply.as_ref().map_or(0, size);
             let _ = answer.send(reply);
         } else if !answers.is_closed {
             answers.waiting.insert(index, answer);
@@ -48,19 +52,19 @@ impl DiskAnswers {
         awaited
     }
 
-    pub fn note_late(&self, id: CommandId, index: Index) {
-        let late = &mut self.lock().late;
-        if late.len() as u64 >= WINDOW_NUMBERS {
-            late.pop_first();
+    pub fn note_timed_out(&self, id: CommandId, index: Index) {
+        let timed_out = &mut self.lock().timed_out;
+        if timed_out.len() as u64 >= WINDOW_NUMBERS {
+            timed_out.pop_first();
         }
-        late.insert(id, index);
+        timed_out.insert(id, index);
     }
 
-    pub fn take_late(&self, id: CommandId) -> Option<Index> {
-        self.lock().late.remove(&id)
+    pub fn take_timed_out(&self, id: CommandId) -> Option<Index> {
+        self.lock().timed_out.remove(&id)
     }
 
-    /// The state includes the commands up to `through`. Those without an answer have come with an image.
+    /// Delivers the replies of a batch. The state now includes all commands up to `through`.
     pub(super) fn deliver(&self, new: Vec<Answer>, through: Index) {
         let mut answers = self.lock();
         for Answer { index, reply } in new {
@@ -69,18 +73,20 @@ impl DiskAnswers {
                 None => reply,
             };
             if let Some(reply) = unsent {
-                answers.kept_bytes += size(&reply);
-                answers.kept.insert(index, reply);
+                answers.unclaimed_bytes += size(&reply);
+                answers.unclaimed.insert(index, reply);
             }
         }
         answers.through = answers.through.max(through);
+        // The remaining callers up to `through` get no reply. This node has not applied their commands, but has fetched
+        // a copy of the state that includes them.
         while let Some(caller) = answers.waiting.first_entry().filter(|caller| *caller.key() <= through) {
             let _ = caller.remove().send(None);
         }
-        while answers.kept_bytes > KEPT_BYTES_MAX
-            && let Some((_, reply)) = answers.kept.pop_first()
+        while answers.unclaimed_bytes > UNCLAIMED_BYTES_MAX
+            && let Some((_, reply)) = answers.unclaimed.pop_first()
         {
-            answers.kept_bytes -= size(&reply);
+            answers.unclaimed_bytes -= size(&reply);
         }
     }
 

@@ -1,4 +1,11 @@
-//! The thread of one state machine on disk. It runs the [`Replica`], and publishes the results of each step.
+//! The thread of one on-disk state machine, such as an SQLite database.
+//!
+//! The apply thread only appends the machine's committed commands to a queue, the `Backlog`. This thread runs the
+//! [`Replica`], which applies them in batches. After each step, it publishes the replies, and how far the state can be
+//! read. So a slow command delays only its own machine.
+//!
+//! If the files are missing or damaged, the replica needs an *image*: a copy of the whole state from another node.
+//! `disk/transfer.rs` fetches it. A `Bookmark` names the last command that a state includes.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,15 +26,15 @@ use crate::driver::threads::ends_within;
 use crate::log;
 use crate::status::{Problem, ProblemKind, Receiving};
 
-/// The host waits for a machine that is this far behind, and so do all other machines of the node.
+/// Backpressure: if the backlog has this size, the apply thread waits, and with it all other machines of the node.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// A database may compile a large command recursively. An overflow would end every node.
-/// Only the used part of a stack takes memory.
+/// A database may compile a large command recursively, and a stack overflow would crash every node. Only the used part
+/// of a stack takes memory.
 const STACK_BYTES: usize = 256 << 20;
-/// A step that holds up commands for this long is a problem.
+/// A step that delays commands for this long is reported as the health problem `slow_apply`.
 const SLOW_STEP: Duration = Duration::from_secs(5);
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A machine that has finished its commands gets this time more to put its files in order.
+/// At a shutdown, a machine that has finished its commands gets this additional time to close its files.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) struct DiskThread {
@@ -35,22 +42,24 @@ pub(crate) struct DiskThread {
     pub answers: DiskAnswers,
     pub availability: watch::Sender<Availability>,
     pub wakers: Arc<Wakers>,
-    /// Says that the replica needs an image of a peer.
+    /// Wakes the task that fetches an image from a peer.
     pub needs_image: Notify,
-    /// Counts the requests of peers that have got no image.
-    pub unserved: Arc<AtomicU64>,
+    /// Counts the image requests of peers that this node could not serve. A running export gives way if this grows.
+    pub unserved_requests: Arc<AtomicU64>,
     pub is_stopping: Arc<AtomicBool>,
     name: String,
-    shown_before: OnceLock<LogId>,
+    local_read_floor: OnceLock<LogId>,
     health: Mutex<DiskHealth>,
     wake: SyncSender<()>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// Whether the state can be read and written now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Availability {
-    /// `None` while the state must not be read.
+    /// The last command that reads see. `None` while the state must not be read.
     pub readable: Option<Bookmark>,
+    /// Why the machine applies no commands: its disk is full, its state is unusable, or it has failed.
     pub trouble: Option<Trouble>,
     pub has_ended: bool,
 }
@@ -61,13 +70,13 @@ impl DiskThread {
         name: &str,
         replica: impl FnOnce(&DiskThread) -> Replica,
     ) -> io::Result<Arc<Self>> {
-        // One waiting signal is enough, because the thread then looks at everything.
+        // One pending wake-up is enough, because the thread then checks for all kinds of work.
         let (wake, woken) = mpsc::sync_channel(1);
         let by_backlog = wake.clone();
         let backlog =
             Arc::new(Backlog::new(BACKLOG_BYTES_MAX, Box::new(move || by_backlog.try_send(()).unwrap_or(()))));
         let disk = Arc::new(DiskThread {
-            unserved: Arc::default(),
+            unserved_requests: Arc::default(),
             backlog,
             answers: Default::default(),
             availability: Default::default(),
@@ -75,7 +84,7 @@ impl DiskThread {
             needs_image: Default::default(),
             is_stopping: Default::default(),
             name: name.to_owned(),
-            shown_before: Default::default(),
+            local_read_floor: Default::default(),
             health: Default::default(),
             wake,
             thread: Default::default(),
@@ -90,30 +99,32 @@ impl DiskThread {
     }
 
     fn run(&self, mut replica: Replica, woken: &Receiver<()>, shared: &Shared) {
-        let clock = shared.pulse.clock;
+        let clock = shared.clock();
         let mut last_batch = None;
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
-            // This must be noted before a slow command, or else local reads would wait for that one.
-            self.shown_before(shared);
+            // Fix the floor before the next step. If it were fixed later, it could include a slow command, and local
+            // reads would wait for that command.
+            self.local_read_floor(shared);
             self.health().busy_since = Some(Instant::now());
             let step = replica.step(clock.now());
             self.health().busy_since = None;
             let Some(step) = step else {
-                self.look_for_need();
+                self.notify_if_image_needed();
                 let applied = replica.readable();
+                // There is no more work. Pause once after each batch, so that the next batch is larger.
                 if std::mem::replace(&mut last_batch, applied) != applied {
                     self.wakers.batching.pause();
                 }
                 let _ = woken.recv_timeout(replica.poll_timeout().since(clock.now()));
                 continue;
             };
-            // A batch that the stop has interrupted is no trouble.
+            // A shutdown interrupts the running batch with an error, which is not worth reporting.
             let trouble = replica.trouble().filter(|_| !self.is_stopping.load(Ordering::Relaxed)).cloned();
-            self.narrate(shared, trouble.as_ref());
+            self.log_damage(shared, trouble.as_ref());
             // A caller must find its command in a local read, so the availability comes before the answers.
             self.publish(Availability { readable: replica.readable(), trouble, has_ended: false });
             self.answers.deliver(step.answers, replica.readable().unwrap_or_default().index());
-            self.look_for_need();
+            self.notify_if_image_needed();
             if step.concerns_host {
                 shared.disks.wake_host();
             }
@@ -123,30 +134,34 @@ impl DiskThread {
         self.answers.close();
     }
 
-    /// A state with this command has everything that an earlier process of this node may have shown. Returns `None`
-    /// until the host has caught up.
-    pub fn shown_before(&self, shared: &Shared) -> Option<LogId> {
+    /// The command that the state must include before a local read is allowed. It covers everything that this node may
+    /// have shown before its restart, so that local reads never go back in time. Returns `None` until the node has
+    /// caught up with the cluster.
+    pub fn local_read_floor(&self, shared: &Shared) -> Option<LogId> {
         let has_caught_up =
             || shared.was_ready.load(Ordering::Relaxed) && shared.machines.borrow().contains_key(&self.name);
         let known = self
-            .shown_before
+            .local_read_floor
             .get()
-            .or_else(|| has_caught_up().then(|| self.shown_before.get_or_init(|| self.backlog.last())));
+            .or_else(|| has_caught_up().then(|| self.local_read_floor.get_or_init(|| self.backlog.last())));
         known.copied()
     }
 
-    /// A repair may be over before anybody looks at the status, so damage is logged at once.
-    fn narrate(&self, shared: &Shared, trouble: Option<&Trouble>) {
+    /// Logs new damage at once, because the repair may finish before anybody looks at the status.
+    fn log_damage(&self, shared: &Shared, trouble: Option<&Trouble>) {
         if let Some(Trouble::Unusable(reason)) =
             trouble.filter(|new| self.availability.borrow().trouble.as_ref() != Some(new))
         {
-            let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
+            let text = format!(
+                "the state of {:?} is not usable, so this node fetches it again from a peer: {reason}",
+                self.name
+            );
             log!(WARN, node = shared.settings.node_name, "{text}");
             shared.note(text, None);
         }
     }
 
-    fn look_for_need(&self) {
+    fn notify_if_image_needed(&self) {
         if self.backlog.wanted().is_some() {
             self.needs_image.notify_one();
         }
@@ -166,26 +181,32 @@ impl DiskThread {
     pub(super) fn report(&self) -> (Vec<Problem>, Option<Receiving>) {
         let name = &self.name;
         let health = self.health();
-        let hindrance = health.hindrance.as_deref();
-        let text = match (&self.availability.borrow().trouble, hindrance) {
-            (Some(Trouble::Full(reason)), _) => Some(format!("{name:?} cannot write its state: {reason}")),
+        let transfer_obstacle = health.transfer_obstacle.as_deref();
+        let text = match (&self.availability.borrow().trouble, transfer_obstacle) {
+            (Some(Trouble::Full(reason)), _) => {
+                Some(format!("the state machine {name:?} cannot write its state to disk: {reason}"))
+            }
             (Some(Trouble::Unusable(reason)), _) => {
-                let transfer = hindrance.unwrap_or("This node fetches it from another one");
+                let transfer = transfer_obstacle.unwrap_or("This node fetches it from another one");
                 Some(format!("the state of {name:?} is not usable: {reason}. {transfer}"))
             }
-            (_, Some(hindrance)) => Some(format!("this node needs a newer state of {name:?}. {hindrance}")),
+            (_, Some(transfer_obstacle)) => {
+                Some(format!("this node needs a newer state of {name:?}. {transfer_obstacle}"))
+            }
             _ => None,
         };
-        let problem = text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slowness(&health));
+        let problem =
+            text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slow_apply_problem(&health));
         (problem.iter().chain(&health.difference).chain(&health.reported).cloned().collect(), health.receiving)
     }
 
-    /// A machine may report the cause itself, with a better remedy.
-    fn slowness(&self, health: &DiskHealth) -> Option<Problem> {
+    /// Reports a step that blocks waiting commands, unless the machine has reported the cause itself, with a better
+    /// remedy.
+    fn slow_apply_problem(&self, health: &DiskHealth) -> Option<Problem> {
         health.busy_since.filter(|since| since.elapsed() >= SLOW_STEP)?;
         let applied = self.availability.borrow().readable?.index();
         let is_explained = health.reported.iter().any(|problem| problem.kind.stops_writes());
-        let text = format!("{:?} has applied none of its waiting commands for seconds", self.name);
+        let text = format!("the state machine {:?} has applied none of its waiting commands for seconds", self.name);
         (applied < self.backlog.last().index && !is_explained).then(|| Problem::new(ProblemKind::SlowApply, text))
     }
 
@@ -201,7 +222,11 @@ impl DiskThread {
         let is_closing = || self.availability.borrow().has_ended;
         let ends = |thread| ends_within(END_WAIT_MAX, &thread) || is_closing() && ends_within(CLOSE_WAIT_MAX, &thread);
         if !thread.is_none_or(ends) {
-            log!(WARN, "a state machine on disk still works; its thread is left to itself");
+            log!(
+                WARN,
+                "the node stops without waiting for an on-disk state machine that is still busy. Its folder stays \
+                 locked until it finishes or the process ends"
+            );
         }
     }
 }

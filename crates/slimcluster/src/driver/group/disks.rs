@@ -1,4 +1,8 @@
-//! The state machines on disk of one node.
+//! The registry of a node's on-disk state machines, such as SQLite databases. Each runs on a `DiskThread`.
+//!
+//! The driver uses it to find their folders, to collect their health problems, and to stop them. The *host* is the part
+//! of the core that passes committed commands to the machines; it runs on the apply thread. An *image* is a copy of the
+//! whole state of one machine.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -16,18 +20,20 @@ use crate::status::{Problem, Receiving};
 
 #[derive(Default)]
 pub(crate) struct Disks {
-    node: OnceLock<OfNode>,
+    node: OnceLock<NodeContext>,
     threads: Mutex<Threads>,
-    /// Spares the event loop the lock.
+    /// Whether any machine is registered. The event loop checks this first, to avoid the lock in each iteration.
     has_any: AtomicBool,
-    /// Exports take turns. Otherwise each could get the image of one machine, and keep it from the other.
+    /// Allows one export at a time. A machine offers only one image at a time, so two exports could deadlock: each
+    /// would hold the image of one machine, and wait for that of the other.
     pub exporting: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
-struct OfNode {
+/// The facts about the node that are known once its storage is open.
+struct NodeContext {
     folder: Option<PathBuf>,
     durability: Durability,
-    /// It only sends on a channel. The handles of a node must stay unwind safe.
+    /// Wakes the apply thread. The public handles must stay `UnwindSafe`, and this function only sends on a channel.
     wake_host: AssertUnwindSafe<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -40,37 +46,38 @@ struct Threads {
 /// The part of the status that the tasks of one machine know.
 #[derive(Default)]
 pub(crate) struct DiskHealth {
+    /// The progress of fetching an image from a peer.
     pub receiving: Option<Receiving>,
-    /// Why the transfer of an image does not go on.
-    pub hindrance: Option<String>,
+    /// Why that transfer makes no progress.
+    pub transfer_obstacle: Option<String>,
     /// When the thread has begun its present step.
     pub busy_since: Option<Instant>,
+    /// Set while the digest of this replica differs from that of a peer.
     pub difference: Option<Problem>,
     /// The problems that the machine has reported through its handle, at most one of each kind.
     pub reported: Vec<Problem>,
 }
 
 impl Disks {
-    /// `folder` is that of the storage.
+    /// Runs once, when the storage is open. `folder` is the data directory, if the storage has one.
     pub(super) fn start(
         &self,
         folder: Option<PathBuf>,
         durability: Durability,
         wake_host: Box<dyn Fn() + Send + Sync>,
     ) {
-        self.node.get_or_init(|| OfNode { folder, durability, wake_host: AssertUnwindSafe(wake_host) });
+        self.node.get_or_init(|| NodeContext { folder, durability, wake_host: AssertUnwindSafe(wake_host) });
     }
 
     /// The files of a machine. A node whose log is in memory keeps them in the system's temporary folder.
     pub fn files(&self, name: &str, own: NodeId) -> Result<MachineFiles, String> {
         match self.node.get() {
-            Some(OfNode { folder: Some(folder), .. }) => MachineFiles::new(folder, name),
-            Some(OfNode { durability: Durability::Ephemeral, .. }) => {
+            Some(NodeContext { folder: Some(folder), .. }) => MachineFiles::new(folder, name),
+            Some(NodeContext { durability: Durability::Ephemeral, .. }) => {
                 MachineFiles::temporary(&std::env::temp_dir().join(format!("slimcluster-{:032x}-{name}", own.0)), name)
             }
-            _ => {
-                Err("the storage of this node names no folder: use Wal, or implement SnapshotStore::folder".to_owned())
-            }
+            _ => Err("this node's storage has no folder for its files: use Wal, or implement SnapshotStore::folder"
+                .to_owned()),
         }
     }
 
@@ -91,11 +98,14 @@ impl Disks {
         self.node.get().into_iter().for_each(|node| (node.wake_host.0)());
     }
 
+    /// The log is durable up to `index`. An on-disk machine applies no entry before that, so its files are never ahead
+    /// of the log.
     pub(super) fn on_durable(&self, index: Index) {
         self.threads().by_name.values().for_each(|thread| thread.backlog.on_durable(index));
     }
 
-    pub(in crate::driver) fn add_news(&self, status: &mut Status, problems: &mut Vec<Problem>) {
+    /// Adds the problems of all machines, and the progress of a transfer.
+    pub(in crate::driver) fn add_to_status(&self, status: &mut Status, problems: &mut Vec<Problem>) {
         if !self.has_any.load(Ordering::Relaxed) {
             return;
         }

@@ -1,17 +1,17 @@
-//! The work of the Raft group outside the event loop. A node without consensus has none.
+//! The worker threads of the Raft group: they apply the log, and write snapshots. A node without consensus has none.
 //!
 //! * `workers` owns the threads, and gives each output of the core to the right one.
-//! * `apply_thread` runs the state machines, and writes their snapshots. `side_work` reads those back.
-//! * `disks` has the machines on disk. Each runs in a `disk_thread`, and its callers wait in `disk_answers`.
-//!   `batching` lets commands gather while nobody waits.
-//! * `traced` gives each command a span for log lines, and tells `wakers` of each change.
+//! * `apply_thread` runs the state machines, and writes their snapshots. `snapshot_jobs` verifies those.
+//! * `disks` is the registry of on-disk state machines. Each runs in a `disk_thread`, and its callers wait in
+//!   `disk_answers`. `batching` lets its commands accumulate while no caller waits.
+//! * `traced` gives each command a tracing span. After each change, it uses `wakers` to wake the waiting callers.
 
 mod apply_thread;
 mod batching;
 mod disk_answers;
 mod disk_thread;
 mod disks;
-mod side_work;
+mod snapshot_jobs;
 mod traced;
 mod wakers;
 mod workers;

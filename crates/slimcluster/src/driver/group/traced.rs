@@ -1,5 +1,9 @@
-//! A state machine of the application, as the host gets it. Each change wakes the callers that watch the machine. Each
-//! command gets a span, so that the log lines of `apply` carry its id on every node.
+//! Wraps a state machine of the application, and adds two things to it.
+//!
+//! * Each command runs in a `tracing` span, so that the log lines of `apply` carry the command's id on every node.
+//! * Each change wakes the callers that wait for the state or for its events.
+//!
+//! The *journal* is the bounded buffer of the events that the machine has emitted. A *run* is a batch of log entries.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +18,8 @@ use slimcluster_core::{Index, LogTime};
 use super::wakers::Wakers;
 use crate::StateMachine;
 
-/// The events of a long run may exceed the journal. So subscribers are also woken after this many commands.
+/// Subscribers are also woken within a run, at every 64th log index. A long run could otherwise overflow the journal
+/// before they read it.
 const WAKE_EVERY: u64 = 64;
 
 pub(crate) struct Traced<S: StateMachine> {
@@ -28,8 +33,8 @@ impl<S: StateMachine> Traced<S> {
         Traced { name: name.to_owned(), machine, wakers }
     }
 
-    /// After a panic, the halt of the host wakes the callers.
-    fn waking<R>(&self, change: impl FnOnce() -> R) -> R {
+    /// Runs `change`, and then wakes the callers. If `change` panics, the apply thread halts, and wakes them instead.
+    fn change_and_wake<R>(&self, change: impl FnOnce() -> R) -> R {
         let before = self.machine.journal().end();
         let result = change();
         self.wakers.state.notify_waiters();
@@ -47,17 +52,17 @@ impl<S: StateMachine> Traced<S> {
 impl<S: StateMachine> Machine for Traced<S> {
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError> {
         let _span = self.span(cx).entered();
-        self.waking(|| self.machine.apply(cx, command))
+        self.change_and_wake(|| self.machine.apply(cx, command))
     }
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
-        // If the span of the first command is disabled, the other commands of the run do not ask again.
+        // Creating a span costs time. If the span of the first command is disabled, skip it for the rest of the run.
         let mut is_enabled = true;
-        let mut told = None;
+        let mut notified_end = None;
         let enter = |cx: &ApplyContext| {
             if cx.index().0.is_multiple_of(WAKE_EVERY) {
                 let end = self.machine.journal().end();
-                if told.replace(end).is_some_and(|told| told != end) {
+                if notified_end.replace(end).is_some_and(|notified_end| notified_end != end) {
                     self.wakers.events.notify_waiters();
                 }
             }
@@ -65,7 +70,7 @@ impl<S: StateMachine> Machine for Traced<S> {
             is_enabled = !span.is_disabled();
             Some(span.entered())
         };
-        self.waking(|| self.machine.apply_run_within(commands, enter))
+        self.change_and_wake(|| self.machine.apply_run_within(commands, enter))
     }
 
     fn inline(&self) -> bool {
@@ -89,7 +94,7 @@ impl<S: StateMachine> Machine for Traced<S> {
     }
 
     fn on_deadline(&self, cx: &ApplyContext) -> Result<(), MachineError> {
-        self.waking(|| self.machine.on_deadline(cx))
+        self.change_and_wake(|| self.machine.on_deadline(cx))
     }
 
     fn frozen(&self) -> Result<Option<Arc<dyn Machine>>, MachineError> {
@@ -105,10 +110,10 @@ impl<S: StateMachine> Machine for Traced<S> {
     }
 
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
-        self.waking(|| self.machine.restore(state))
+        self.change_and_wake(|| self.machine.restore(state))
     }
 
     fn continue_after(&self, index: Index) {
-        self.waking(|| self.machine.continue_after(index));
+        self.change_and_wake(|| self.machine.continue_after(index));
     }
 }

@@ -1,4 +1,4 @@
-//! Wakes the callers that watch one state machine. The runs of other machines do not wake them.
+//! The notifications with which callers wait for one state machine. Changes of other machines do not wake them.
 
 use tokio::sync::Notify;
 
@@ -6,9 +6,11 @@ use super::batching::Batching;
 
 #[derive(Debug, Default)]
 pub(crate) struct Wakers {
+    /// Signals that the state has changed, for `wait_for`.
     pub state: Notify,
+    /// Signals that the machine has emitted an event, for subscribers.
     pub events: Notify,
-    /// Tells a machine on disk that a caller waits.
+    /// Tells an on-disk state machine that a caller waits, so that it stops pausing between batches.
     pub batching: Batching,
 }
 

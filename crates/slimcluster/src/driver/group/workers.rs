@@ -1,4 +1,7 @@
-//! Gives each output of the core to the thread that does its work.
+//! Owns the worker threads of a node, and dispatches each output of the core (the pure Raft and SWIM logic) to one.
+//!
+//! There are three: the WAL thread writes the log, the read thread reads it back, and the apply thread runs the state
+//! machines. Each reports its results to the event loop through the inbox.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The threads that call the storage, so that a slow disk never delays a heartbeat.
+//! The threads that do the blocking I/O of the Raft log, so that a slow disk never delays a heartbeat.
 //!
-//! * `wal_thread` writes and syncs the log.
-//! * `read_thread` reads the log and snapshots back.
+//! * `wal_thread` appends to the write-ahead log (WAL), and fsyncs it.
+//! * `read_thread` reads log entries and snapshots back, for example for a follower that is behind.
 
 mod read_thread;
 mod wal_thread;

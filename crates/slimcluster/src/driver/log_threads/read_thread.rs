@@ -1,4 +1,6 @@
-//! The thread that reads the log and snapshots back. It does nothing else, so that a read never waits for a sync.
+//! The thread that reads log entries and snapshots from the storage, for example for a follower that is behind.
+//!
+//! It does nothing else, so that a read never waits for an fsync. Each result goes to the event loop through the inbox.
 
 use std::io;
 use std::sync::Arc;
@@ -16,13 +18,13 @@ use crate::storage::{SnapshotStore, StorageReader};
 /// Dropping this value ends the thread after all queued reads.
 pub(in crate::driver) struct ReadThread {
     // This queue needs no limit, because the core requests only a few reads at a time.
-    wanted: Sender<Wanted>,
+    jobs: Sender<ReadJob>,
 }
 
-enum Wanted {
-    /// The arguments of [`StorageReader::fetch`].
+enum ReadJob {
+    /// Read log entries, with [`StorageReader::fetch`]. A *run* is a sequence of consecutive entries.
     Runs { group: GroupId, first: Index, last: Index, bytes_max: usize },
-    /// A piece of a snapshot for a peer.
+    /// Read one piece of the snapshot at `index`, for the peer `to`.
     Piece { to: NodeId, index: Index, piece: u64 },
 }
 
@@ -33,21 +35,25 @@ impl ReadThread {
         snapshots: Arc<dyn SnapshotStore>,
         shared: Arc<Shared>,
     ) -> io::Result<Self> {
-        let (wanted, waiting) = mpsc::channel();
+        let (jobs, waiting) = mpsc::channel();
         let answers = Arc::clone(&shared);
         spawn_for_storage(format!("read-{node_name}"), shared, move || {
-            for wanted in waiting {
-                answers.inbox.report(match wanted {
-                    Wanted::Runs { group, first, last, bytes_max } => {
+            for job in waiting {
+                answers.inbox.report(match job {
+                    ReadJob::Runs { group, first, last, bytes_max } => {
                         let fetched = reader.fetch(group, first, last, bytes_max).unwrap_or_else(|error| {
                             let node = &answers.settings.node_name;
-                            log!(ERROR, node, "entries {first} to {last} cannot be read back: {error}");
+                            log!(
+                                ERROR,
+                                node,
+                                "log entries {first} to {last} cannot be read back: {error}; check this node's disk"
+                            );
                             // An empty answer tells the core that nothing could be read.
                             Fetched { group, first, runs: Vec::new() }
                         });
                         Input::Fetched(fetched)
                     }
-                    Wanted::Piece { to, index, piece } => {
+                    ReadJob::Piece { to, index, piece } => {
                         let opened = snapshots.open(index);
                         let read = opened.and_then(|snapshot| Ok((snapshot.read(piece)?, snapshot.pieces()?)));
                         Input::PieceRead { to, index, piece, read }
@@ -55,19 +61,19 @@ impl ReadThread {
                 });
             }
         })?;
-        Ok(ReadThread { wanted })
+        Ok(ReadThread { jobs })
     }
 
     pub fn fetch(&self, group: GroupId, first: Index, last: Index, bytes_max: usize) {
-        self.want(Wanted::Runs { group, first, last, bytes_max });
+        self.send_job(ReadJob::Runs { group, first, last, bytes_max });
     }
 
     pub fn read_piece(&self, to: NodeId, index: Index, piece: u64) {
-        self.want(Wanted::Piece { to, index, piece });
+        self.send_job(ReadJob::Piece { to, index, piece });
     }
 
-    fn want(&self, wanted: Wanted) {
+    fn send_job(&self, job: ReadJob) {
         // The send fails only if the storage panicked, which the thread has already reported.
-        let _ = self.wanted.send(wanted);
+        let _ = self.jobs.send(job);
     }
 }

@@ -1,6 +1,10 @@
-//! The thread that writes and syncs the log. [`WriteQueue`] decides the next storage call, here and in the simulator.
+//! The thread that appends to the write-ahead log (WAL) and fsyncs it.
 //!
-//! The event loop itself writes to a storage that [is quick](StorageWriter::is_quick), while the thread has no work.
+//! All writes that arrive during one fsync go into the next one (group commit). [`WriteQueue`] decides the next storage
+//! call, here and in the simulator. Each result goes to the event loop through the inbox.
+//!
+//! If the storage [is quick](StorageWriter::is_quick), as in memory, and this thread is idle, the event loop does the
+//! write itself. That saves two wake-ups.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +28,7 @@ pub(in crate::driver) struct WalThread {
     // This queue needs no limit, because the core limits the uncommitted bytes.
     // `None` only wakes the thread.
     jobs: Sender<Option<Job>>,
-    /// Set if the storage is quick.
+    /// Set if the storage is quick, so that the event loop may write by itself.
     inline: Option<Arc<SharedWriter>>,
     sent: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
@@ -45,6 +49,8 @@ impl WalThread {
     }
 
     pub fn send(&self, job: Job) {
+        // Write on the caller's thread only if no earlier job is in the channel or in the queue. Otherwise this write
+        // could overtake it.
         if let (Job::Write(_), Some(work), 0) = (&job, &self.inline, self.sent.load(Ordering::SeqCst))
             && let Ok(mut queue) = work.queue.try_lock()
             && queue.poll_timeout().is_none()
@@ -74,6 +80,7 @@ impl WalThread {
     }
 }
 
+/// The state that the WAL thread shares with the event loop.
 struct SharedWriter {
     queue: Mutex<WriteQueue>,
     /// How many jobs are on their way to `queue`. A later write must not overtake them.
@@ -117,6 +124,7 @@ impl SharedWriter {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Updates the size of the storage and the error of its background check, for the status.
     fn publish(&self, queue: &WriteQueue) {
         *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner) = queue.stored();
         *self.shared.verify_error.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -126,7 +134,7 @@ impl SharedWriter {
     fn report(&self, input: Input) {
         match &input {
             Input::StorageFull(Some(why)) => log!(WARN, "new commands are refused: {why}"),
-            Input::StorageFull(None) => log!(INFO, "the storage has room again"),
+            Input::StorageFull(None) => log!(INFO, "the storage has room again, so new commands are accepted"),
             _ => {}
         }
         self.shared.inbox.report(input);

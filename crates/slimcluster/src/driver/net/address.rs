@@ -1,10 +1,13 @@
-//! Finds the address that a node advertises, and checks that the bound socket serves it.
+//! Determines the advertised address: the one at which other nodes reach this node.
+//!
+//! It is the configured address if there is one, or else the bound address. A node that is bound to all interfaces must
+//! guess, with `address_guess.rs`. The start waits up to 30 s for a name or a network that does not exist yet.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::guess::guess;
+use super::address_guess::guess;
 use crate::discovery::Discover;
 use crate::error::StartError;
 use crate::log;
@@ -19,6 +22,7 @@ pub(in crate::driver) async fn advertised(
     advertised_within(ADDRESS_WAIT_MAX, advertise, bound, sources).await
 }
 
+/// Like [`advertised`], but waits at most `time` for a missing name or network.
 pub(super) async fn advertised_within(
     time: Duration,
     advertise: Option<&str>,
@@ -41,14 +45,14 @@ pub(super) async fn advertised_within(
     }
     loop {
         let guess = guess(bound, sources).await;
-        if guess.is_early && wait.waits_for(Missing::Network).await {
+        if guess.lacks_network && wait.waits_for(Missing::Network).await {
             continue;
         }
-        if guess.is_doubtful {
+        if guess.is_ambiguous {
             log!(
                 WARN,
-                "bound to every interface, and no seed tells which address others reach: advertising {}; \
-                 set the advertised address if that is wrong",
+                "this node is bound to every interface, and its seeds do not show which address other nodes can reach: \
+                 advertising {}; set the advertised address (SLIMCLUSTER_ADVERTISE) if that is wrong",
                 guess.ip
             );
         }
@@ -82,16 +86,18 @@ pub(super) async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Res
     })
 }
 
-/// An address of another host may lead here through NAT or a proxy, so only the certain cases have a reason.
+/// Explains why connections to `advertised` cannot reach the socket at `bound`. It reports only the certain cases,
+/// because the address of another host may lead here through NAT or a proxy.
 fn why_unserved(advertised: SocketAddr, bound: SocketAddr) -> Option<String> {
     let ip = advertised.ip().to_canonical();
     let own = bound.ip().to_canonical();
     let serves_both = own.is_ipv6() && own.is_unspecified();
     let is_local = || if_addrs::get_if_addrs().unwrap_or_default().iter().any(|interface| interface.ip() == ip);
-    let is_beside = ip != own && !own.is_unspecified() && !ip.is_loopback() && advertised.port() == bound.port();
+    let is_other_ip_with_same_port =
+        ip != own && !own.is_unspecified() && !ip.is_loopback() && advertised.port() == bound.port();
     let why = if ip.is_ipv4() != own.is_ipv4() && !serves_both {
         "has another IP version"
-    } else if is_beside && is_local() && TcpListener::bind(advertised).is_ok() {
+    } else if is_other_ip_with_same_port && is_local() && TcpListener::bind(advertised).is_ok() {
         "is another address of this host, where nothing listens"
     } else {
         return None;

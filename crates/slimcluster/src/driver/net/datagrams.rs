@@ -1,4 +1,6 @@
-//! Two endless tasks. One receives datagrams, the other receives multicast announcements.
+//! The two tasks that receive datagrams: one for SWIM's messages, and one for multicast announcements.
+//!
+//! Each decrypts a datagram, and queues it for the event loop. They run as long as the node.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -9,31 +11,35 @@ use std::time::Duration;
 use bytes::Bytes;
 use slimcluster_core::io::Input;
 
-use super::gate::Gate;
+use super::encryption::Encryption;
 use crate::driver::arrivals::Arrivals;
 use crate::log;
 use crate::transport::{DatagramSocket, MulticastSocket};
 
-pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
+pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, encryption: Rc<Encryption>, arrivals: Arrivals) {
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;
-        accept(received, &buffer, &gate, &arrivals, |from, bytes| Input::Datagram { from, bytes }).await;
+        accept(received, &buffer, &encryption, &arrivals, |from, bytes| Input::Datagram { from, bytes }).await;
     }
 }
 
-pub(super) async fn receive_announcements(socket: Arc<dyn MulticastSocket>, gate: Rc<Gate>, arrivals: Arrivals) {
+pub(super) async fn receive_announcements(
+    socket: Arc<dyn MulticastSocket>,
+    encryption: Rc<Encryption>,
+    arrivals: Arrivals,
+) {
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;
-        accept(received, &buffer, &gate, &arrivals, |from, bytes| Input::Announcement { from, bytes }).await;
+        accept(received, &buffer, &encryption, &arrivals, |from, bytes| Input::Announcement { from, bytes }).await;
     }
 }
 
 async fn accept(
     received: std::io::Result<(usize, SocketAddr)>,
     buffer: &[u8],
-    gate: &Gate,
+    encryption: &Encryption,
     arrivals: &Arrivals,
     input: impl Fn(SocketAddr, Bytes) -> Input,
 ) {
@@ -44,7 +50,7 @@ async fn accept(
             log!(DEBUG, "a datagram of more than {DATAGRAM_BYTES_MAX} bytes from {from} was dropped");
         }
         Ok((length, from)) => {
-            if let Some(bytes) = gate.open(from, &buffer[..length]) {
+            if let Some(bytes) = encryption.open(from, &buffer[..length]) {
                 arrivals.push_datagram(input(from, bytes));
             }
         }

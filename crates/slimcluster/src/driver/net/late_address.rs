@@ -1,5 +1,8 @@
-//! Ends a node whose proper address has come after its start. A node advertises one address as long as it runs, so only
-//! a new start lets other hosts reach it.
+//! Stops a node that advertises the wrong address, because the right one appeared only after its start.
+//!
+//! That happens with slow DHCP, or with an outdated DNS record. A node advertises one address as long as it runs, so
+//! only a restart lets other hosts reach it. The node therefore stops with an error, and its supervisor restarts it. An
+//! address *leads out* if its interface is connected to other hosts.
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
@@ -11,17 +14,20 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::address::resolve_advertise;
-use super::guess::{guess, serves};
+use super::address_guess::{guess, serves};
 use crate::discovery::Discover;
 use crate::driver::shared::Shared;
 use crate::log;
 use crate::transport::interfaces::interfaces;
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A peer that can reach this node connects within this time after the two have met.
 const DIALLED_WITHIN: Duration = Duration::from_secs(6);
-/// Ten minutes outlast the usual caches of names. After them, the name probably leads here through NAT.
+/// These lookups take ten minutes, longer than the usual DNS caches last. After them, the name probably leads here
+/// through NAT.
 const LOOKUPS_MAX: usize = 300;
 
+/// Runs as a task of the node. It ends when it is clear whether the advertised address is right.
 pub(super) async fn watch(
     shared: Arc<Shared>,
     bound: SocketAddr,
@@ -32,15 +38,15 @@ pub(super) async fn watch(
     if !bound.ip().is_unspecified() {
         return;
     }
-    let proper = match &shared.settings.advertise {
+    let correct = match &shared.settings.advertise {
         Some(_) if leads_out(advertised) => None,
         None if leads_out(advertised) => after_wrong_guess(&shared, bound, &sources, advertised, &was_dialled).await,
         Some(name) => after_stale_name(name, bound, advertised).await,
         None => after_early_guess(&shared, bound, &sources, advertised).await,
     };
-    let Some(proper) = proper else { return };
+    let Some(correct) = correct else { return };
     let reason = format!(
-        "this node advertises {advertised}, because its address {proper} was not known at its start: start it again, \
+        "this node advertises {advertised}, because its address {correct} was not known at its start: start it again, \
          or set SLIMCLUSTER_ADVERTISE"
     );
     log!(ERROR, node = shared.settings.node_name, "{reason}");
@@ -48,10 +54,11 @@ pub(super) async fn watch(
     shared.request_stop();
 }
 
-/// The name may have had the address of an earlier host, as after the replacement of a pod.
+/// The configured name did not resolve to an outward address of this host. It may still have had the address of a
+/// replaced pod. Returns the new address once the name resolves to this host.
 async fn after_stale_name(name: &str, bound: SocketAddr, advertised: IpAddr) -> Option<IpAddr> {
     for _ in 0..LOOKUPS_MAX {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let Ok(found) = resolve_advertise(name, bound).await else { continue };
         let best = found[0].ip();
         if found.iter().all(|address| address.ip() != advertised) && serves(bound, best) && leads_out(best) {
@@ -61,7 +68,8 @@ async fn after_stale_name(name: &str, bound: SocketAddr, advertised: IpAddr) -> 
     None
 }
 
-/// Returns `None` once the node has worked without a network, like a cluster on one laptop.
+/// The host had no network at the start. Returns its address once it has one. Returns `None` once the node has worked
+/// without a network, like a cluster on one laptop.
 async fn after_early_guess(
     shared: &Shared,
     bound: SocketAddr,
@@ -70,13 +78,13 @@ async fn after_early_guess(
 ) -> Option<IpAddr> {
     let has_consensus = shared.settings.has_consensus();
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let is_alone = shared.view.load().members.len() == 1;
         let has_worked = if has_consensus { shared.was_ready.load(Ordering::Relaxed) } else { !is_alone };
         let needs_others = !is_alone || has_consensus && !has_worked;
         if needs_others {
             let guess = guess(bound, sources).await;
-            if !guess.is_early && guess.ip != advertised && leads_out(guess.ip) {
+            if !guess.lacks_network && guess.ip != advertised && leads_out(guess.ip) {
                 return Some(guess.ip);
             }
         }
@@ -86,8 +94,8 @@ async fn after_early_guess(
     }
 }
 
-/// On a host with several networks, only the seeds tell the right one, and their name may come late. The guess may
-/// still work, so it counts as wrong only if the node has met others, and none of them has ever connected.
+/// On a host with several networks, only the seeds show the right one, and their names may resolve late. The guess may
+/// still work, so it counts as wrong only if the node has met other members, and none of them has ever connected.
 async fn after_wrong_guess(
     shared: &Shared,
     bound: SocketAddr,
@@ -98,10 +106,10 @@ async fn after_wrong_guess(
     // Without consensus, nodes have no reason to connect.
     while shared.settings.has_consensus() && !was_dialled.get() {
         let has_met_others = shared.view.load().members.len() > 1;
-        sleep(if has_met_others { DIALLED_WITHIN } else { LOOK_EVERY }).await;
+        sleep(if has_met_others { DIALLED_WITHIN } else { POLL_INTERVAL }).await;
         if has_met_others && !was_dialled.get() {
             let guess = guess(bound, sources).await;
-            if !guess.is_doubtful && guess.ip != advertised && leads_out(guess.ip) {
+            if !guess.is_ambiguous && guess.ip != advertised && leads_out(guess.ip) {
                 return Some(guess.ip);
             }
         }

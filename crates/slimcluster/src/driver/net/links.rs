@@ -1,8 +1,11 @@
-//! Links are the streams to and from other nodes. Each has three queues (lanes): for control frames, for the log,
+//! Links are the connections to and from other nodes. Each has three queues (lanes): for control frames, for the log,
 //! and for the application's messages. The core decides which links stay open.
 //!
 //! Each frame comes after its length (four bytes, little-endian). Control frames overtake the others, but never
-//! interrupt one. Each link is one task. It writes all frames of one turn of the event loop together.
+//! interrupt one. Each link is one task. It writes all frames of one event loop iteration together.
+//!
+//! The *core* is the pure Raft and SWIM logic; this file only moves its frames. `encryption.rs` does the handshake, and
+//! then a `Sealer` encrypts the stream and an `Opener` decrypts it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -21,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::gate::{Entered, Gate};
+use super::encryption::{Encryption, EstablishedStream};
 use crate::driver::arrivals::Arrivals;
 use crate::spawn::spawn_local;
 use crate::transport::{Stream, StreamListener};
@@ -32,10 +35,10 @@ pub(super) struct Links {
     closing: Vec<JoinHandle<()>>,
     /// Accepted links have even numbers. The core gives odd numbers to the links that it dials.
     next_accepted: u64,
-    /// Links with frames that were queued in this turn.
-    touched: Vec<LinkId>,
+    /// The links that got frames in this iteration of the event loop.
+    to_flush: Vec<LinkId>,
     listener: Arc<dyn StreamListener>,
-    gate: Rc<Gate>,
+    encryption: Rc<Encryption>,
     arrivals: Arrivals,
 }
 
@@ -45,11 +48,11 @@ struct Link {
 }
 
 impl Links {
-    pub fn new(listener: Arc<dyn StreamListener>, gate: Rc<Gate>, arrivals: Arrivals) -> Self {
+    pub fn new(listener: Arc<dyn StreamListener>, encryption: Rc<Encryption>, arrivals: Arrivals) -> Self {
         let links = HashMap::new();
         let closing = Vec::new();
-        let touched = Vec::new();
-        Links { links, closing, next_accepted: 2, touched, listener, gate, arrivals }
+        let to_flush = Vec::new();
+        Links { links, closing, next_accepted: 2, to_flush, listener, encryption, arrivals }
     }
 
     /// Whether the core still knows the link.
@@ -67,16 +70,16 @@ impl Links {
         let dial = self.listener.connect(to);
         let task = spawn_local({
             let lanes = Rc::clone(&lanes);
-            let gate = Rc::clone(&self.gate);
+            let encryption = Rc::clone(&self.encryption);
             async move {
-                let begin = async { gate.greet(dial.await?, to, Purpose::Link).await };
+                let begin = async { encryption.handshake_as_dialler(dial.await?, to, Purpose::Link).await };
                 let begun = timeout(CONNECT_TIMEOUT, begin).await;
                 let is_refused = matches!(&begun, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
                 let reason = match begun {
-                    Ok(Ok(entered)) => {
+                    Ok(Ok(established)) => {
                         lanes.connected.set(true);
                         arrivals.push(Input::Connected(link));
-                        serve(entered, link, &lanes, &gate, &arrivals).await
+                        serve(established, link, &lanes, &encryption, &arrivals).await
                     }
                     Ok(Err(error)) => format!("{to} cannot be reached: {error}"),
                     Err(_) => format!("{to} did not answer within {CONNECT_TIMEOUT:?}"),
@@ -94,21 +97,23 @@ impl Links {
         let arrivals = self.arrivals.clone();
         let task = spawn_local({
             let lanes = Rc::clone(&lanes);
-            let gate = Rc::clone(&self.gate);
+            let encryption = Rc::clone(&self.encryption);
             async move {
-                // The core closes the link if the dialler does not prove itself in time.
-                let reason = match gate.admit(stream, from).await {
-                    Ok(entered) if entered.session.as_ref().is_some_and(|session| session.purpose == Purpose::Http) => {
+                // No timeout is needed here: the core closes the link if the dialler does not authenticate in time.
+                let reason = match encryption.handshake_as_acceptor(stream, from).await {
+                    Ok(established)
+                        if established.session.as_ref().is_some_and(|session| session.purpose == Purpose::Http) =>
+                    {
                         #[cfg(feature = "http")]
-                        arrivals.shared().side_door.let_in(entered, from).await;
+                        arrivals.shared().forwarded_streams.hand_to_server(established, from).await;
                         "it carries forwarded requests".to_owned()
                     }
-                    Ok(entered) => {
+                    Ok(established) => {
                         lanes.connected.set(true);
-                        if entered.session.is_some() {
+                        if established.session.is_some() {
                             arrivals.push(Input::Opened(link));
                         }
-                        serve(entered, link, &lanes, &gate, &arrivals).await
+                        serve(established, link, &lanes, &encryption, &arrivals).await
                     }
                     Err(error) => error.to_string(),
                 };
@@ -128,8 +133,8 @@ impl Links {
         if link.lanes.push(lane, bytes) > bytes_max {
             return self.fail(id, "the peer does not keep up: its queue is full".to_owned());
         }
-        if self.touched.last() != Some(&id) {
-            self.touched.push(id);
+        if self.to_flush.last() != Some(&id) {
+            self.to_flush.push(id);
         }
     }
 
@@ -142,7 +147,7 @@ impl Links {
 
     /// Wakes the links that got frames in this turn, so that they write them.
     pub fn flush(&mut self) {
-        for id in self.touched.drain(..) {
+        for id in self.to_flush.drain(..) {
             if let Some(link) = self.links.get(&id) {
                 link.lanes.wake.notify_one();
             }
@@ -182,8 +187,8 @@ struct Lanes {
     control: RefCell<Queue>,
     log: RefCell<Queue>,
     messages: RefCell<Queue>,
-    /// The log and the messages take turns.
-    log_waits: Cell<bool>,
+    /// Alternates with each frame, so that neither the log nor the messages can starve the other.
+    messages_go_first: Cell<bool>,
     connected: Cell<bool>,
     closed: Cell<bool>,
     wake: Notify,
@@ -209,9 +214,10 @@ impl Lanes {
         queue.bytes
     }
 
+    /// The next frame to send. Control frames have priority.
     fn pop(&self) -> Option<Bytes> {
-        let log_waits = self.log_waits.replace(!self.log_waits.get());
-        let (first, second) = if log_waits { (&self.messages, &self.log) } else { (&self.log, &self.messages) };
+        let messages_go_first = self.messages_go_first.replace(!self.messages_go_first.get());
+        let (first, second) = if messages_go_first { (&self.messages, &self.log) } else { (&self.log, &self.messages) };
         [&self.control, first, second].into_iter().find_map(|queue| {
             let mut queue = queue.borrow_mut();
             let frame = queue.frames.pop_front()?;
@@ -228,18 +234,24 @@ impl Lanes {
 }
 
 /// Serves a connected stream until it ends. Returns the reason for the end.
-async fn serve(entered: Entered, link: LinkId, lanes: &Lanes, gate: &Gate, arrivals: &Arrivals) -> String {
-    let Entered { stream, session, early, from, key } = entered;
+async fn serve(
+    established: EstablishedStream,
+    link: LinkId,
+    lanes: &Lanes,
+    encryption: &Encryption,
+    arrivals: &Arrivals,
+) -> String {
+    let EstablishedStream { stream, session, first_bytes, from, key } = established;
     let (reader, writer) = tokio::io::split(stream);
     let (sealer, opener) = session.map(|session| (session.sealer, session.opener)).unzip();
-    let hear = |opened: Result<bool, Refused>| {
-        if opened.map_err(|reason| gate.refuse(from, reason))? {
-            gate.hear(from, key);
+    let on_decrypted = |opened: Result<bool, Refused>| {
+        if opened.map_err(|reason| encryption.refuse(from, reason))? {
+            encryption.record_key_use(from, key);
         }
         Ok(())
     };
     let reading = async {
-        match read_frames(reader, opener, early, hear, link, arrivals).await {
+        match read_frames(reader, opener, first_bytes, on_decrypted, link, arrivals).await {
             Ok(()) => "the peer closed the connection".to_owned(),
             Err(error) => error.to_string(),
         }
@@ -262,20 +274,23 @@ async fn serve(entered: Entered, link: LinkId, lanes: &Lanes, gate: &Gate, arriv
     }
 }
 
-/// `early` was read before. `hear` is told whether each part of the stream has opened something.
+/// Reads frames until the stream ends, and queues them for the event loop.
+///
+/// The handshake has already read `first_bytes`. After each read, `on_decrypted` gets the error of the decryption, or
+/// whether it has yielded any plaintext.
 async fn read_frames(
     mut reader: ReadHalf<Box<dyn Stream>>,
     mut opener: Option<Opener>,
-    early: BytesMut,
-    hear: impl Fn(Result<bool, Refused>) -> io::Result<()>,
+    first_bytes: BytesMut,
+    on_decrypted: impl Fn(Result<bool, Refused>) -> io::Result<()>,
     link: LinkId,
     arrivals: &Arrivals,
 ) -> io::Result<()> {
     // Without a key, the bytes go directly from the stream into `plain`.
     let mut sealed = BytesMut::new();
-    let mut plain = early;
-    // A stranger gets little memory.
-    let mut is_proven = false;
+    let mut plain = first_bytes;
+    // The buffer stays small until the peer has sent valid data, so that strangers cannot use up the memory.
+    let mut is_authenticated = false;
     loop {
         while let Some(bytes) = take_frame(&mut plain).map_err(io::Error::other)? {
             arrivals.push(Input::Frame { link, bytes });
@@ -283,7 +298,7 @@ async fn read_frames(
         arrivals.wait_for_room().await;
         let buffer = if opener.is_some() { &mut sealed } else { &mut plain };
         if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
-            buffer.reserve(if is_proven { READ_BYTES } else { READ_BYTES_MIN });
+            buffer.reserve(if is_authenticated { READ_BYTES } else { READ_BYTES_MIN });
         }
         if reader.read_buf(buffer).await? == 0 {
             return Ok(());
@@ -291,8 +306,8 @@ async fn read_frames(
         let before = plain.len();
         let opened = opener.as_mut().map_or(Ok(()), |opener| opener.open(&mut sealed, &mut plain));
         let has_opened = opener.is_none() || plain.len() > before;
-        hear(opened.map(|()| has_opened))?;
-        is_proven |= has_opened;
+        on_decrypted(opened.map(|()| has_opened))?;
+        is_authenticated |= has_opened;
     }
 }
 
@@ -302,7 +317,7 @@ async fn write_frames(
     lanes: &Lanes,
 ) -> io::Result<()> {
     let mut batch = BytesMut::new();
-    // A long frame goes to the socket from its own memory, unless it must be sealed.
+    // A large frame is written without a copy (vectored I/O), unless it must be encrypted.
     let is_direct = sealer.is_none() && writer.is_write_vectored();
     loop {
         let mut long = Bytes::new();

@@ -1,4 +1,7 @@
-//! The network as the event loop sees it: arrivals become inputs, and outputs become datagrams and frames.
+//! The network as the event loop sees it.
+//!
+//! It turns received data (*arrivals*) into inputs of the core, which is the pure Raft and SWIM logic. It sends the
+//! core's outputs as datagrams, or as frames on *links*, the connections to other nodes.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -10,10 +13,10 @@ use slimcluster_core::io::{Input, Output};
 use slimcluster_core::node::Node;
 
 use super::datagrams::{receive_announcements, receive_datagrams};
-use super::gate::Gate;
+use super::encryption::Encryption;
 use super::late_address;
 use super::links::Links;
-use super::resolve::Sources;
+use super::resolve::DiscoverySources;
 use crate::discovery::Discover;
 use crate::driver::arrivals::{Arrival, Arrivals};
 use crate::log;
@@ -21,25 +24,31 @@ use crate::spawn::spawn_local;
 use crate::transport::{DatagramSocket, Endpoint, MulticastSocket, StreamListener};
 
 pub(in crate::driver) struct Network {
-    gate: Rc<Gate>,
+    encryption: Rc<Encryption>,
     links: Links,
     datagrams: Arc<dyn DatagramSocket>,
     multicast: Option<Arc<dyn MulticastSocket>>,
-    sources: Sources,
-    /// A peer has connected and sent a frame. A health check only connects, and says nothing about the address.
+    sources: DiscoverySources,
+    /// Whether a peer has ever connected and sent a frame, which proves to `late_address.rs` that the advertised
+    /// address works. A mere connection does not count, because a health check connects, too.
     was_dialled: Rc<Cell<bool>>,
 }
 
 impl Network {
     /// Starts the tasks that receive and accept.
-    pub fn start(endpoint: Endpoint, gate: Gate, sources: Vec<Arc<dyn Discover>>, arrivals: &Arrivals) -> Self {
-        let gate = Rc::new(gate);
+    pub fn start(
+        endpoint: Endpoint,
+        encryption: Encryption,
+        sources: Vec<Arc<dyn Discover>>,
+        arrivals: &Arrivals,
+    ) -> Self {
+        let encryption = Rc::new(encryption);
         let Endpoint { address, datagrams, streams, multicast } = endpoint;
         let datagrams: Arc<dyn DatagramSocket> = datagrams.into();
         let multicast: Option<Arc<dyn MulticastSocket>> = multicast.map(Into::into);
-        spawn_local(receive_datagrams(Arc::clone(&datagrams), Rc::clone(&gate), arrivals.clone()));
+        spawn_local(receive_datagrams(Arc::clone(&datagrams), Rc::clone(&encryption), arrivals.clone()));
         if let Some(multicast) = &multicast {
-            spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&gate), arrivals.clone()));
+            spawn_local(receive_announcements(Arc::clone(multicast), Rc::clone(&encryption), arrivals.clone()));
         }
         let was_dialled = Rc::default();
         spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
@@ -49,15 +58,15 @@ impl Network {
             sources.clone(),
             Rc::clone(&was_dialled),
         ));
-        let sources = Sources::new(sources, Arc::clone(&streams), address, arrivals.clone());
+        let sources = DiscoverySources::new(sources, Arc::clone(&streams), address, arrivals.clone());
         #[cfg(feature = "http")]
-        arrivals.shared().side_door.start(Arc::clone(&streams), Rc::clone(&gate));
-        let links = Links::new(streams, Rc::clone(&gate), arrivals.clone());
-        Network { gate, links, datagrams, multicast, sources, was_dialled }
+        arrivals.shared().forwarded_streams.start(Arc::clone(&streams), Rc::clone(&encryption));
+        let links = Links::new(streams, Rc::clone(&encryption), arrivals.clone());
+        Network { encryption, links, datagrams, multicast, sources, was_dialled }
     }
 
-    pub fn gate(&self) -> &Gate {
-        &self.gate
+    pub fn encryption(&self) -> &Encryption {
+        &self.encryption
     }
 
     pub fn arrived(&mut self, arrival: Arrival, node: &mut Node) {
@@ -87,14 +96,14 @@ impl Network {
     pub fn carry_out(&mut self, output: Output, node: &Node) -> Option<Output> {
         match output {
             Output::Datagram { to, bytes } => {
-                if let Err(error) = self.datagrams.try_send(&self.gate.seal(bytes), to) {
+                if let Err(error) = self.datagrams.try_send(&self.encryption.seal(bytes), to) {
                     log!(TRACE, "a datagram to {to} was lost: {error}");
                 }
             }
             Output::Discover => self.sources.ask(),
             Output::Announce(bytes) => {
                 if let Some(multicast) = &self.multicast
-                    && let Err(error) = multicast.try_send(&self.gate.seal(bytes))
+                    && let Err(error) = multicast.try_send(&self.encryption.seal(bytes))
                 {
                     log!(DEBUG, "an announcement was lost: {error}");
                 }

@@ -1,4 +1,7 @@
-//! Takes the steps of a start that change nothing, for `slimcluster doctor`. It waits for no address.
+//! A dry run of a node's start, for `slimcluster doctor`.
+//!
+//! It checks the settings, binds the ports, and resolves the seeds, but opens no storage and joins no cluster. Unlike a
+//! real start, it does not wait for a missing address.
 
 use std::future::poll_fn;
 use std::io;
@@ -9,8 +12,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::address::advertised_within;
+use super::address_guess::{local_address_towards, serves};
 use super::datagrams::DATAGRAM_BYTES_MAX;
-use super::guess::{local_address_towards, serves};
 use super::resolve::ANSWER_WAIT_MAX;
 use super::warnings;
 use crate::discovery::BoxFuture;
@@ -22,10 +25,11 @@ use crate::spawn::boxed;
 use crate::transport::address_wait::is_absent;
 use crate::transport::{BindOptions, MulticastSocket};
 
-const ECHO_WITHIN: Duration = Duration::from_millis(500);
+const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The results of the steps. A step is `None` if the node would not take it.
 #[non_exhaustive]
+#[doc(alias = "dry run")]
 pub struct Rehearsal {
     /// The cluster ids whose data the node would open.
     pub cluster_ids: Vec<String>,
@@ -61,12 +65,12 @@ fn take_steps(builder: ClusterBuilder) -> BoxFuture<'static, Result<Rehearsal, S
                 advertised_within(Duration::ZERO, settings.advertise.as_deref(), endpoint.address, &sources).await;
             advertised = Some(address.map_err(|error| naming.reword(error)));
             if let Some(group) = &endpoint.multicast {
-                multicast = Some((group.describe(), echo(&**group).await));
+                multicast = Some((group.describe(), check_multicast_loopback(&**group).await));
             }
         }
         let bound = endpoint.map(|endpoint| endpoint.address).map_err(|error| naming.reword(error));
         let seeds = seeds(settings.seeds.addresses(), bound.as_ref().ok().copied()).await;
-        let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.tidy_cluster_id).collect();
+        let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.trimmed_cluster_id).collect();
         Ok(Rehearsal { cluster_ids, memory: memory(settings.memory_limit), bound, advertised, multicast, seeds })
     })
 }
@@ -82,13 +86,15 @@ fn memory(setting: Option<u64>) -> Result<String, String> {
     }
 }
 
-/// Running nodes drop a datagram of this length without a warning.
-async fn echo(group: &dyn MulticastSocket) -> io::Result<()> {
+/// Checks that a datagram to the multicast group comes back. The datagram is too long on purpose, so that running nodes
+/// drop it without a warning.
+async fn check_multicast_loopback(group: &dyn MulticastSocket) -> io::Result<()> {
     group.try_send(&[0; DATAGRAM_BYTES_MAX + 1])?;
-    let heard = timeout(ECHO_WITHIN, poll_fn(|cx| group.poll_receive(cx, &mut [0; 16]))).await;
+    let heard = timeout(LOOPBACK_TIMEOUT, poll_fn(|cx| group.poll_receive(cx, &mut [0; 16]))).await;
     heard.map_err(|_| io::Error::other("a datagram to the group does not come back"))?.map(drop)
 }
 
+/// Resolves all seeds at the same time.
 async fn seeds(names: &[String], bound: Option<SocketAddr>) -> Vec<Seed> {
     let ask = |seed: Seeds| tokio::spawn(boxed(async move { seed.discover().await }));
     let asked: Vec<_> = names.iter().map(|name| ask(Seeds::new([name]))).collect();
@@ -105,6 +111,7 @@ async fn seeds(names: &[String], bound: Option<SocketAddr>) -> Vec<Seed> {
     seeds
 }
 
+/// Keeps the addresses to which this node could send. Returns the first obstacle if none is left.
 fn reachable(mut found: Vec<SocketAddr>, bound: Option<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
     let obstacle = |seed: &SocketAddr| match bound {
         Some(bound) if !serves(bound, seed.ip()) => {

@@ -1,4 +1,7 @@
-//! Asks the discovery sources for addresses.
+//! Asks the discovery sources, such as the list of seeds, for the addresses of other nodes.
+//!
+//! The core (the pure SWIM and Raft logic) decides when to ask, and gets the result as an input. If this node stays
+//! alone although addresses were found, this module logs a warning with the probable cause.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -8,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use slimcluster_core::io::Input;
 
-use super::reach::why_none_works;
+use super::seed_check::why_none_works;
 use crate::discovery::{Discover, wait_for_answers};
 use crate::driver::arrivals::Arrivals;
 use crate::log;
@@ -16,26 +19,26 @@ use crate::spawn::spawn_local;
 use crate::status::MemberState;
 use crate::transport::StreamListener;
 
-pub(super) struct Sources {
+pub(super) struct DiscoverySources {
     sources: Rc<[Rc<Source>]>,
     running: Rc<Cell<bool>>,
     streams: Arc<dyn StreamListener>,
     bound: SocketAddr,
     arrivals: Arrivals,
-    /// When to name the addresses at which no node answers. `None` while this node is not alone.
+    /// When to warn that no node answers at the found addresses. `None` while this node is not alone.
     next_warning: Rc<Cell<Option<Instant>>>,
 }
 
 struct Source {
     discover: Arc<dyn Discover>,
     running: Rc<Cell<bool>>,
-    /// The last answer. It counts while the source is slow or fails.
+    /// The last answer. It stays in use while the source is slow or fails.
     found: RefCell<Vec<SocketAddr>>,
-    /// When the source began to fail, and the problem of the last warning.
+    /// While the source fails: since when, and the problem that the last warning has named.
     failing: RefCell<Option<(Instant, Option<String>)>>,
 }
 
-impl Sources {
+impl DiscoverySources {
     pub fn new(
         sources: Vec<Arc<dyn Discover>>,
         streams: Arc<dyn StreamListener>,
@@ -49,7 +52,7 @@ impl Sources {
             failing: RefCell::default(),
         };
         let sources = sources.into_iter().map(source).map(Rc::new).collect();
-        Sources { sources, running: Rc::default(), streams, bound, arrivals, next_warning: Rc::default() }
+        DiscoverySources { sources, running: Rc::default(), streams, bound, arrivals, next_warning: Rc::default() }
     }
 
     /// Asks all sources at once. Their answers arrive as one input. Does nothing if an earlier call still waits.
@@ -64,7 +67,7 @@ impl Sources {
         let bound = self.bound;
         let next_warning = Rc::clone(&self.next_warning);
         spawn_local(async move {
-            let _running = Running(running);
+            let _running = RunningGuard(running);
             let idle = sources.iter().filter(|source| !source.running.replace(true));
             let asked = idle.map(|source| spawn_local(Rc::clone(source).ask())).collect();
             let all = || sources.iter().flat_map(|source| source.found.borrow().clone());
@@ -73,16 +76,18 @@ impl Sources {
             found.sort_unstable();
             found.dedup();
             found.truncate(ADDRESSES_MAX);
-            let silent = silent(&found, &arrivals);
+            let silent_addresses = silent_addresses(&found, &arrivals);
             let now = Instant::now();
             match next_warning.get() {
-                _ if silent.is_empty() => next_warning.set(None),
-                None => next_warning.set(Some(now + SILENT_FOR)),
+                _ if silent_addresses.is_empty() => next_warning.set(None),
+                None => next_warning.set(Some(now + WARN_AFTER)),
                 Some(at) if at <= now => {
                     next_warning.set(Some(now + WARN_EVERY));
-                    match why_none_works(&silent, bound, arrivals.shared().view.load().self_node.address) {
+                    match why_none_works(&silent_addresses, bound, arrivals.shared().view.load().self_node.address) {
                         Some(why) => log!(WARN, "no other node answers: {why}"),
-                        None => drop(spawn_local(async move { log!(WARN, "{}", explain(&silent, &*streams).await) })),
+                        None => drop(spawn_local(async move {
+                            log!(WARN, "{}", diagnose_silence(&silent_addresses, &*streams).await)
+                        })),
                     }
                 }
                 Some(_) => {}
@@ -92,17 +97,17 @@ impl Sources {
     }
 }
 
-/// Some found addresses of other nodes, if this node is alone.
-fn silent(found: &[SocketAddr], arrivals: &Arrivals) -> Vec<SocketAddr> {
+/// The found addresses at which no node answers, for a warning. The list is empty unless this node is alone.
+fn silent_addresses(found: &[SocketAddr], arrivals: &Arrivals) -> Vec<SocketAddr> {
     let view = arrivals.shared().view.load();
     let is_alone = !view.members.iter().any(|member| !member.is_self && member.state == MemberState::Alive);
     let is_own = |address: &SocketAddr| view.members.iter().any(|member| member.is_self && member.address == *address);
-    found.iter().copied().filter(|address| is_alone && !is_own(address)).take(SILENT_SHOWN).collect()
+    found.iter().copied().filter(|address| is_alone && !is_own(address)).take(ADDRESSES_SHOWN_MAX).collect()
 }
 
-/// A connection tells an absent node from a firewall that lets only TCP pass.
-async fn explain(silent: &[SocketAddr], streams: &dyn StreamListener) -> String {
-    for address in silent {
+/// Words the warning. A test connection distinguishes an absent node from a firewall that lets only TCP pass.
+async fn diagnose_silence(silent_addresses: &[SocketAddr], streams: &dyn StreamListener) -> String {
+    for address in silent_addresses {
         if let Ok(Ok(_)) = tokio::time::timeout(CONNECT_WITHIN, streams.connect(*address)).await {
             let port = address.port();
             return format!(
@@ -111,14 +116,17 @@ async fn explain(silent: &[SocketAddr], streams: &dyn StreamListener) -> String 
             );
         }
     }
-    let silent: Vec<String> = silent.iter().map(SocketAddr::to_string).collect();
-    format!("no other node answers at {}: is the address right, and does a node run there?", silent.join(", "))
+    let silent_addresses: Vec<String> = silent_addresses.iter().map(SocketAddr::to_string).collect();
+    format!(
+        "no other node answers at {}: is the address right, and does a node run there?",
+        silent_addresses.join(", ")
+    )
 }
 
 /// Clears a flag when it is dropped, even if a custom source panics.
-struct Running(Rc<Cell<bool>>);
+struct RunningGuard(Rc<Cell<bool>>);
 
-impl Drop for Running {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.set(false);
     }
@@ -126,7 +134,7 @@ impl Drop for Running {
 
 impl Source {
     async fn ask(self: Rc<Self>) {
-        let _running = Running(Rc::clone(&self.running));
+        let _running = RunningGuard(Rc::clone(&self.running));
         let answer = tokio::time::timeout(ANSWER_WAIT_MAX, self.discover.discover()).await;
         match answer.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_WAIT_MAX:?}"))) {
             Ok(found) => {
@@ -139,11 +147,12 @@ impl Source {
         }
     }
 
-    /// The name of a new service often appears a moment after its first node has started.
+    /// Logs a failure first as information, and as a warning only if it lasts. The DNS name of a new service often
+    /// appears a moment after its first node has started.
     fn log(&self, problem: String) {
         let text = format!("{} gave no address: {problem}; trying again", self.discover.describe());
         match &mut *self.failing.borrow_mut() {
-            Some((since, warned)) if since.elapsed() >= SILENT_FOR && warned.as_ref() != Some(&problem) => {
+            Some((since, warned)) if since.elapsed() >= WARN_AFTER && warned.as_ref() != Some(&problem) => {
                 log!(WARN, "{text}");
                 *warned = Some(problem);
             }
@@ -156,11 +165,11 @@ impl Source {
     }
 }
 
-/// The nodes of a cluster rarely start at the same moment.
-const SILENT_FOR: Duration = Duration::from_secs(10);
+/// The delay of the first warning, because the nodes of a cluster rarely start at the same moment.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 const CONNECT_WITHIN: Duration = Duration::from_secs(1);
-const SILENT_SHOWN: usize = 5;
+const ADDRESSES_SHOWN_MAX: usize = 5;
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 // One address that answers is enough, so a long list may be cut.
 const ADDRESSES_MAX: usize = 512;
@@ -174,8 +183,12 @@ mod tests {
     async fn a_seed_that_accepts_only_tcp_is_named_with_the_port_to_open() {
         let streams = Transport::bind(&IpTransport::port(0), BindOptions::default()).await.unwrap().streams;
         let seed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let silent = [([127, 0, 0, 1], 1).into(), seed.local_addr().unwrap()];
-        assert!(explain(&silent, &*streams).await.contains(&format!("open UDP port {}", silent[1].port())));
-        assert!(explain(&silent[..1], &*streams).await.contains("does a node run there?"));
+        let silent_addresses = [([127, 0, 0, 1], 1).into(), seed.local_addr().unwrap()];
+        assert!(
+            diagnose_silence(&silent_addresses, &*streams)
+                .await
+                .contains(&format!("open UDP port {}", silent_addresses[1].port()))
+        );
+        assert!(diagnose_silence(&silent_addresses[..1], &*streams).await.contains("does a node run there?"));
     }
 }

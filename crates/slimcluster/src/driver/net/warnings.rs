@@ -1,4 +1,5 @@
-//! Collects warnings instead of logging them.
+//! A `tracing` subscriber that captures warnings and errors as a list, so that `slimcluster doctor` can show them in
+//! its report.
 
 use std::fmt::Debug;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -8,20 +9,20 @@ use tracing::instrument::WithSubscriber as _;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// More than a person reads.
+/// Further warnings are dropped, because no person would read them.
 const WARNINGS_MAX: usize = 100;
 
 /// Returns the result of `work`, and the warnings that it has logged.
 pub(super) async fn collect<T>(work: impl Future<Output = T>) -> (T, Vec<String>) {
     let (sender, warnings) = sync_channel(WARNINGS_MAX);
-    let result = work.with_subscriber(Warnings(sender)).await;
+    let result = work.with_subscriber(WarningCollector(sender)).await;
     crate::logging::flush();
     (result, warnings.try_iter().collect())
 }
 
-struct Warnings(SyncSender<String>);
+struct WarningCollector(SyncSender<String>);
 
-impl Subscriber for Warnings {
+impl Subscriber for WarningCollector {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.is_event() && *metadata.level() <= Level::WARN
     }

@@ -81,7 +81,7 @@ impl Delegate {
     pub fn new(cluster: Option<Cluster>, locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
         let [first_attempts, retries, orphans] = [(); 3].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
-        let client = cluster.as_ref().map(|cluster| cluster.proofs().client.clone()).unwrap_or_default();
+        let client = cluster.as_ref().map(|cluster| cluster.probes().client.clone()).unwrap_or_default();
         let shared = Shared {
             cluster,
             locator,

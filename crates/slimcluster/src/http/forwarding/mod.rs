@@ -7,8 +7,8 @@
 //!    target is this node, the inner service handles the request.
 //! 2. Otherwise `forwarding/forward.rs` streams the request to the target, provided that the target has responded to
 //!    the background probes of `forwarding/probes.rs`. With a cluster key, the request goes encrypted through the node
-//!    port (`net/side_door.rs`, `http/sealed.rs`). Otherwise it goes to the advertised HTTP address. `http/client.rs`
-//!    keeps the connections.
+//!    port (`net/forwarded_streams.rs`, `http/sealed.rs`). Otherwise it goes to the advertised HTTP address.
+//!    `http/client.rs` keeps the connections.
 //! 3. `forwarding/outgoing.rs` builds the request head, with the headers that `http/headers.rs` selects. The head names
 //!    the cluster, the target, and the term or the set of shards. A wrong node rejects the request before any handler
 //!    runs, and never forwards it. `forwarding/payload.rs` keeps the beginning of the body for the retry.

@@ -103,7 +103,7 @@ impl TargetHealth {
     /// be probed.
     pub fn of(cluster: &Cluster, node: NodeId) -> Option<Arc<TargetHealth>> {
         let target = AdvertisedServer::by(cluster, node)?;
-        let mut all = cluster.proofs().by_target.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = cluster.probes().by_target.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(health) = all.get(&target).and_then(Weak::upgrade) {
             health.was_used.store(true, Ordering::Relaxed);
             return Some(health);
@@ -260,7 +260,7 @@ impl Prober {
         let mut protocol = Protocol::Http1;
         loop {
             let replacements = cluster.link(target.node).replacements;
-            let mut connection = cluster.proofs().client.connection(&health.route, protocol, replacements).await?;
+            let mut connection = cluster.probes().client.connection(&health.route, protocol, replacements).await?;
             let origin = if protocol == Protocol::Http2 { format!("http://{}", target.http) } else { String::new() };
             let request = Request::get(origin + "/livez").header(HOST, &target.http).header(&headers::PROBE, "?1");
             match connection.send(request.body(Body::empty()).map_err(|error| error.to_string())?).await {

@@ -30,7 +30,7 @@ use tower::ServiceExt as _;
 use super::activity::Activity;
 use super::connections::{Connections, Socket};
 use super::streams::{ShutdownSignal, WebSocketSlot};
-use crate::driver::{Carrier, SideStream};
+use crate::driver::{Carrier, ForwardedStream};
 use crate::http::http2;
 use crate::http::sealed::confirm_server_id;
 use crate::http::{answers, headers};
@@ -45,7 +45,7 @@ pub(super) struct Server {
     /// The node for which this server answers probes.
     pub node: Option<Cluster>,
     /// The encrypted connections on which other nodes forward requests.
-    pub sealed: Option<mpsc::Receiver<SideStream>>,
+    pub sealed: Option<mpsc::Receiver<ForwardedStream>>,
 }
 
 impl Server {
@@ -92,7 +92,7 @@ impl Server {
                 let (stream, peer) = accepted?;
                 self.admit(Carrier::Tcp(stream.into_std()?), None, peer).await?;
             }
-            Some(SideStream { carrier, session, peer }) = async { self.sealed.as_mut()?.recv().await } => {
+            Some(ForwardedStream { carrier, session, peer }) = async { self.sealed.as_mut()?.recv().await } => {
                 self.admit(carrier, Some(session), peer).await?;
             }
         }

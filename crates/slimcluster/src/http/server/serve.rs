@@ -114,7 +114,7 @@ impl Cluster {
             if (has_port(&advertised) || is_mapped) && matches!(HttpServer::of(meta), None | Some(HttpServer::Custom)) {
                 announce_http(meta, if settings.has_key() { HttpServer::Sealed } else { HttpServer::Plain });
                 if HttpServer::of(meta) == Some(HttpServer::Sealed) {
-                    server.sealed = Some(self.shared().side_door.listen());
+                    server.sealed = Some(self.shared().forwarded_streams.listen());
                 }
             }
             advertised

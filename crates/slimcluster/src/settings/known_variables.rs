@@ -1,14 +1,16 @@
-//! Finds the environment variables that nothing acts on.
+//! Warns about `SLIMCLUSTER_*` environment variables that neither the node nor an extension reads.
+//!
+//! Such a variable is probably misspelled, or the program lacks the extension for it.
 
 use super::values;
 use crate::log;
 
 pub(super) const PREFIX: &str = "SLIMCLUSTER_";
-/// The only variable of another crate whose neglect is a problem, because data is then at risk.
+/// If nothing reads this variable, the node also reports a health problem, because the data is then at risk.
 pub(super) const BACKUP: &str = "SLIMCLUSTER_BACKUP";
-/// Every node reads the first seven, and a database the next one after the start. The others belong to the command
-/// `slimcluster`, which may share the environment.
-const ALWAYS_CLAIMED: [&str; 11] = [
+/// These never cause a warning. Every node reads the first seven, and a database reads `SQL_SKIP` after the start. The
+/// others belong to the command `slimcluster`, which may share the environment.
+const ALWAYS_KNOWN: [&str; 11] = [
     "BUILD",
     "KEY",
     "KEY_FILE",
@@ -21,7 +23,7 @@ const ALWAYS_CLAIMED: [&str; 11] = [
     "TOKEN",
     "URL",
 ];
-/// The beginnings of names that the book has, and what a program must do to read them.
+/// Prefixes of documented variables, each with what a program must do to read them, for the warning.
 const READERS: [(&str, &str); 3] = [
     ("BACKUP", "calls slimcluster_backup::start, with a target in SLIMCLUSTER_BACKUP"),
     ("ETCD", "is `slimcluster agent`"),
@@ -30,20 +32,20 @@ const READERS: [(&str, &str); 3] = [
 
 /// The variables that the node or an extension reads.
 #[derive(Clone, Default)]
-pub(super) struct Claims {
+pub(super) struct KnownVariables {
     pub names: Vec<&'static str>,
     /// A cluster in a test ignores the environment of the developer.
     pub covers_all: bool,
 }
 
-impl Claims {
+impl KnownVariables {
     pub fn covers(&self, name: &str) -> bool {
-        let is_always_claimed = name.strip_prefix(PREFIX).is_some_and(|rest| ALWAYS_CLAIMED.contains(&rest));
-        self.covers_all || is_always_claimed || self.names.contains(&name)
+        let is_always_known = name.strip_prefix(PREFIX).is_some_and(|rest| ALWAYS_KNOWN.contains(&rest));
+        self.covers_all || is_always_known || self.names.contains(&name)
     }
 
-    /// Release 0.1.1 accepted such variables, and a program may read them itself. So they are no errors.
-    pub fn warn_of_others(&self, node: &str) {
+    /// These are only warnings, because release 0.1.1 accepted such variables, and a program may read them itself.
+    pub fn warn_of_unused(&self, node: &str) {
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy();
             let is_set = !values::clean(&value.to_string_lossy()).is_empty();

@@ -1,6 +1,8 @@
-//! Notices from other threads that the event loop stands still. Its last status would otherwise say that all is well.
+//! A watchdog with which other threads notice that the event loop is blocked. The last published status would otherwise
+//! still say that all is well.
 //!
-//! Anything on its thread can block it: a custom transport, or an `INLINE` state machine.
+//! After each iteration, the loop stores when the next one is due. A reader of the status compares that with the clock.
+//! Anything on the loop's thread can block it, such as a custom transport or an `INLINE` state machine.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,23 +12,25 @@ use slimcluster_core::Instant;
 use super::clock::Clock;
 use crate::status::{Problem, ProblemKind};
 
-/// By then, the other nodes have elected a leader without this one.
+/// After this delay, the node reports the problem `stalled`. By then, the other nodes have elected a leader without it.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// A restart costs the state in memory, so a swapping or throttled host gets much more time.
+/// After this delay, the liveness probe fails. A restart loses the state in memory, so a swapping or throttled host
+/// gets much more time.
 const HUNG_AFTER: Duration = Duration::from_secs(30);
 
-pub(crate) struct Pulse {
+pub(crate) struct StallDetector {
     pub clock: Clock,
-    /// When the next turn must begin, in microseconds.
+    /// When the next iteration must begin, in microseconds. `u64::MAX` if the loop has no deadline.
     due: AtomicU64,
 }
 
-impl Pulse {
+impl StallDetector {
     pub fn new() -> Self {
-        Pulse { clock: Clock::start(), due: AtomicU64::new(u64::MAX) }
+        StallDetector { clock: Clock::start(), due: AtomicU64::new(u64::MAX) }
     }
 
-    /// A turn has ended at `now`. Returns whether a reader may have seen a stall before it.
+    /// Records that an iteration has ended at `now`, and that the next one is due at `next`. Returns whether this one
+    /// was so late that a reader may have seen a stall.
     pub fn beat(&self, now: Instant, next: Option<Instant>) -> bool {
         let before = self.due.swap(next.map_or(u64::MAX, |next| next.max(now).as_micros()), Ordering::Relaxed);
         now.since(Instant::from_micros(before)) >= STALLED_AFTER / 2
@@ -38,7 +42,7 @@ impl Pulse {
 
     pub fn problems(&self, now: Instant) -> Vec<Problem> {
         let stages = [
-            (STALLED_AFTER, ProblemKind::Stalled, "this node has stood still for seconds"),
+            (STALLED_AFTER, ProblemKind::Stalled, "the event loop of this node has stood still for seconds"),
             (HUNG_AFTER, ProblemKind::NeedsRestart, "the event loop of this node has stood still for 30 s"),
         ];
         let overdue = self.overdue(now);
@@ -60,11 +64,12 @@ mod tests {
 
     #[test]
     fn a_long_stall_needs_a_restart() {
-        let (pulse, at) = (Pulse::new(), |seconds| Instant::ZERO + Duration::from_secs(seconds));
-        let names = |seconds| pulse.problems(at(seconds)).iter().map(Problem::name).collect::<Vec<_>>().join(" ");
-        pulse.beat(at(0), Some(at(10)));
+        let (stall_detector, at) = (StallDetector::new(), |seconds| Instant::ZERO + Duration::from_secs(seconds));
+        let names =
+            |seconds| stall_detector.problems(at(seconds)).iter().map(Problem::name).collect::<Vec<_>>().join(" ");
+        stall_detector.beat(at(0), Some(at(10)));
         assert_eq!([11, 12, 39, 40].map(names), ["", "stalled", "stalled", "stalled needs_restart"]);
-        pulse.beat(at(40), Some(at(41)));
+        stall_detector.beat(at(40), Some(at(41)));
         assert_eq!(names(41), "");
     }
 }

@@ -1,9 +1,12 @@
-//! Finds addresses that cannot work with the seeds. Such a node would start, and wait for the others without end.
+//! Refuses the start if the bound or advertised address cannot work with any seed.
+//!
+//! An example is a node that is bound to loopback, while all its seeds are on other hosts. It would start, and wait for
+//! the others forever.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::guess::serves;
+use super::address_guess::serves;
 use crate::discovery::{Discover as _, Seeds};
 use crate::error::StartError;
 use crate::transport::address_wait::is_absent;
@@ -33,13 +36,14 @@ pub(super) fn why_none_works(seeds: &[SocketAddr], bound: SocketAddr, advertised
 
 fn why_unreachable(seed: SocketAddr, bound: SocketAddr, advertised: SocketAddr) -> Option<String> {
     let ip = seed.ip().to_canonical();
-    // Another node of this host may be listed with an outer address. With the port of this node, it is this node.
-    let is_neighbour = || ip.is_loopback() || ip.is_unspecified() || seed.port() != bound.port() && !is_absent(seed);
-    if bound.ip().is_loopback() && !is_neighbour() {
+    // Another node of this host may be listed with the host's network address. If such a seed has this node's port, it
+    // means this node itself, so it does not count.
+    let is_on_this_host = || ip.is_loopback() || ip.is_unspecified() || seed.port() != bound.port() && !is_absent(seed);
+    if bound.ip().is_loopback() && !is_on_this_host() {
         Some(format!("the node is bound to {bound}, so it cannot reach {seed}; bind :: (SLIMCLUSTER_BIND), with a key"))
     } else if !serves(bound, ip) {
         Some(format!("the node is bound to {bound}, and {seed} has another IP version; bind :: (SLIMCLUSTER_BIND)"))
-    } else if advertised.ip().is_loopback() && !is_neighbour() {
+    } else if advertised.ip().is_loopback() && !is_on_this_host() {
         Some(format!(
             "the node advertises {advertised}, which {seed} cannot reach; advertise an address of their network \
              (SLIMCLUSTER_ADVERTISE)"

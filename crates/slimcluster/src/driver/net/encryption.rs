@@ -1,5 +1,8 @@
-//! The gate seals everything that leaves the node port, and opens everything that arrives there. It does not know what
-//! the bytes mean.
+//! Encrypts and authenticates all traffic of the node port with the cluster key. It does not interpret the bytes.
+//!
+//! To *seal* is to encrypt and authenticate, and to *open* is to decrypt and verify. The crate `slimcluster-seal` has
+//! the cryptography; this file adds the I/O. Each datagram is sealed by itself. A stream begins with a handshake, which
+//! yields the keys of its session. A node without a key passes all bytes on as plaintext.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -20,46 +23,48 @@ use crate::driver::SideThread;
 use crate::log;
 use crate::transport::Stream;
 
-pub(in crate::driver) struct Gate {
+pub(in crate::driver) struct Encryption {
+    /// The accepted cluster keys. The first one seals.
     ring: Arc<Keyring>,
     started: Instant,
-    /// The wall clock minus the time since the start, when the sealer was made.
+    /// The wall clock minus the time since the start, when the sealer was made. It changes if the wall clock jumps.
     epoch: Cell<SystemTime>,
     sealer: RefCell<DatagramSealer>,
     opener: RefCell<DatagramOpener>,
+    /// The keys that peers have used lately, and the traffic that was refused, for the status and for warnings.
     heard: RefCell<Heard>,
     handshakes: SideThread,
 }
 
 /// A stream after its handshake.
-pub(in crate::driver) struct Entered {
+pub(in crate::driver) struct EstablishedStream {
     pub stream: Box<dyn Stream>,
     /// `None` if the stream is not sealed.
     pub session: Option<Session>,
     /// The first bytes of a stream that is not sealed.
-    pub early: BytesMut,
+    pub first_bytes: BytesMut,
     pub from: SocketAddr,
     pub key: Option<KeyName>,
 }
 
-impl Gate {
+impl Encryption {
     pub fn new(ring: Keyring) -> io::Result<Self> {
         let sealer = RefCell::new(DatagramSealer::new(&ring, random()?));
         let opener = RefCell::new(DatagramOpener::new(&ring));
         let started = Instant::now();
         let epoch = Cell::new(SystemTime::now());
         let handshakes = SideThread::new("handshakes");
-        Ok(Gate { ring: Arc::new(ring), started, epoch, sealer, opener, heard: RefCell::default(), handshakes })
+        Ok(Encryption { ring: Arc::new(ring), started, epoch, sealer, opener, heard: RefCell::default(), handshakes })
     }
 
     pub fn seal(&self, datagram: Bytes) -> Bytes {
-        self.renew_the_sealer();
+        self.renew_sealer_after_clock_jump();
         self.sealer.borrow_mut().seal(datagram)
     }
 
-    /// A virtual machine may continue from an old copy of its memory. Then the numbers of its datagrams are used
-    /// already, and others refuse them as repeated. Only the wall clock shows that.
-    fn renew_the_sealer(&self) {
+    /// A virtual machine may resume from an old copy of its memory. The sealer would then use its sequence numbers
+    /// again, and peers would refuse the datagrams as replays. Only a jump of the wall clock reveals that case.
+    fn renew_sealer_after_clock_jump(&self) {
         let Some(epoch) = SystemTime::now().checked_sub(self.started.elapsed()) else { return };
         let jump = epoch.duration_since(self.epoch.get()).unwrap_or_default();
         if jump > CLOCK_JUMP
@@ -73,63 +78,91 @@ impl Gate {
     /// Returns `None` if this node refuses the datagram.
     pub fn open(&self, from: SocketAddr, datagram: &[u8]) -> Option<Bytes> {
         let opened = self.opener.borrow_mut().open(datagram);
-        let (plain, key) = opened.map_err(|reason| self.note(from, reason)).ok()?;
-        self.hear(from, key);
+        let (plain, key) = opened.map_err(|reason| self.record_refusal(from, reason)).ok()?;
+        self.record_key_use(from, key);
         Some(plain)
     }
 
-    /// Begins a stream that this node has dialled.
-    pub async fn greet(&self, mut stream: Box<dyn Stream>, to: SocketAddr, purpose: Purpose) -> io::Result<Entered> {
+    /// Runs the handshake on a stream that this node has opened.
+    pub async fn handshake_as_dialler(
+        &self,
+        mut stream: Box<dyn Stream>,
+        to: SocketAddr,
+        purpose: Purpose,
+    ) -> io::Result<EstablishedStream> {
         let Some(key) = self.ring.sealing() else {
-            return Ok(Entered { stream, session: None, early: BytesMut::new(), from: to, key: None });
+            return Ok(EstablishedStream { stream, session: None, first_bytes: BytesMut::new(), from: to, key: None });
         };
         let (own_key, ephemeral) = (key.clone(), random()?);
-        let begun = self.compute(Some(purpose), move || Dialling::new(&own_key, purpose, ephemeral)).await?;
+        let begun =
+            self.run_key_exchange_step(Some(purpose), move || Dialling::new(&own_key, purpose, ephemeral)).await?;
         let (dialling, opening) = begun.map_err(|reason| self.refuse(to, reason))?;
         stream.write_all(&opening).await?;
         stream.flush().await?;
         let mut answer = [0; ANSWER_BYTES];
         if let Err(error) = stream.read_exact(&mut answer).await {
+            // A peer with another key closes the stream without an answer. Warn if that happens repeatedly.
             if error.kind() == io::ErrorKind::UnexpectedEof {
                 log(self.heard.borrow_mut().hung_up(self.started.elapsed(), to, &self.ring));
             }
             return Err(error);
         }
-        let finished = self.compute(Some(purpose), move || dialling.finish(&answer)).await?;
+        let finished = self.run_key_exchange_step(Some(purpose), move || dialling.finish(&answer)).await?;
         let session = finished.map_err(|reason| self.refuse(to, reason))?;
         self.heard.borrow_mut().agrees(to);
-        Ok(Entered { stream, session: Some(session), early: BytesMut::new(), from: to, key: Some(key.name()) })
+        Ok(EstablishedStream {
+            stream,
+            session: Some(session),
+            first_bytes: BytesMut::new(),
+            from: to,
+            key: Some(key.name()),
+        })
     }
 
-    /// Waits until the dialler of a stream has proved that it knows a key, unless this node accepts plaintext.
-    pub async fn admit(&self, mut stream: Box<dyn Stream>, from: SocketAddr) -> io::Result<Entered> {
-        // The port of a dialler says nothing about its node.
+    /// Runs the handshake on an accepted stream. The dialler must prove that it knows a key, unless this node accepts
+    /// plaintext.
+    pub async fn handshake_as_acceptor(
+        &self,
+        mut stream: Box<dyn Stream>,
+        from: SocketAddr,
+    ) -> io::Result<EstablishedStream> {
+        // The source port is ephemeral, and does not identify a node.
         let from = SocketAddr::new(from.ip(), 0);
-        let mut early = BytesMut::with_capacity(OPENING_BYTES);
+        let mut first_bytes = BytesMut::with_capacity(OPENING_BYTES);
         loop {
-            let missing = OPENING_BYTES - early.len();
-            if (&mut stream).take(missing as u64).read_buf(&mut early).await? == 0 {
+            let missing = OPENING_BYTES - first_bytes.len();
+            if (&mut stream).take(missing as u64).read_buf(&mut first_bytes).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            let (ring, opening, ephemeral) = (Arc::clone(&self.ring), early.clone(), random()?);
-            let accepted =
-                self.compute(Purpose::claimed_by(&early), move || accept(&ring, &opening, ephemeral)).await?;
+            let (ring, opening, ephemeral) = (Arc::clone(&self.ring), first_bytes.clone(), random()?);
+            let accepted = self
+                .run_key_exchange_step(Purpose::claimed_by(&first_bytes), move || accept(&ring, &opening, ephemeral))
+                .await?;
             match accepted.map_err(|reason| self.refuse(from, reason))? {
                 Accepted::NotYet => {}
-                Accepted::Plain => return Ok(Entered { stream, session: None, early, from, key: None }),
+                Accepted::Plain => {
+                    return Ok(EstablishedStream { stream, session: None, first_bytes, from, key: None });
+                }
                 Accepted::Sealed(session, answer, name) => {
                     stream.write_all(&answer).await?;
                     stream.flush().await?;
-                    early.clear();
-                    return Ok(Entered { stream, session: Some(session), early, from, key: Some(name) });
+                    first_bytes.clear();
+                    return Ok(EstablishedStream {
+                        stream,
+                        session: Some(session),
+                        first_bytes,
+                        from,
+                        key: Some(name),
+                    });
                 }
             }
         }
     }
 
-    /// Runs one step of a key exchange. A burst of clients needs hundreds of them, which would delay the heartbeats.
-    /// Links are few, and must not wait behind such a burst, so their steps run at once.
-    async fn compute<T: Send + 'static>(
+    /// Runs one step of a key exchange. A burst of forwarded HTTP requests needs hundreds of them, which would delay
+    /// the heartbeats, so they run on a side thread. Links between nodes are few, and must not wait behind such a
+    /// burst, so their steps run at once.
+    async fn run_key_exchange_step<T: Send + 'static>(
         &self,
         purpose: Option<Purpose>,
         step: impl FnOnce() -> T + Send + 'static,
@@ -137,17 +170,17 @@ impl Gate {
         if purpose == Some(Purpose::Http) { self.handshakes.run(step).await } else { Ok(step()) }
     }
 
-    /// Something was opened with this key.
-    pub fn hear(&self, from: SocketAddr, key: Option<KeyName>) {
+    /// Records that `from` has sent valid data with this key, or as plaintext if `key` is `None`.
+    pub fn record_key_use(&self, from: SocketAddr, key: Option<KeyName>) {
         self.heard.borrow_mut().opened(self.started.elapsed(), from, key);
     }
 
     pub fn refuse(&self, from: SocketAddr, reason: Refused) -> io::Error {
-        self.note(from, reason);
+        self.record_refusal(from, reason);
         io::Error::other(reason.text())
     }
 
-    fn note(&self, from: SocketAddr, reason: Refused) {
+    fn record_refusal(&self, from: SocketAddr, reason: Refused) {
         log(self.heard.borrow_mut().refused(self.started.elapsed(), from, reason, &self.ring));
     }
 
@@ -156,7 +189,7 @@ impl Gate {
         self.heard.borrow().keys(self.started.elapsed()).map(key_name).collect()
     }
 
-    /// Another node uses another key. This may be the reason why a node finds no cluster.
+    /// Describes a peer that uses another key, if there is one. This may be the reason why a node finds no cluster.
     pub fn conflict(&self) -> Option<String> {
         self.heard.borrow().conflict(self.started.elapsed()).map(str::to_owned)
     }
@@ -167,7 +200,7 @@ impl Gate {
     }
 }
 
-/// The system may correct the wall clock by less at any time.
+/// A smaller jump of the wall clock is a normal correction.
 const CLOCK_JUMP: Duration = Duration::from_secs(1);
 
 /// The name of a key for people. `None` stands for plaintext.
@@ -196,16 +229,16 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_handshakes_of_forwarded_requests_wait_for_the_side_thread() {
-        let [busy, free] = [(); 2].map(|()| Gate::new(Key::new(&[1; 32]).into()).unwrap());
+        let [busy, free] = [(); 2].map(|()| Encryption::new(Key::new(&[1; 32]).into()).unwrap());
         let (release, released) = std::sync::mpsc::channel::<()>();
         let mut blocker = Box::pin(busy.handshakes.run(move || released.recv()));
         assert!(blocker.as_mut().now_or_never().is_none());
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let shake = async |dialler: &Gate, acceptor: &Gate, purpose| {
+        let shake = async |dialler: &Encryption, acceptor: &Encryption, purpose| {
             let (near, far) = tokio::io::duplex(1024);
             let both = tokio::try_join!(
-                dialler.greet(Box::new(near), address, purpose),
-                acceptor.admit(Box::new(far), address)
+                dialler.handshake_as_dialler(Box::new(near), address, purpose),
+                acceptor.handshake_as_acceptor(Box::new(far), address)
             );
             both.unwrap().1.session.unwrap().purpose
         };

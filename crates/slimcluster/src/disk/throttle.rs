@@ -1,38 +1,42 @@
-//! Slows the transfer of an image down while the cluster commits commands.
+//! Throttles the sending of an *image* (a copy of an on-disk state, for another node) while the cluster commits
+//! commands.
 //!
-//! A transfer at full speed keeps a core and a disk busy, and the syncs of the log then wait behind it. So the sender
-//! pauses for as long as each piece has taken. That includes the write of the receiver, whose disk may be the same.
+//! A transfer at full speed keeps a CPU and a disk busy, and the fsyncs of the log then wait behind it. So the sender
+//! pauses for as long as each piece has taken, which halves the load. That time includes the write of the receiver,
+//! whose disk may be the same.
 
 use std::time::{Duration, Instant};
 
 use crate::{Index, NodeId};
 
-/// Commands flow for this long after a commit. So the renewals of locks alone hardly slow a transfer down.
+/// The cluster counts as busy for this long after a commit. It is short, so that the periodic renewals of locks alone
+/// hardly slow a transfer down.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 /// Timers count in milliseconds, so shorter pauses are added up.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// A piece that takes longer has probably waited for the network.
+/// The longest pause. A piece that takes longer has probably waited for the network.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// A slow transfer may never catch up with the writes. After this time, it runs at full speed.
-const PACED_FOR: Duration = Duration::from_secs(600);
+const THROTTLED_FOR: Duration = Duration::from_secs(600);
 /// The transfer of a peer has ended after this time without a request.
 const ENDED_AFTER: Duration = Duration::from_secs(60);
 
 /// The transfers of one machine from this node.
 #[derive(Default)]
-pub(super) struct Pace(Vec<Transfer>);
+pub(super) struct TransferThrottle(Vec<Transfer>);
 
 struct Transfer {
     peer: NodeId,
     began: Instant,
     /// The end of the last pause.
     working_since: Instant,
+    /// The commit index at the last piece. A change shows that the cluster is busy.
     commit: Index,
     busy_until: Instant,
 }
 
-impl Pace {
-    /// How long the piece that is ready for `peer` must wait. Call [`Pace::resume`] after a pause.
+impl TransferThrottle {
+    /// How long the piece that is ready for `peer` must wait. Call [`TransferThrottle::resume`] after a pause.
     pub fn pause(&mut self, now: Instant, peer: NodeId, commit: Index) -> Option<Duration> {
         self.0.retain(|transfer| now - transfer.working_since < ENDED_AFTER);
         let Some(transfer) = self.of(peer) else {
@@ -42,7 +46,8 @@ impl Pace {
         if std::mem::replace(&mut transfer.commit, commit) != commit {
             transfer.busy_until = now + BUSY_FOR;
         }
-        if now >= transfer.busy_until || now - transfer.began >= PACED_FOR {
+        // No throttling is needed, so forget the time worked so far.
+        if now >= transfer.busy_until || now - transfer.began >= THROTTLED_FOR {
             transfer.working_since = now;
         }
         let worked = now - transfer.working_since;
@@ -66,12 +71,12 @@ mod tests {
 
     /// The seconds of all pauses in a transfer. A commit happens before each `commit_every` pieces.
     fn paused(pieces: u64, micros_per_piece: u64, commit_every: u64) -> u64 {
-        let (mut pace, mut now, mut paused) = (Pace::default(), Instant::now(), Duration::ZERO);
+        let (mut throttle, mut now, mut paused) = (TransferThrottle::default(), Instant::now(), Duration::ZERO);
         for piece in 0..pieces {
             now += Duration::from_micros(micros_per_piece);
-            if let Some(pause) = pace.pause(now, NodeId(1), Index(piece / commit_every)) {
+            if let Some(pause) = throttle.pause(now, NodeId(1), Index(piece / commit_every)) {
                 (now, paused) = (now + pause, paused + pause);
-                pace.resume(now, NodeId(1));
+                throttle.resume(now, NodeId(1));
             }
         }
         paused.as_secs_f64().round() as u64

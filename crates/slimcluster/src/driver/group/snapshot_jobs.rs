@@ -1,4 +1,8 @@
-//! The work on the states that must not hold up commands. A thread beside the apply thread does it.
+//! The jobs of the snapshot thread, which are too slow for the thread that applies commands.
+//!
+//! * Write a snapshot from frozen copies of the states.
+//! * Verify a new snapshot by loading it again. The snapshot replaces the log, so an unloadable one would lose data.
+//! * Finish a *sample*: the digests of the states, which the nodes compare to detect diverging replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +14,14 @@ use crate::driver::shared::Shared;
 use crate::log;
 use crate::memory::{Heap, available_on_host, has_room_for_state};
 
-/// After a second state of this size, the allocator must return the memory. Otherwise it would keep it for this thread.
+/// After verifying states of this size, ask the allocator to return the freed memory to the system. It would otherwise
+/// keep that memory for this thread.
 const TRIMMED_FROM_BYTES: u64 = 16 << 20;
 
-pub(super) enum SideWork {
-    /// A snapshot of copies that never change.
+pub(super) enum SnapshotJob {
+    /// Write a snapshot from frozen copies, and then verify it.
     Write(NewSnapshot),
+    /// Verify a snapshot that the apply thread has written.
     ReadBack(Written),
     Sample {
         sample: NewSample,
@@ -24,7 +30,7 @@ pub(super) enum SideWork {
     },
 }
 
-pub(super) enum Finished {
+pub(super) enum SnapshotJobResult {
     Snapshot {
         written: Written,
         /// Whether the state of each machine can be loaded, as far as that was checked.
@@ -39,10 +45,12 @@ pub(super) enum Finished {
 /// The machines whose state could not be loaded at its latest check, with the reasons.
 pub(super) type Unloadable = BTreeMap<String, MachineError>;
 
-impl SideWork {
-    pub fn finish(self, shared: &Shared, unloadable: &mut Unloadable) -> Finished {
+impl SnapshotJob {
+    /// Runs the job, and updates `unloadable` with its results.
+    pub fn finish(self, shared: &Shared, unloadable: &mut Unloadable) -> SnapshotJobResult {
         let finished = self.run(shared, unloadable);
-        let (Finished::Snapshot { checks, .. } | Finished::Sample { sampled: Sampled { checks, .. }, .. }) = &finished;
+        let (SnapshotJobResult::Snapshot { checks, .. }
+        | SnapshotJobResult::Sample { sampled: Sampled { checks, .. }, .. }) = &finished;
         for (machine, check) in checks {
             match check {
                 Ok(()) => unloadable.remove(machine),
@@ -52,20 +60,21 @@ impl SideWork {
         finished
     }
 
-    fn run(self, shared: &Shared, unloadable: &Unloadable) -> Finished {
+    fn run(self, shared: &Shared, unloadable: &Unloadable) -> SnapshotJobResult {
         match self {
-            SideWork::Write(snapshot) => read_back(snapshot.write(), shared, unloadable),
-            SideWork::ReadBack(written) => read_back(written, shared, unloadable),
-            SideWork::Sample { sample, cost } => {
+            SnapshotJob::Write(snapshot) => read_back(snapshot.write(), shared, unloadable),
+            SnapshotJob::ReadBack(written) => read_back(written, shared, unloadable),
+            SnapshotJob::Sample { sample, cost } => {
                 let began = thread_time();
                 let sampled = sample.finish();
-                Finished::Sample { sampled, cost: cost + thread_time().saturating_sub(began) }
+                SnapshotJobResult::Sample { sampled, cost: cost + thread_time().saturating_sub(began) }
             }
         }
     }
 }
 
-fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> Finished {
+/// Verifies a snapshot by loading each state from it, if there is memory for a second copy of that state.
+fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> SnapshotJobResult {
     let mut loaded_bytes = 0;
     let results = written.read_back(&mut |bytes| {
         let has_room = has_room_for_state(bytes, shared.memory.usage(), available_on_host);
@@ -79,7 +88,8 @@ fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> 
     for (machine, result) in results {
         match result {
             ReadBack::Checked(check) => checks.push((machine, check)),
-            // The state has only outgrown the check. Most likely it still cannot be loaded, so the log must stay.
+            // This state failed its last check, and is now too large to check. Most likely it still cannot be loaded,
+            // so discard the snapshot and keep the log.
             ReadBack::Skipped { .. } if unloadable.contains_key(&machine) => {
                 written.give_up(unloadable[&machine].clone())
             }
@@ -92,7 +102,7 @@ fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> 
             ),
         }
     }
-    Finished::Snapshot { written, checks }
+    SnapshotJobResult::Snapshot { written, checks }
 }
 
 /// The processor time of this thread. Unlike the clock, it does not count the pauses of a busy host.
