@@ -11,7 +11,7 @@ use crate::changes::Changes;
 use crate::command::CommitId;
 use crate::mutants::mutant;
 use crate::store::{CachedBlock, Pin, Source};
-use crate::writers::{Claim, LockId, LockTimes, Tip};
+use crate::writers::{BaseVersion, LockId, LockTimes, Tip};
 use crate::{Host, PageError, Pages};
 
 /// The caller's knowledge of a transaction at its beginning. Each kind of transaction may write.
@@ -107,10 +107,10 @@ impl Connection {
         }
         let view = match intent {
             Intent::Read => None,
-            Intent::MayWrite => self.acquire(Claim::Guess, times).await.ok(),
-            Intent::WriteSettled => Some(self.acquire(Claim::Settled, times).await?),
-            Intent::WriteCaughtUp => Some(self.acquire(Claim::Pending, times).await?),
-            Intent::Write => Some(self.acquire(Claim::Unchecked, times).await?),
+            Intent::MayWrite => self.acquire(BaseVersion::CommittedSpeculative, times).await.ok(),
+            Intent::WriteSettled => Some(self.acquire(BaseVersion::Committed, times).await?),
+            Intent::WriteCaughtUp => Some(self.acquire(BaseVersion::Latest, times).await?),
+            Intent::Write => Some(self.acquire(BaseVersion::LatestUnchecked, times).await?),
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = view.tip.id;
@@ -123,7 +123,7 @@ impl Connection {
         let Tip { id, bytes, .. } = self.view()?.tip;
         if !self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times))) {
             self.release();
-            self.state = State::Reading(self.acquire(Claim::After(id), times).await?);
+            self.state = State::Reading(self.acquire(BaseVersion::AlreadyRead(id), times).await?);
         } else if let (Some(kept), Some(_)) = (self.lock, &self.view()?.committed) {
             self.state = State::Reading(self.view_of(kept)?);
         }
@@ -280,8 +280,8 @@ impl Connection {
         Ok(View { tip, pin, committed: None })
     }
 
-    async fn acquire(&mut self, claim: Claim, times: LockTimes) -> Result<View, PageError> {
-        let (lock, answer) = self.pages.writers(|writers, _| writers.request(claim, times));
+    async fn acquire(&mut self, base: BaseVersion, times: LockTimes) -> Result<View, PageError> {
+        let (lock, answer) = self.pages.writers(|writers, _| writers.request(base, times));
         self.lock = Some(lock);
         let view = answer.wait().await.and_then(|()| self.view_of(lock));
         view.inspect_err(|_| self.release())

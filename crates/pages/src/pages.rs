@@ -130,7 +130,7 @@ impl Pages {
 
     /// Why the store cannot apply commands.
     pub fn trouble(&self) -> Option<PageError> {
-        lock(&self.writers).trouble.clone()
+        lock(&self.writers).store_error.clone()
     }
 
     /// Whether a commit of [`Kind::Import`](crate::Kind::Import) has happened.

@@ -25,7 +25,7 @@ pub struct Store {
     pages: Arc<Pages>,
     stage: Stage,
     /// The writers were told that the store cannot apply commands.
-    has_trouble: bool,
+    has_reported_error: bool,
 }
 
 enum Stage {
@@ -60,7 +60,7 @@ struct Running {
 
 impl Store {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Store { pages, stage: Stage::Closed, has_trouble: false }
+        Store { pages, stage: Stage::Closed, has_reported_error: false }
     }
 
     pub fn open(&mut self, folder: &Arc<dyn Folder>) -> Result<Bookmark, DiskError> {
@@ -201,9 +201,9 @@ impl Store {
         self.pages.versions.close(error);
     }
 
-    fn report(&mut self, trouble: Option<PageError>) {
-        if std::mem::replace(&mut self.has_trouble, trouble.is_some()) || trouble.is_some() {
-            self.pages.writers(|writers, now| writers.on_trouble(now, trouble));
+    fn report(&mut self, store_error: Option<PageError>) {
+        if std::mem::replace(&mut self.has_reported_error, store_error.is_some()) || store_error.is_some() {
+            self.pages.writers(|writers, now| writers.on_store_error(now, store_error));
         }
     }
 }

@@ -1,7 +1,10 @@
-//! The commands of this process that are on their way through the log.
+//! The commands of this process that are sent to the log, and whose outcome is not processed yet (pipelining).
 //!
-//! A commit may follow others that are still undecided. It names its predecessor, so the ledger accepts it only after
-//! that one. The ends may come in any order, and count in the order of sending.
+//! A commit may be sent while earlier ones are undecided. It names its predecessor, so the ledger accepts it only after
+//! that one. Outcomes may arrive in any order, and are processed in the order of sending.
+//!
+//! An election can reorder the commands. The ledger then refuses a commit only because it came before its predecessor.
+//! Such a commit is sent again, so that its caller does not notice the election.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,38 +12,40 @@ use std::time::Duration;
 use slimcluster_core::Instant;
 use slimcluster_core::situations::{Situation, sometimes_if};
 
-use super::pending::Load;
+use super::pending::Payload;
 use crate::PageError;
 use crate::mutants::mutant;
 
-/// The commands spread evenly over a round.
+/// The most commands in flight. They are spread evenly over the time of one round trip.
 const COMMANDS_MAX: usize = 4;
-/// Each command costs messages and a sync on every node.
-const DISTANCE_MIN: Duration = Duration::from_millis(1);
+/// The shortest time between two commands in flight. Each costs messages and an fsync on every node.
+const SEND_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(super) struct InFlight {
-    commands: VecDeque<Sent>,
-    /// The time that the last accepted command has taken.
-    round: Duration,
-    /// The last command makes a new version, and keeps the token.
+    commands: VecDeque<SentCommand>,
+    /// The time from sending to verdict, for the last accepted command.
+    round_trip: Duration,
+    /// Whether a commit may be sent behind the last command: that one makes a new version, and keeps the token.
     may_be_followed: bool,
 }
 
-pub(super) struct Sent {
+pub(super) struct SentCommand {
     serial: u64,
     pub at: Instant,
-    pub load: Load,
+    pub payload: Payload,
+    /// Another command was in flight when this one was sent, so this one may have overtaken it.
     has_predecessor: bool,
-    end: Option<End>,
+    outcome: Option<CommandOutcome>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum CommandOutcome {
     Accepted,
     Refused,
-    /// The command may have come before its predecessor, as after an election. Its load can be sent again.
-    Early,
+    /// Refused, perhaps only because it reached the log before its predecessor. Its payload can be sent again.
+    OutOfOrder,
+    /// The host has stopped retrying, without a verdict. With `PageError::Unknown`, the log may still have the command.
     Failed(PageError),
 }
 
@@ -49,91 +54,102 @@ impl InFlight {
         self.commands.is_empty()
     }
 
+    /// When the oldest command was sent.
     pub fn oldest(&self) -> Option<Instant> {
         self.commands.front().map(|sent| sent.at)
     }
 
-    /// The load of all commands together.
-    pub fn load(&self) -> Load {
-        match self.commands.front().map_or(Load::Nothing, |sent| sent.load) {
-            Load::Transactions(_) if !mutant!(LaterCommitNotCommitted) => Load::Transactions(self.transactions()),
-            load => load,
+    /// The payload of all commands together. Only commits overlap, so any other command is alone.
+    pub fn payload(&self) -> Payload {
+        match self.commands.front().map_or(Payload::Nothing, |sent| sent.payload) {
+            Payload::Transactions(_) if !mutant!(LaterCommitNotCommitted) => Payload::Transactions(self.transactions()),
+            payload => payload,
         }
     }
 
     pub fn transactions(&self) -> usize {
-        self.commands.iter().map(|sent| if let Load::Transactions(count) = sent.load { count } else { 0 }).sum()
+        self.commands.iter().map(|sent| if let Payload::Transactions(count) = sent.payload { count } else { 0 }).sum()
     }
 
-    /// When the next commit may go. `None` if it must wait for an end.
-    pub fn has_room_at(&self) -> Option<Instant> {
+    /// The earliest time for the next commit. `None` if it must wait for an outcome.
+    pub fn next_send_at(&self) -> Option<Instant> {
         let Some(last) = self.commands.back() else { return Some(Instant::ZERO) };
-        let is_open = self.may_be_followed && self.commands.iter().all(|sent| sent.end.is_none());
-        let distance = DISTANCE_MIN.max(self.round / COMMANDS_MAX as u32);
-        (is_open && self.commands.len() < COMMANDS_MAX).then_some(last.at + distance)
+        let is_open = self.may_be_followed && self.commands.iter().all(|sent| sent.outcome.is_none());
+        let interval = SEND_INTERVAL_MIN.max(self.round_trip / COMMANDS_MAX as u32);
+        let has_room = self.commands.len() < COMMANDS_MAX;
+        if is_open && has_room { Some(last.at + interval) } else { None }
     }
 
-    pub fn push(&mut self, now: Instant, serial: u64, load: Load, may_be_followed: bool) {
+    pub fn push(&mut self, now: Instant, serial: u64, payload: Payload, may_be_followed: bool) {
         let has_predecessor = !self.is_empty();
         sometimes_if(has_predecessor, Situation::CommitsOverlapped);
-        self.commands.push_back(Sent { serial, at: now, load, has_predecessor, end: None });
+        self.commands.push_back(SentCommand { serial, at: now, payload, has_predecessor, outcome: None });
         self.may_be_followed = may_be_followed;
     }
 
-    /// A verdict of the ledger is final. A failure is not.
-    pub fn on_end(&mut self, serial: u64, end: End) {
-        let is_undecided = |sent: &&mut Sent| sent.serial == serial && matches!(sent.end, None | Some(End::Failed(_)));
+    /// Records an outcome. A verdict of the ledger is final, and replaces a failure that is not processed yet.
+    pub fn on_outcome(&mut self, serial: u64, outcome: CommandOutcome) {
+        let is_undecided = |sent: &&mut SentCommand| {
+            sent.serial == serial && matches!(sent.outcome, None | Some(CommandOutcome::Failed(_)))
+        };
         if let Some(sent) = self.commands.iter_mut().find(is_undecided) {
-            sent.end = Some(end);
+            sent.outcome = Some(outcome);
         }
     }
 
-    /// Takes the first command, if it has ended. Unless it is accepted, all later ones end with it, and join its load.
-    pub fn poll_end(&mut self, now: Instant) -> Option<(Sent, End)> {
+    /// Removes the oldest command, if it has an outcome. Unless it is accepted, all later commands are removed too,
+    /// because they build on it. The returned payload then covers them all.
+    pub fn poll_outcome(&mut self, now: Instant) -> Option<(SentCommand, CommandOutcome)> {
         let first = self.commands.front()?;
-        let ends = || self.commands.iter().map(|sent| &sent.end);
-        let end = match first.end.clone()? {
-            End::Accepted => {
-                self.round = now.since(first.at);
-                return Some((self.commands.pop_front()?, End::Accepted));
+        let outcomes = || self.commands.iter().map(|sent| &sent.outcome);
+        let outcome = match first.outcome.clone()? {
+            CommandOutcome::Accepted => {
+                self.round_trip = now.since(first.at);
+                return Some((self.commands.pop_front()?, CommandOutcome::Accepted));
             }
-            // A second attempt would give the later commands their predecessor. So those must be refused first.
-            End::Refused if first.has_predecessor && ends().any(Option::is_none) => return None,
-            End::Refused if first.has_predecessor && ends().all(|end| *end == Some(End::Refused)) => End::Early,
-            end => end,
+            // Wait until all later commands are refused, too. If this commit were sent again now, an old copy of a
+            // later one could be accepted behind it, while this process counts that one as unsent.
+            CommandOutcome::Refused if first.has_predecessor && outcomes().any(Option::is_none) => return None,
+            CommandOutcome::Refused
+                if first.has_predecessor && outcomes().all(|outcome| *outcome == Some(CommandOutcome::Refused)) =>
+            {
+                CommandOutcome::OutOfOrder
+            }
+            outcome => outcome,
         };
-        let load = self.load();
-        Some((Sent { load, ..self.commands.drain(..).next()? }, end))
+        let payload = self.payload();
+        Some((SentCommand { payload, ..self.commands.drain(..).next()? }, outcome))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::End::*;
+    use super::CommandOutcome::*;
     use super::*;
 
     #[test]
     fn ends_count_in_the_order_of_sending() {
         let lost = || Failed(PageError::Unknown(String::new()));
-        for (ends, expected) in [
+        for (outcomes, expected) in [
             (vec![(1, Accepted), (2, Accepted)], vec![(1, Accepted), (1, Accepted)]),
             (vec![(1, Refused)], vec![(3, Refused)]),
             (vec![(2, Accepted), (1, lost())], vec![(3, lost())]),
             (vec![(2, lost()), (1, Accepted)], vec![(1, Accepted), (2, lost())]),
             (vec![(2, Refused), (1, Accepted)], vec![(1, Accepted)]),
-            (vec![(2, Refused), (2, lost()), (1, Accepted), (3, Refused)], vec![(1, Accepted), (2, Early)]),
+            (vec![(2, Refused), (2, lost()), (1, Accepted), (3, Refused)], vec![(1, Accepted), (2, OutOfOrder)]),
             (vec![(2, Refused), (1, Accepted), (3, lost())], vec![(1, Accepted), (2, Refused)]),
         ] {
             let (mut in_flight, mut found) = (InFlight::default(), Vec::new());
-            (1..=3).for_each(|serial| in_flight.push(Instant::ZERO, serial, Load::Transactions(1), true));
-            for (serial, end) in ends.clone() {
-                in_flight.on_end(serial, end);
-                while let Some((Sent { load: Load::Transactions(count), .. }, end)) = in_flight.poll_end(Instant::ZERO)
+            (1..=3).for_each(|serial| in_flight.push(Instant::ZERO, serial, Payload::Transactions(1), true));
+            for (serial, outcome) in outcomes.clone() {
+                in_flight.on_outcome(serial, outcome);
+                while let Some((SentCommand { payload: Payload::Transactions(count), .. }, outcome)) =
+                    in_flight.poll_outcome(Instant::ZERO)
                 {
-                    found.push((count, end));
+                    found.push((count, outcome));
                 }
             }
-            assert_eq!(found, expected, "{ends:?}");
+            assert_eq!(found, expected, "{outcomes:?}");
         }
     }
 

@@ -1,4 +1,7 @@
-//! A command that is decided, but not built yet. Building reads from the disk, so it happens outside all locks.
+//! Builds the next command for the log. For commits, it merges their blocks into one patch (see `patch.rs`).
+//!
+//! `Writers` only plans a command, under its mutex. Building reads the old blocks from the disk, so it happens here,
+//! after that mutex is released.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,49 +13,60 @@ use crate::mutants::mutant;
 use crate::store::{Pin, Source};
 use crate::{Command, Kind, PageError, WriterId, patch};
 
+/// A command that is planned, but not built yet.
 pub(crate) struct Outgoing {
     pub(super) writer: WriterId,
     pub serial: u64,
-    pub(super) planned: Planned,
+    pub(super) planned: PlannedCommand,
 }
 
-pub(super) enum Planned {
+pub(super) enum PlannedCommand {
+    /// Asks for the write token, takes it, or passes it on.
     Token(Action),
-    Chunk { id: CommitId, before: u32, numbers: Vec<u32>, changes: Arc<Changes> },
-    Commit(Group),
+    /// The blocks `numbers` of the large commit `id`. Earlier chunks had `before` blocks.
+    Chunk {
+        id: CommitId,
+        before: u32,
+        numbers: Vec<u32>,
+        changes: Arc<Changes>,
+    },
+    Commit(CommitGroup),
 }
 
-/// Transactions that commit together. A block that several of them have written is sent once.
+/// Transactions that share one command (group commit). A block that several of them have written is sent once.
 #[derive(Default)]
-pub(super) struct Group {
+pub(super) struct CommitGroup {
+    /// The predecessor. The ledger accepts the group only while this is the head.
     after: CommitId,
-    /// The transactions that lead from the committed version to `after`.
+    /// The transactions in flight, which lead from the committed version to `after`.
     earlier: Vec<Arc<Changes>>,
+    /// The id of the last transaction of the group, and the size of the file after it.
     id: CommitId,
     bytes: u64,
     blocks: BTreeMap<u32, Arc<Block>>,
-    /// The blocks of a large transaction, which the log already has.
+    /// For a large transaction, the number of its blocks, which the log already has. Otherwise 0.
     staged: u32,
     is_import: bool,
     mark: Option<u64>,
+    /// Passes the write token on with this commit.
     pub pass: Option<Pass>,
 }
 
 impl Outgoing {
     /// `committed` is the version that the pending commits build on.
     pub fn build(self, committed: &Pin) -> Result<Command, PageError> {
-        let mark = if let Planned::Commit(group) = &self.planned { group.mark } else { None };
+        let mark = if let PlannedCommand::Commit(group) = &self.planned { group.mark } else { None };
         let action = match self.planned {
-            Planned::Token(action) => action,
-            Planned::Chunk { id, before, numbers, changes } => {
+            PlannedCommand::Token(action) => action,
+            PlannedCommand::Chunk { id, before, numbers, changes } => {
                 let mut blocks = vec![ZEROS; numbers.len()];
                 for (number, block) in numbers.iter().zip(&mut blocks) {
                     changes.read(*number, block)?;
                 }
                 Action::Stage { id, before, numbers, blocks: blocks.into_flattened().into() }
             }
-            Planned::Commit(group) => {
-                let Group { after, id, bytes, is_import, pass, .. } = group;
+            PlannedCommand::Commit(group) => {
+                let CommitGroup { after, id, bytes, is_import, pass, .. } = group;
                 Action::Commit(Commit { after, id, bytes, content: group.content(committed)?, is_import, pass })
             }
         };
@@ -60,20 +74,22 @@ impl Outgoing {
     }
 }
 
-impl Group {
+impl CommitGroup {
     pub fn new(after: CommitId, staged: u32) -> Self {
-        Group { after, staged, ..Group::default() }
+        CommitGroup { after, staged, ..CommitGroup::default() }
     }
 
     pub fn count(&self) -> usize {
         self.blocks.len()
     }
 
-    /// An empty commit has the id of its predecessor, so the ledger could not keep a later one behind it.
+    /// Whether another commit may be sent before the verdict on this one. A commit without changes has the id of its
+    /// predecessor, so the ledger could not keep a later one from overtaking it.
     pub fn may_be_followed(&self) -> bool {
         self.id != self.after && self.pass.is_none()
     }
 
+    /// Places the group behind a transaction that is in flight.
     pub fn follow(&mut self, id: CommitId, changes: &Arc<Changes>) {
         self.after = id;
         mutant!(PatchOfOldBlocks skips self.earlier.push(Arc::clone(changes)));
@@ -100,6 +116,7 @@ impl Group {
         Ok(Content::Patch(bytes.into()))
     }
 
+    /// Reads a block as of `after`. Each node will apply the patch to that version, and not to the committed one.
     fn read_old(&self, committed: &Pin, number: u32, block: &mut Block) -> Result<(), PageError> {
         for changes in self.earlier.iter().rev() {
             if changes.read(number, block)? {

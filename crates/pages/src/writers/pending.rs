@@ -1,4 +1,16 @@
-//! The commits of this process that the log has not decided yet. Each builds on the one before.
+//! The queue of *pending* commits: those of this process that the log has not decided yet.
+//!
+//! ```text
+//! base (committed) ◄─ sent ◄─ sent ◄─ unsent ◄─ unsent = tip, which the next writer reads
+//! ```
+//!
+//! Each commit builds on the one before, so they succeed in order, and a failure ends all later ones. The queue is only
+//! in memory. A crash loses it, but no caller has been told of a success yet.
+//!
+//! Most commits are visible to the next writer while they are pending, and can share a command. The others are
+//! *hidden*: a change of the schema, an import, a commit with a [`Mark`](crate::Mark), and a large commit. No
+//! transaction begins until a hidden commit is decided. A *large* commit exceeds one command, so its blocks are
+//! *staged* first: sent in chunks, which a final command commits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +19,7 @@ use slimcluster_core::Instant;
 use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::Answers;
-use super::outgoing::{Group, Planned};
+use super::outgoing::{CommitGroup, PlannedCommand};
 use crate::answer::{Answer, Outcome};
 use crate::block::BlockMap;
 use crate::changes::{Blocks, Changes};
@@ -15,7 +27,7 @@ use crate::command::CommitId;
 use crate::mutants::mutant;
 use crate::{Kind, PageError};
 
-/// No transaction begins while the pending ones fill this many commands.
+/// No writer begins while the pending commits fill this many commands.
 const COMMANDS_MAX: usize = 8;
 
 /// The file after all pending commits.
@@ -34,27 +46,37 @@ impl Tip {
 }
 
 #[derive(Default)]
-pub(super) struct Pending {
-    /// The committed version that the first transaction builds on.
+pub(super) struct PendingCommits {
+    /// The committed version that the first pending transaction builds on.
     pub base: CommitId,
     pub tip: Tip,
-    transactions: VecDeque<Transaction>,
+    transactions: VecDeque<PendingTransaction>,
+    /// The number of changed blocks in all `transactions`.
     blocks: usize,
     command_blocks_max: usize,
-    /// The first transaction is a large one, and the log has this many of its blocks, all below this number.
-    staged: (u32, u32),
+    /// The progress of the first transaction, if that is a large one.
+    staged: StagedProgress,
+    /// This counter and the next one are for the metrics.
     pub commits: u64,
     pub failures: u64,
-    /// How often commits with readers have failed.
+    /// How often a failure has discarded a commit that another transaction had already read.
     pub lost_reads: u64,
 }
 
-struct Transaction {
+/// The part of a large commit that the ledger has accepted.
+#[derive(Clone, Copy, Default)]
+struct StagedProgress {
+    count: u32,
+    /// The next chunk begins at this block number.
+    end: u32,
+}
+
+struct PendingTransaction {
     id: CommitId,
     changes: Arc<Changes>,
     kind: Kind,
     queued: Instant,
-    /// Its own caller, and those whose answers rest on it.
+    /// All who wait for its outcome: its own caller, and transactions that have read its changes.
     callers: Vec<Answer>,
     /// The transactions that have read it, and have not committed after it.
     readers: u32,
@@ -62,32 +84,37 @@ struct Transaction {
 
 /// The part of the pending commits that one command carries.
 #[derive(Clone, Copy)]
-pub(super) enum Load {
+pub(super) enum Payload {
+    /// The command concerns only the write token.
     Nothing,
+    /// Blocks of a large commit. With them, `count` blocks are staged, all with numbers below `end`.
     Chunk { count: u32, end: u32 },
+    /// This many whole transactions.
     Transactions(usize),
 }
 
-impl Pending {
+impl PendingCommits {
     pub fn new(command_blocks_max: usize) -> Self {
-        Pending { command_blocks_max, ..Pending::default() }
+        PendingCommits { command_blocks_max, ..PendingCommits::default() }
     }
 
     pub fn count(&self) -> usize {
         self.transactions.len()
     }
 
-    /// Since when the next transaction has waited, if it may follow the `sent` ones. A hidden one travels alone.
-    pub fn next_since(&self, sent: usize) -> Option<Instant> {
-        self.transactions.get(sent).filter(|next| sent == 0 || next.is_visible()).map(|next| next.queued)
+    /// When the first unsent transaction was queued. The first `sent` ones are in flight. `None` if there is none, or
+    /// if it is hidden and must wait for those.
+    pub fn next_queued_at(&self, sent: usize) -> Option<Instant> {
+        self.transactions.get(sent).filter(|next| sent == 0 || next.is_visible_while_pending()).map(|next| next.queued)
     }
 
     /// Whether another transaction may build on these.
     pub fn has_room(&self) -> bool {
-        self.transactions.back().is_none_or(Transaction::is_visible)
+        self.transactions.back().is_none_or(PendingTransaction::is_visible_while_pending)
             && self.blocks < COMMANDS_MAX * self.command_blocks_max
     }
 
+    /// Queues a commit, and makes it the tip. Returns its future outcome.
     pub fn push(&mut self, now: Instant, id: CommitId, changes: Arc<Changes>, kind: Kind) -> Answer {
         for (number, block) in changes.in_memory() {
             self.tip.blocks.insert_mut(*number, Arc::clone(block));
@@ -95,15 +122,17 @@ impl Pending {
         self.tip.id = id;
         self.tip.bytes = changes.bytes;
         self.blocks += changes.count();
-        // The outcome of its own commit tells the writer whether its reads count.
-        self.transactions.back_mut().into_iter().for_each(|last| last.readers = last.readers.saturating_sub(1));
-        let mut transaction = Transaction { id, changes, kind, queued: now, callers: Vec::new(), readers: 0 };
+        // This writer no longer counts as a reader of its predecessor: if that is lost, its own commit fails too.
+        if let Some(last) = self.transactions.back_mut() {
+            last.readers = last.readers.saturating_sub(1);
+        }
+        let mut transaction = PendingTransaction { id, changes, kind, queued: now, callers: Vec::new(), readers: 0 };
         let answer = transaction.watch();
         self.transactions.push_back(transaction);
         answer
     }
 
-    /// A transaction begins to read the tip. Returns `None` if that is committed.
+    /// A transaction begins to read the tip. Returns the future outcome of the tip, or `None` if it is committed.
     pub fn add_reader(&mut self) -> Option<Answer> {
         let last = self.transactions.back_mut().filter(|last| last.id != self.base)?;
         last.readers += 1;
@@ -112,42 +141,44 @@ impl Pending {
 
     /// The outcome of the last commit with readers.
     pub fn watch_reads(&mut self) -> Option<Answer> {
-        self.transactions.iter_mut().rfind(|transaction| transaction.readers > 0).map(Transaction::watch)
+        self.transactions.iter_mut().rfind(|transaction| transaction.readers > 0).map(PendingTransaction::watch)
     }
 
-    /// The content of the next command, after the `sent` transactions.
-    pub fn next(&self, sent: usize) -> Option<(Planned, Load)> {
+    /// Plans the command after the first `sent` transactions: the next chunk of a large commit, or as many whole
+    /// transactions as fit.
+    pub fn next(&self, sent: usize) -> Option<(PlannedCommand, Payload)> {
         let first = self.transactions.get(sent)?;
-        let (before, from) = self.staged;
+        let StagedProgress { count: before, end: from } = self.staged;
         if let Blocks::Large(spill) = &first.changes.blocks {
             let numbers: Vec<u32> = spill.numbers_from(from).take(self.command_blocks_max).collect();
             if let Some(last) = numbers.last() {
-                let load = Load::Chunk { count: before + numbers.len() as u32, end: last + 1 };
+                let payload = Payload::Chunk { count: before + numbers.len() as u32, end: last + 1 };
                 return Some((
-                    Planned::Chunk { id: first.id, before, numbers, changes: Arc::clone(&first.changes) },
-                    load,
+                    PlannedCommand::Chunk { id: first.id, before, numbers, changes: Arc::clone(&first.changes) },
+                    payload,
                 ));
             }
         }
-        let mut group = Group::new(self.base, before);
+        let mut group = CommitGroup::new(self.base, before);
         self.transactions.range(..sent).for_each(|earlier| group.follow(earlier.id, &earlier.changes));
         let mut count = 0;
         for transaction in self.transactions.range(sent..) {
             let fits = group.count() + transaction.changes.count() <= self.command_blocks_max;
-            if count > 0 && !(fits && transaction.is_visible()) {
+            if count > 0 && !(fits && transaction.is_visible_while_pending()) {
                 break;
             }
             group.add(transaction.id, &transaction.changes, transaction.kind);
             count += 1;
         }
-        Some((Planned::Commit(group), Load::Transactions(count)))
+        Some((PlannedCommand::Commit(group), Payload::Transactions(count)))
     }
 
-    pub fn on_accepted(&mut self, load: Load, answers: &mut Answers) {
-        match load {
-            Load::Nothing => {}
-            Load::Chunk { count, end } => self.staged = (count, end),
-            Load::Transactions(count) => {
+    /// The ledger has accepted the oldest command in flight. Its callers get `Ok`.
+    pub fn on_accepted(&mut self, payload: Payload, answers: &mut Answers) {
+        match payload {
+            Payload::Nothing => {}
+            Payload::Chunk { count, end } => self.staged = StagedProgress { count, end },
+            Payload::Transactions(count) => {
                 sometimes_if(count > 1, Situation::CommitsGrouped);
                 self.base = self.transactions[count - 1].id;
                 self.finish(count, &Ok(()), answers);
@@ -156,24 +187,26 @@ impl Pending {
         }
     }
 
-    /// Fails all transactions. Only those of `load` may have reached the log.
-    pub fn fail(&mut self, load: Load, error: &PageError, answers: &mut Answers) {
+    /// Fails all transactions. Only those of `payload` may have reached the log, so only they can end as unknown.
+    pub fn fail(&mut self, payload: Payload, error: &PageError, answers: &mut Answers) {
         self.failures += self.count() as u64;
         let has_readers = self.transactions.iter().any(|transaction| transaction.readers > 0);
         self.lost_reads += u64::from(has_readers && !mutant!(LostReadsUncounted));
-        if let Load::Transactions(count) = load {
+        if let Payload::Transactions(count) = payload {
             mutant!(UnknownIsNotCommitted skips self.finish(count, &Err(error.clone()), answers));
         }
         self.finish(self.count(), &Err(error.for_unsent()), answers);
     }
 
+    /// Removes the first `count` transactions, and gives `outcome` to their callers.
     fn finish(&mut self, count: usize, outcome: &Outcome, answers: &mut Answers) {
-        self.staged = (0, 0);
+        self.staged = StagedProgress::default();
         if count == self.count() {
             self.tip.blocks = BlockMap::default();
         }
-        for Transaction { changes, callers, .. } in self.transactions.drain(..count) {
+        for PendingTransaction { changes, callers, .. } in self.transactions.drain(..count) {
             for (number, block) in changes.in_memory() {
+                // The tip keeps a block that a later pending commit has written again.
                 if self.tip.blocks.get(number).is_some_and(|latest| Arc::ptr_eq(latest, block)) {
                     self.tip.blocks.remove_mut(number);
                 }
@@ -184,14 +217,16 @@ impl Pending {
     }
 }
 
-impl Transaction {
+impl PendingTransaction {
+    /// Returns the future outcome of this transaction.
     fn watch(&mut self) -> Answer {
         let answer = Answer::default();
         self.callers.push(answer.clone());
         answer
     }
 
-    fn is_visible(&self) -> bool {
+    /// Whether the next transaction may read this one before the log has decided it.
+    fn is_visible_while_pending(&self) -> bool {
         let is_ordinary = self.kind == Kind::Ordinary && self.changes.mark.is_none();
         (is_ordinary || mutant!(HiddenCommitSeen)) && matches!(self.changes.blocks, Blocks::Small(_))
     }

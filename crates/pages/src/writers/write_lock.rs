@@ -1,4 +1,8 @@
-//! The lock among the connections of one process. It serves them in order, and does not wait forever for its holder.
+//! The write lock: the right of one connection of this process to write. The process also needs the write token.
+//!
+//! Waiters are served in the order of their first attempt. The lock is revocable: a holder loses it after it has held
+//! up other writers for its `hold_max`, so that a forgotten transaction cannot block the cluster. Only the time in
+//! which somebody waits counts, on this node or another. The former holder learns of the loss when it tries to commit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,13 +15,14 @@ use crate::PageError;
 use crate::answer::Answer;
 use crate::command::CommitId;
 
-/// A transaction that has not written yet may never do so. It holds up other writers for this time at most.
-const GUESS_HOLD_MAX: Duration = Duration::from_millis(100);
-/// The same for a holder that has committed, and may write again.
+/// A transaction that got the lock on a prediction may never write. It holds up other writers for this time at most.
+const SPECULATIVE_HOLD_MAX: Duration = Duration::from_millis(100);
+/// The same limit for a holder that has committed, and has *kept* the lock because it may write again.
 const KEPT_MAX: Duration = Duration::from_secs(1);
-/// A series of such commits gives way before the other writers fail.
-const KEPT_IN_ALL_MAX: Duration = Duration::from_secs(3);
+/// The limit for a whole series of such commits. It is below the 5 s after which other writers fail.
+const KEPT_TOTAL_MAX: Duration = Duration::from_secs(3);
 
+/// Identifies one request for the lock, and then its holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockId(u64);
 
@@ -26,6 +31,7 @@ pub(crate) struct LockId(u64);
 pub struct LockTimes {
     /// The time of the first attempt. A repeated request keeps its place by it.
     pub since: Instant,
+    /// The request fails if it still waits at this time.
     pub deadline: Instant,
     /// The holder loses the lock once it has held up others for this time.
     pub hold_max: Duration,
@@ -33,19 +39,19 @@ pub struct LockTimes {
     pub is_essential: bool,
 }
 
-/// The version that a transaction wants to build on.
+/// The version that a transaction wants to build on. It decides when the lock can be granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum BaseVersion {
     /// The latest one, even if it is pending.
-    Pending,
-    /// The same, for a transaction that has not caught up with the cluster.
-    Unchecked,
-    /// The latest one, once it is committed.
-    Settled,
-    /// The same, for a transaction that may not write at all.
-    Guess,
-    /// The one that it has already read.
-    After(CommitId),
+    Latest,
+    /// Like `Latest`, but the transaction has made no linearizable read first, so this node may be behind.
+    LatestUnchecked,
+    /// The latest one, once no commit is pending.
+    Committed,
+    /// Like `Committed`, for a transaction that may not write at all.
+    CommittedSpeculative,
+    /// The one that the transaction has already read. The request fails if that is no longer the latest.
+    AlreadyRead(CommitId),
 }
 
 /// Each connection has at most one entry here, so the lists need no limit.
@@ -54,14 +60,14 @@ pub(super) struct WriteLock {
     last_id: LockId,
     holder: Option<Holder>,
     waiters: VecDeque<Waiter>,
-    /// Former holders that do not know of their loss yet.
-    losses: Vec<(LockId, PageError)>,
+    /// Former holders that have not released the lock yet, each with the reason for its loss.
+    revoked: Vec<(LockId, PageError)>,
 }
 
 struct Holder {
     id: LockId,
     hold_max: Duration,
-    /// It has committed, and has not begun to write again.
+    /// The holder has committed without releasing the lock, and has not begun to write again.
     is_kept: bool,
     /// How long others have waited in all, up to `awaited_since`. That is `None` while nobody waits.
     awaited_for: Duration,
@@ -70,7 +76,7 @@ struct Holder {
 
 pub(super) struct Waiter {
     id: LockId,
-    pub claim: Claim,
+    pub base: BaseVersion,
     pub times: LockTimes,
     answer: Answer,
 }
@@ -80,6 +86,7 @@ impl WriteLock {
         self.holder.is_some()
     }
 
+    /// Whether any writer has waited for the present holder.
     pub fn is_awaited(&self) -> bool {
         self.holder.as_ref().is_some_and(|holder| holder.awaited_since.is_some() || !holder.awaited_for.is_zero())
     }
@@ -92,18 +99,20 @@ impl WriteLock {
         self.waiters.front()
     }
 
-    pub fn request(&mut self, claim: Claim, times: LockTimes) -> (LockId, Answer) {
+    pub fn request(&mut self, base: BaseVersion, times: LockTimes) -> (LockId, Answer) {
         self.last_id.0 += 1;
         let id = self.last_id;
         let answer = Answer::default();
         let place = self.waiters.partition_point(|waiter| waiter.times.since <= times.since);
-        self.waiters.insert(place, Waiter { id, claim, times, answer: answer.clone() });
+        self.waiters.insert(place, Waiter { id, base, times, answer: answer.clone() });
         (id, answer)
     }
 
+    /// Gives the lock to the first waiter. `is_awaited_elsewhere` says that another process waits for the write token.
     pub fn grant(&mut self, now: Instant, is_awaited_elsewhere: bool, answers: &mut Answers) {
-        if let Some(Waiter { id, claim, times, answer }) = self.waiters.pop_front() {
-            let hold_max = if claim == Claim::Guess { GUESS_HOLD_MAX } else { times.hold_max };
+        if let Some(Waiter { id, base, times, answer }) = self.waiters.pop_front() {
+            let hold_max =
+                if base == BaseVersion::CommittedSpeculative { SPECULATIVE_HOLD_MAX } else { times.hold_max };
             let awaited_since = (is_awaited_elsewhere || !self.waiters.is_empty()).then_some(now);
             self.holder = Some(Holder { id, hold_max, is_kept: false, awaited_for: Duration::ZERO, awaited_since });
             answers.push((answer, Ok(())));
@@ -118,16 +127,19 @@ impl WriteLock {
         true
     }
 
+    /// The holder commits, and keeps the lock.
     pub fn keep(&mut self) {
         self.holder.iter_mut().for_each(|holder| holder.is_kept = true);
     }
 
+    /// Lowers the limit of a holder that has kept the lock.
     pub fn shorten_hold(&mut self, id: LockId) {
         if let Some(holder) = self.holder.as_mut().filter(|holder| holder.id == id) {
-            holder.hold_max = holder.hold_max.min(holder.awaited_for + KEPT_MAX).min(KEPT_IN_ALL_MAX);
+            holder.hold_max = holder.hold_max.min(holder.awaited_for + KEPT_MAX).min(KEPT_TOTAL_MAX);
         }
     }
 
+    /// Lets a writing holder hold up others for `further` from now on, but at most for `in_all`.
     pub fn allow_hold(&mut self, id: LockId, further: Duration, in_all: Duration) {
         if let Some(holder) = self.holder.as_mut().filter(|holder| holder.id == id && !holder.is_kept) {
             holder.hold_max = holder.awaited_for.saturating_add(further).min(in_all);
@@ -143,25 +155,32 @@ impl WriteLock {
         if self.holder.as_ref().is_some_and(|holder| holder.id == id) {
             return Ok(());
         }
-        Err(self.losses.iter().find(|(loser, _)| *loser == id).map_or(PageError::Displaced, |(_, why)| why.clone()))
+        Err(self
+            .revoked
+            .iter()
+            .find(|(former_holder, _)| *former_holder == id)
+            .map_or(PageError::Displaced, |(_, why)| why.clone()))
     }
 
+    /// Ends the request `id`, whether it holds the lock, waits for it, or has lost it.
     pub fn release(&mut self, id: LockId) {
         if self.holder.take_if(|holder| holder.id == id).is_none() {
             self.waiters.retain(|waiter| waiter.id != id);
-            self.losses.retain(|(loser, _)| *loser != id);
+            self.revoked.retain(|(former_holder, _)| *former_holder != id);
         }
     }
 
+    /// Takes the lock from its holder, whose commit then fails with `why`.
     pub fn revoke(&mut self, why: PageError) {
-        self.losses.extend(self.holder.take().map(|holder| (holder.id, why)));
+        self.revoked.extend(self.holder.take().map(|holder| (holder.id, why)));
     }
 
     /// Takes the lock from a holder that has held up others for too long.
     pub fn revoke_if_slow(&mut self, now: Instant, is_awaited_elsewhere: bool) {
         let is_awaited = is_awaited_elsewhere || !self.waiters.is_empty();
         let Some(Holder { hold_max, awaited_for, awaited_since, .. }) = &mut self.holder else { return };
-        *awaited_for += now.since(std::mem::replace(awaited_since, is_awaited.then_some(now)).unwrap_or(now));
+        *awaited_for += now.since(awaited_since.unwrap_or(now));
+        *awaited_since = if is_awaited { Some(now) } else { None };
         if is_awaited && awaited_for >= hold_max {
             sometimes(Situation::SlowHolderRevoked);
             let why = PageError::TooSlow(*hold_max);
@@ -169,10 +188,10 @@ impl WriteLock {
         }
     }
 
-    /// Ends each wait for which `judge` has an error.
-    pub fn refuse(&mut self, answers: &mut Answers, mut judge: impl FnMut(&Waiter) -> Option<PageError>) {
+    /// Ends each wait for which `error_for` has an error.
+    pub fn refuse(&mut self, answers: &mut Answers, mut error_for: impl FnMut(&Waiter) -> Option<PageError>) {
         self.waiters.retain(|waiter| {
-            let Some(error) = judge(waiter) else { return true };
+            let Some(error) = error_for(waiter) else { return true };
             answers.push((waiter.answer.clone(), Err(error)));
             false
         });

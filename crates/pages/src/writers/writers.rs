@@ -1,4 +1,12 @@
-//! Joins the write lock, the token and the pending commits, and decides the next command.
+//! The state machine of the write path: it grants the write lock, chooses the next command, and handles its outcome.
+//!
+//! `writers/mod.rs` has the terms, and tells how a commit survives a failover. Each call from outside changes the
+//! state, and is followed by [`Writers::advance`], which returns the callers to wake.
+//!
+//! # Group commit
+//!
+//! A command costs messages and an fsync on every node. So a commit waits briefly for further commits that can share
+//! its command. The constants with `GATHER` and `RETURN` bound this batch window, and `gathered_at` computes its end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +16,12 @@ use slimcluster_core::health::SqlWrites;
 use slimcluster_core::situations::{Situation, sometimes};
 
 use super::Answers;
-use super::in_flight::{End, InFlight};
-use super::outgoing::{Outgoing, Planned};
-use super::pending::{Load, Pending, Tip};
-use super::restraint::Restraint;
-use super::token::{Demand, Token};
-use super::write_lock::{Claim, LockId, LockTimes, WriteLock};
+use super::in_flight::{CommandOutcome, InFlight};
+use super::outgoing::{Outgoing, PlannedCommand};
+use super::pending::{Payload, PendingCommits, Tip};
+use super::throttle::SlowWriterThrottle;
+use super::token::{LocalDemand, WriteToken};
+use super::write_lock::{BaseVersion, LockId, LockTimes, WriteLock};
 use crate::answer::Answer;
 use crate::changes::Changes;
 use crate::command::{Action, CommitId};
@@ -27,28 +35,39 @@ const GATHER_MAX: Duration = Duration::from_millis(2);
 const RETURN_MAX: Duration = Duration::from_millis(1);
 /// This many commits go at once, so that the next transactions run during their round.
 const GATHER_COUNT: usize = 24;
-/// The precision of all other deadlines.
+/// How often timeouts are checked, apart from the end of the batch window.
 const TICK: Duration = Duration::from_millis(25);
-/// A failure may come at once, so the next command waits.
+/// The backoff after a failed command. A submission can fail at once, and would otherwise be repeated in a busy loop.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(50);
-/// A waiter blames the cluster instead of another transaction if a command has had no answer for this time.
+/// A waiter that times out gets `Unavailable` instead of `Busy` if a command has had no outcome for this time.
 const UNANSWERED_AFTER: Duration = Duration::from_secs(3);
 
+/// The write state of one database in one process.
 pub(crate) struct Writers {
     lock: WriteLock,
-    token: Token,
-    restraint: Restraint,
-    pending: Pending,
+    token: WriteToken,
+    throttle: SlowWriterThrottle,
+    pending: PendingCommits,
     in_flight: InFlight,
-    /// Numbers commands and commits.
+    /// The last number that was given to a command or a commit of this process.
     serial: u64,
-    /// The store cannot apply commands.
-    pub trouble: Option<PageError>,
+    /// Why the local store cannot apply commands. Writes fail with this error meanwhile.
+    pub store_error: Option<PageError>,
+    /// No command is sent before this time.
     paused_until: Instant,
-    /// When the last commits ended, and how many of their callers have not asked for the lock again.
-    expected: (Instant, usize),
+    last_group: AcknowledgedGroup,
+    /// The time that `poll_timeout` has last given to the host's sender task.
     sender_wakes_at: Option<Instant>,
+    /// The results that the next `advance` hands out.
     answers: Answers,
+}
+
+/// The last accepted group of commits. Its callers will probably commit again soon, so the next group waits for them.
+#[derive(Clone, Copy, Default)]
+struct AcknowledgedGroup {
+    at: Instant,
+    /// How many of its callers have not asked for the write lock again.
+    absent_callers: usize,
 }
 
 /// The decision of the ledger about one command.
@@ -60,12 +79,14 @@ pub(crate) struct Verdict {
 
 /// The calls of connections.
 impl Writers {
-    pub fn request(&mut self, claim: Claim, times: LockTimes) -> (LockId, Answer) {
-        self.expected.1 = self.expected.1.saturating_sub(1);
-        self.lock.request(claim, times)
+    /// Queues for the write lock. The answer arrives when the lock is granted or refused.
+    pub fn request(&mut self, base: BaseVersion, times: LockTimes) -> (LockId, Answer) {
+        self.last_group.absent_callers = self.last_group.absent_callers.saturating_sub(1);
+        self.lock.request(base, times)
     }
 
-    /// The version that the holder reads, and the outcome of its pending commits.
+    /// Returns the version that the holder of the write lock reads. If that includes pending commits, it also returns
+    /// their future outcome.
     pub fn read_tip(&mut self, holder: LockId) -> Result<(Tip, Option<Answer>), PageError> {
         self.lock.check(holder).map(|()| (self.latest(), self.pending.add_reader()))
     }
@@ -79,14 +100,18 @@ impl Writers {
         self.pending.lost_reads
     }
 
+    /// The file after all pending commits.
     pub fn latest(&self) -> Tip {
         self.pending.tip.clone()
     }
 
+    /// The holder begins to write. Returns false if it has lost the write lock.
     pub fn confirm(&mut self, holder: LockId, times: LockTimes) -> bool {
         self.lock.confirm(holder, times.hold_max)
     }
 
+    /// Makes `changes` a pending commit. Returns the id of the new version, and the future outcome of the commit. Fails
+    /// if `holder` has lost the write lock.
     pub fn commit(
         &mut self,
         now: Instant,
@@ -105,6 +130,8 @@ impl Writers {
         held.inspect_err(|_| self.pending.failures += 1)?;
         self.serial += 1;
         self.token.on_shared(changes.mark.map_or(1, |mark| mark.callers));
+        // A commit without changes keeps the id of its predecessor. It still goes through the log, because only the
+        // verdict proves that the transaction has read the latest version.
         let is_unchanged = changes.count() == 0 && changes.bytes == self.pending.tip.bytes;
         let id = if is_unchanged { self.pending.tip.id } else { CommitId(self.token.own, self.serial) };
         mutant!(EmptyCommitSkipsLog => if is_unchanged { return Ok((id, Answer::given(Ok(())))) });
@@ -127,81 +154,93 @@ impl Writers {
 /// The calls of the host and the store.
 impl Writers {
     pub fn new(own: WriterId, command_blocks_max: usize) -> Self {
-        let token = Token::new(own);
-        let pending = Pending::new(command_blocks_max);
+        let token = WriteToken::new(own);
+        let pending = PendingCommits::new(command_blocks_max);
         Writers {
             lock: Default::default(),
             token,
-            restraint: Default::default(),
+            throttle: Default::default(),
             pending,
             in_flight: Default::default(),
             serial: Default::default(),
-            trouble: Default::default(),
+            store_error: Default::default(),
             paused_until: Default::default(),
-            expected: Default::default(),
+            last_group: Default::default(),
             sender_wakes_at: Default::default(),
             answers: Default::default(),
         }
     }
 
+    /// Returns the next command if one is due, and records it as in flight. Commits come before commands for the token.
     pub fn send(&mut self, now: Instant) -> Option<Outgoing> {
         if !self.has_command(now) {
             return None;
         }
-        let for_token = || Some((Planned::Token(self.token.next_action(now, self.demand())?), Load::Nothing));
+        let token_command =
+            || Some((PlannedCommand::Token(self.token.next_action(now, self.demand())?), Payload::Nothing));
         let sent = self.in_flight.transactions();
-        let (mut planned, load) = self.pending.next(sent).or_else(for_token)?;
-        self.token.is_passing = match (&mut planned, load) {
-            (Planned::Commit(group), Load::Transactions(count)) if sent + count == self.pending.count() => {
+        let (mut planned, payload) = self.pending.next(sent).or_else(token_command)?;
+        // The command with the last pending commit can also pass the token on, which saves a round. No transaction
+        // begins while such a command is in flight, because the ledger would refuse its commit.
+        self.token.is_passing = match (&mut planned, payload) {
+            (PlannedCommand::Commit(group), Payload::Transactions(count)) if sent + count == self.pending.count() => {
                 group.pass = self.token.pass_with_commit(now, self.demand());
                 group.pass.is_some()
             }
-            (planned, _) => matches!(planned, Planned::Token(Action::Pass(_))),
+            (planned, _) => matches!(planned, PlannedCommand::Token(Action::Pass(_))),
         };
         self.serial += 1;
-        let may_be_followed = matches!(&planned, Planned::Commit(group) if group.may_be_followed());
-        self.in_flight.push(now, self.serial, load, may_be_followed);
+        let may_be_followed = matches!(&planned, PlannedCommand::Commit(group) if group.may_be_followed());
+        self.in_flight.push(now, self.serial, payload, may_be_followed);
         Some(Outgoing { writer: self.token.own, serial: self.serial, planned })
     }
 
+    /// The local store has applied a batch of the log. `verdicts` covers the commands of all nodes in that batch.
     pub fn on_applied(&mut self, now: Instant, ledger: &Ledger, verdicts: &[Verdict]) {
-        self.restraint.on_ledger(now, self.token.own, &self.token.ledger, ledger);
+        self.throttle.on_ledger(now, self.token.own, &self.token.ledger, ledger);
         self.token.on_ledger(now, ledger);
         let own = self.token.own;
         for verdict in verdicts.iter().filter(|verdict| verdict.writer == own) {
-            self.in_flight.on_end(verdict.serial, if verdict.is_accepted { End::Accepted } else { End::Refused });
+            self.in_flight.on_outcome(
+                verdict.serial,
+                if verdict.is_accepted { CommandOutcome::Accepted } else { CommandOutcome::Refused },
+            );
         }
-        self.take_ends(now);
-        // A commit under way keeps its callers until its verdict. An image may have brought it already.
-        let awaits_verdict = !matches!(self.in_flight.load(), Load::Nothing);
+        self.process_outcomes(now);
+        // Another process has the token, or the head has moved, so the open transaction cannot commit. But a commit in
+        // flight must wait for its own outcome: a snapshot may already contain it, and "not committed" would be false.
+        let awaits_verdict = !matches!(self.in_flight.payload(), Payload::Nothing);
         if self.is_displaced() && awaits_verdict {
             self.lock.revoke(PageError::Displaced);
         } else if self.is_displaced() {
-            self.discard(Load::Nothing, &PageError::Displaced);
+            // This is also how a process without the token follows the head, and so builds on the latest commit later.
+            self.discard(Payload::Nothing, &PageError::Displaced);
         }
     }
 
+    /// The host has stopped retrying the command `serial`.
     pub fn on_failure(&mut self, now: Instant, serial: u64, error: &PageError) {
-        self.in_flight.on_end(serial, End::Failed(error.clone()));
-        self.take_ends(now);
+        self.in_flight.on_outcome(serial, CommandOutcome::Failed(error.clone()));
+        self.process_outcomes(now);
     }
 
-    /// The store cannot apply commands, or can again. It would not see the verdict of a command under way in time.
-    pub fn on_trouble(&mut self, now: Instant, trouble: Option<PageError>) {
-        if let Some(trouble) = &trouble {
-            let load = std::mem::take(&mut self.in_flight).load();
+    /// The local store cannot apply commands, or with `None` can again. Verdicts come from that store, so the commits
+    /// in flight end as unknown. The other nodes may well accept them.
+    pub fn on_store_error(&mut self, now: Instant, store_error: Option<PageError>) {
+        if let Some(store_error) = &store_error {
+            let payload = std::mem::take(&mut self.in_flight).payload();
             self.token.on_answer(now, None);
             self.token.end_passing();
-            match load {
-                Load::Transactions(_) => self.discard(load, &PageError::Unknown(trouble.to_string())),
-                _ => self.discard(load, trouble),
+            match payload {
+                Payload::Transactions(_) => self.discard(payload, &PageError::Unknown(store_error.to_string())),
+                _ => self.discard(payload, store_error),
             }
         }
-        self.trouble = trouble;
+        self.store_error = store_error;
     }
 
     pub fn allow(&mut self, writes: SqlWrites) {
-        self.restraint.writes = writes;
+        self.throttle.writes = writes;
     }
 
     pub fn set_home(&mut self, is_home: bool) {
@@ -217,28 +256,30 @@ impl Writers {
     }
 
     pub fn on_stopped(&mut self, now: Instant) {
-        self.on_trouble(now, Some(PageError::stopped()));
+        self.on_store_error(now, Some(PageError::stopped()));
     }
 
-    /// Draws the consequences of the last call and of the time. Returns the callers to wake.
+    /// Enforces the timeouts, refuses the waiters that cannot succeed, and grants the write lock if possible. Returns
+    /// the callers to wake.
     pub fn advance(&mut self, now: Instant) -> Answers {
         if self.is_busy() || !self.answers.is_empty() {
             self.token.on_needed(now);
         }
         mutant!(SlowHolderStays skips self.lock.revoke_if_slow(now, self.token.is_awaited()));
         let is_unanswered = self.in_flight.oldest().is_some_and(|sent| now.since(sent) >= UNANSWERED_AFTER);
-        let is_restrained = self.restraint.applies(now) && !mutant!(SlowWriterAdmitted);
-        self.restraint.has_refused &= is_restrained;
-        self.lock.refuse(&mut self.answers, |waiter| match waiter.claim {
-            _ if self.trouble.is_some() => self.trouble.clone(),
-            // This transaction goes on as a reader.
-            Claim::Guess if is_restrained && !waiter.times.is_essential => Some(PageError::Busy),
-            _ if is_restrained && !waiter.times.is_essential => {
+        let is_throttled = self.throttle.applies(now) && !mutant!(SlowWriterAdmitted);
+        self.throttle.has_refused &= is_throttled;
+        self.lock.refuse(&mut self.answers, |waiter| match waiter.base {
+            _ if self.store_error.is_some() => self.store_error.clone(),
+            // This transaction may never write, so it goes on as a reader.
+            BaseVersion::CommittedSpeculative if is_throttled && !waiter.times.is_essential => Some(PageError::Busy),
+            _ if is_throttled && !waiter.times.is_essential => {
                 sometimes(Situation::SlowWriterRefused);
-                self.restraint.has_refused = true;
+                self.throttle.has_refused = true;
                 Some(PageError::slow_copy())
             }
-            Claim::After(read) if read != self.pending.tip.id && !mutant!(OutdatedViewWritten) => {
+            // A commit has come since the transaction read. Writing on top of its old reads would lose that update.
+            BaseVersion::AlreadyRead(read) if read != self.pending.tip.id && !mutant!(OutdatedViewWritten) => {
                 Some(PageError::Outdated)
             }
             _ if now < waiter.times.deadline => None,
@@ -252,11 +293,13 @@ impl Writers {
         std::mem::take(&mut self.answers)
     }
 
+    /// When the sender task must call again.
     pub fn poll_timeout(&mut self, now: Instant) -> Option<Instant> {
         self.sender_wakes_at = self.timeout(now);
         self.sender_wakes_at
     }
 
+    /// Whether the sender task must be woken: a command is due, or a timeout comes before its planned wake-up.
     pub fn needs_sender(&self, now: Instant) -> bool {
         let is_early = |timeout| self.sender_wakes_at.is_none_or(|planned| timeout < planned);
         self.has_command(now) || self.timeout(now).is_some_and(is_early)
@@ -266,7 +309,7 @@ impl Writers {
         Figures {
             bytes: self.token.ledger.bytes,
             has_token: self.token.is_held(),
-            is_refusing: self.restraint.has_refused,
+            is_refusing: self.throttle.has_refused,
             is_lock_held: self.lock.is_held(),
             is_lock_awaited: self.lock.is_awaited(),
             waiting_writers: self.lock.waiting() as u64,
@@ -277,17 +320,21 @@ impl Writers {
 }
 
 impl Writers {
+    /// Whether the first waiter may get the write lock now.
     fn can_grant(&self, now: Instant) -> bool {
-        let has_version = match self.lock.next_waiter().map(|waiter| waiter.claim) {
+        let has_version = match self.lock.next_waiter().map(|waiter| waiter.base) {
             None => false,
-            Some(Claim::Pending | Claim::Unchecked | Claim::After(_)) => self.pending.has_room(),
-            Some(Claim::Settled | Claim::Guess) => self.pending.count() == 0,
+            Some(BaseVersion::Latest | BaseVersion::LatestUnchecked | BaseVersion::AlreadyRead(_)) => {
+                self.pending.has_room()
+            }
+            Some(BaseVersion::Committed | BaseVersion::CommittedSpeculative) => self.pending.count() == 0,
         };
         has_version && !self.lock.is_held() && !self.is_displaced() && self.token.is_usable(now, self.demand())
     }
 
+    /// Whether a command is due. A command for the token is sent only while no other one is in flight.
     fn has_command(&self, now: Instant) -> bool {
-        if self.trouble.is_some() || now < self.paused_until {
+        if self.store_error.is_some() || now < self.paused_until {
             return false;
         }
         match self.gathered_at(now) {
@@ -296,43 +343,57 @@ impl Writers {
         }
     }
 
-    /// When the next pending commits should go to the log.
+    /// The end of the batch window: when the next group of commits should be sent. `None` if no commit is unsent, or if
+    /// it must wait for the outcome of an earlier command.
     fn gathered_at(&self, now: Instant) -> Option<Instant> {
-        let room = self.in_flight.has_room_at().filter(|_| self.in_flight.is_empty() || !self.is_displaced())?;
+        // The ledger would refuse a further commit.
+        if !self.in_flight.is_empty() && self.is_displaced() {
+            return None;
+        }
+        let paced = self.in_flight.next_send_at()?;
         let sent = self.in_flight.transactions();
-        let queued = self.pending.next_since(sent)?;
-        let (answered, callers) = self.expected;
+        let queued = self.pending.next_queued_at(sent)?;
+        let AcknowledgedGroup { at: answered, absent_callers } = self.last_group;
         let may_grow = self.pending.count() - sent < GATHER_COUNT && !self.lock.is_kept();
         let gathered = if may_grow && self.lock.is_held() {
+            // A transaction is running, and can join the group.
             queued.max(answered) + GATHER_MAX
-        } else if may_grow && callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now, self.demand()) {
+        } else if may_grow && absent_callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now, self.demand())
+        {
+            // The callers of the previous group will probably return with new transactions.
             answered + RETURN_MAX
         } else {
             queued
         };
-        // The commit that passes the token on keeps no distance, because the next holder waits for it.
-        Some(if self.token.is_awaited() && !self.lock.is_held() { gathered } else { gathered.max(room) })
+        // Group commit normally leaves an interval between two commands, in which the next group grows. A group that
+        // is about to pass the token on skips that interval, because another node is waiting for it.
+        let is_last_before_handover = self.token.is_awaited() && !self.lock.is_held();
+        Some(if is_last_before_handover { gathered } else { gathered.max(paced) })
     }
 
     fn timeout(&self, now: Instant) -> Option<Instant> {
         let gathered = self.gathered_at(now);
-        let tick = (self.is_busy() || self.token.needs_ticks() || now < self.paused_until).then_some(now + TICK);
+        let has_timeouts = self.is_busy() || self.token.needs_ticks() || now < self.paused_until;
+        let tick = if has_timeouts { Some(now + TICK) } else { None };
         gathered.filter(|gathered| now < *gathered).into_iter().chain(tick).min()
     }
 
-    fn take_ends(&mut self, now: Instant) {
-        while let Some((sent, end)) = self.in_flight.poll_end(now) {
-            self.token.on_answer(now, Some(sent.at).filter(|_| !matches!(end, End::Failed(_))));
-            match (end, sent.load) {
-                (End::Accepted, load) => {
-                    self.pending.on_accepted(load, &mut self.answers);
-                    if let Load::Transactions(count) = load {
-                        self.expected = (now, count);
+    /// Handles the commands that have an outcome, in the order of sending.
+    fn process_outcomes(&mut self, now: Instant) {
+        while let Some((sent, outcome)) = self.in_flight.poll_outcome(now) {
+            let has_verdict = !matches!(outcome, CommandOutcome::Failed(_));
+            self.token.on_answer(now, if has_verdict { Some(sent.at) } else { None });
+            match (outcome, sent.payload) {
+                (CommandOutcome::Accepted, payload) => {
+                    self.pending.on_accepted(payload, &mut self.answers);
+                    if let Payload::Transactions(count) = payload {
+                        self.last_group = AcknowledgedGroup { at: now, absent_callers: count };
                     }
                 }
-                (End::Early, _) | (End::Refused, Load::Nothing) => {}
-                (End::Refused, load) => self.discard(load, &PageError::Displaced),
-                (End::Failed(error), load) => self.give_up(now, load, &error),
+                // Reordered commits stay pending, and are sent again. A refused `Take` concerns no commit.
+                (CommandOutcome::OutOfOrder, _) | (CommandOutcome::Refused, Payload::Nothing) => {}
+                (CommandOutcome::Refused, payload) => self.discard(payload, &PageError::Displaced),
+                (CommandOutcome::Failed(error), payload) => self.on_command_failed(now, payload, &error),
             }
         }
         if self.in_flight.is_empty() {
@@ -340,26 +401,30 @@ impl Writers {
         }
     }
 
-    fn give_up(&mut self, now: Instant, load: Load, error: &PageError) {
+    /// A command has ended without a verdict. No later transaction may build on its commits, which may be lost.
+    fn on_command_failed(&mut self, now: Instant, payload: Payload, error: &PageError) {
         let kept = mutant!(LostCommitsKept).then(|| self.latest());
-        self.discard(load, error);
+        self.discard(payload, error);
         mutant!(LostCommitsKept => self.pending.tip = kept.unwrap_or_default());
+        // `Displaced` concerns that command alone. Other errors mean that the cluster is unavailable, so the waiters
+        // fail now, and not only at their deadlines.
         if *error != PageError::Displaced {
             self.paused_until = now + PAUSE_AFTER_FAILURE;
             self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
         }
     }
 
-    /// Gives up all pending commits, and the transaction that builds on them.
-    fn discard(&mut self, load: Load, error: &PageError) {
-        self.pending.fail(load, error, &mut self.answers);
+    /// Fails all pending commits and the open transaction, and returns to the head. The commits in `payload` were sent,
+    /// and get `error` itself. The others are certainly not committed, so they never get an unknown outcome.
+    fn discard(&mut self, payload: Payload, error: &PageError) {
+        self.pending.fail(payload, error, &mut self.answers);
         self.lock.revoke(error.for_unsent());
         let Ledger { head, bytes, .. } = self.token.ledger;
         self.pending.base = head;
         self.pending.tip = Tip::at(head, bytes);
     }
 
-    /// Whether the ledger would refuse the pending commits.
+    /// Whether the ledger would refuse the pending commits: this process lacks the token, or the head has moved.
     fn is_displaced(&self) -> bool {
         !self.token.is_held() || self.token.ledger.head != self.pending.base
     }
@@ -368,12 +433,12 @@ impl Writers {
         self.lock.is_held() || self.lock.waiting() > 0 || self.pending.count() > 0
     }
 
-    fn demand(&self) -> Demand {
+    fn demand(&self) -> LocalDemand {
         let next = self.lock.next_waiter();
-        Demand {
+        LocalDemand {
             is_writing: self.lock.is_held(),
             waits_since: next.map(|waiter| waiter.times.since),
-            has_caught_up: next.is_some_and(|waiter| waiter.claim != Claim::Unchecked),
+            has_caught_up: next.is_some_and(|waiter| waiter.base != BaseVersion::LatestUnchecked),
         }
     }
 }

@@ -1,11 +1,14 @@
-//! The scripts in `testscripts/token`, for writer 1. They show each change of its decisions, to the millisecond.
+//! Runs the golden scripts in `testscripts/token` against the write token policy of one process, writer 1.
+//!
+//! A script feeds in ledgers, outcomes and time. The output shows each change of the policy's decisions, to the
+//! millisecond.
 
 use std::time::Duration;
 
 use slimcluster_core::Instant;
 
 use super::golden::{Args, Script, Time, run_scripts};
-use crate::writers::token::{Demand, Token};
+use crate::writers::token::{LocalDemand, WriteToken};
 use crate::{CommitId, WriterId};
 
 #[test]
@@ -14,15 +17,17 @@ fn golden_scripts() {
 }
 
 struct Process {
-    token: Token,
+    token: WriteToken,
     now: Instant,
+    /// Since when the first waiter has waited, and whether it has caught up.
     waiter: Option<(Instant, bool)>,
+    /// The decisions that were last printed.
     shown: [String; 4],
 }
 
 impl Default for Process {
     fn default() -> Self {
-        Process { token: Token::new(WriterId(1)), now: Instant::ZERO, waiter: None, shown: Default::default() }
+        Process { token: WriteToken::new(WriterId(1)), now: Instant::ZERO, waiter: None, shown: Default::default() }
     }
 }
 
@@ -78,7 +83,7 @@ impl Process {
     fn changes(&mut self) -> Vec<String> {
         let Process { token, now, .. } = &*self;
         let (since, has_caught_up) = self.waiter.unwrap_or((*now, false));
-        let demand = |is_writing, has_waiters: bool| Demand {
+        let demand = |is_writing, has_waiters: bool| LocalDemand {
             is_writing,
             waits_since: has_waiters.then_some(since),
             has_caught_up,

@@ -1,5 +1,7 @@
-//! A slow process leaves the token to the others while they want it. It would hold the token for several of its own
-//! slow rounds, and all other writers would wait for that.
+//! Refuses writes on a slow node while other nodes write to the same database.
+//!
+//! A slow node would hold the write token for several of its own slow Raft commits, and all other writers would wait
+//! for that. The node's health decides whether it is slow. This file adds whether other nodes compete for the token.
 
 use std::time::Duration;
 
@@ -9,19 +11,20 @@ use slimcluster_core::health::SqlWrites;
 use crate::WriterId;
 use crate::ledger::Ledger;
 
-/// The others count as writing for this time after their last command.
+/// Other nodes count as writing for this time after their last commit, or their last place in the token's queue.
 const CONTESTED_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(super) struct Restraint {
-    /// From the condition of the node.
+pub(super) struct SlowWriterThrottle {
+    /// The writes that the health of this node allows.
     pub writes: SqlWrites,
     /// A write was refused, and the next one would be, too.
     pub has_refused: bool,
     contested_until: Instant,
 }
 
-impl Restraint {
+impl SlowWriterThrottle {
+    /// Notes whether another process has committed, or wants the write token. `own` is this process.
     pub fn on_ledger(&mut self, now: Instant, own: WriterId, before: &Ledger, after: &Ledger) {
         let has_other_committed = after.head != before.head && after.head.0 != own;
         if has_other_committed || after.queue.iter().any(|writer| *writer != own) {
@@ -29,7 +32,7 @@ impl Restraint {
         }
     }
 
-    /// Whether this process must refuse new transactions.
+    /// Whether this process must refuse new transactions, apart from essential ones such as migrations.
     pub fn applies(&self, now: Instant) -> bool {
         self.writes == SqlWrites::Essential || self.writes == SqlWrites::Uncontested && now < self.contested_until
     }
