@@ -1,4 +1,6 @@
-//! The unit in which the file is stored and compared.
+//! Blocks: the pieces of 4 KiB in which the replicated file is stored, compared and checksummed.
+//!
+//! Block `n` begins at byte `n * 4096`. The functions here convert between byte ranges and blocks.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,26 +1,30 @@
-//! The blocks that one transaction has written. They move to disk when they exceed one command.
+//! The write set of one transaction: the blocks that it has written, which no other transaction sees before its commit.
+//!
+//! The blocks stay in memory while they fit into one command of the log. A larger write set spills to a temporary file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::block::{Block, ZEROS, count_of};
 use crate::mutants::mutant;
-use crate::store::Spill;
+use crate::store::SpillFile;
 use crate::{BLOCK_BYTES, Mark, PageError, Pages};
 
 #[derive(Default)]
 pub(crate) struct Changes {
     /// The new size of the file.
     pub bytes: u64,
-    /// The transaction has cut off or added the blocks from here on. They are zeros unless it has written them.
-    kept: u32,
+    /// The smallest size, in blocks, that the file has had during the transaction. Blocks from here on were cut off or
+    /// added, so they are zeros unless the transaction has written them.
+    kept_blocks: u32,
     pub blocks: Blocks,
+    /// Set if the commit needs a command of its own.
     pub mark: Option<Mark>,
 }
 
 pub(crate) enum Blocks {
     Small(BTreeMap<u32, Arc<Block>>),
-    Large(Spill),
+    Large(SpillFile),
 }
 
 impl Default for Blocks {
@@ -30,8 +34,9 @@ impl Default for Blocks {
 }
 
 impl Changes {
+    /// An empty write set for a file of this size.
     pub fn new(bytes: u64) -> Self {
-        Changes { bytes, kept: count_of(bytes), ..Changes::default() }
+        Changes { bytes, kept_blocks: count_of(bytes), ..Changes::default() }
     }
 
     pub fn count(&self) -> usize {
@@ -53,10 +58,10 @@ impl Changes {
             Blocks::Small(blocks) => blocks.get(&number).map(|written| *block = **written).is_some(),
             Blocks::Large(spill) => spill.read(number, block)?,
         };
-        if !is_written && number >= self.kept {
+        if !is_written && number >= self.kept_blocks {
             *block = ZEROS;
         }
-        Ok(is_written || number >= self.kept)
+        Ok(is_written || number >= self.kept_blocks)
     }
 
     pub fn write(&mut self, pages: &Pages, number: u32, block: &Block) -> Result<(), PageError> {
@@ -73,10 +78,10 @@ impl Changes {
         self.leave_room(pages, 0)
     }
 
-    /// Moves the blocks to disk, unless they fit into one command with this many more.
+    /// Spills the write set to disk, unless one command can hold it and this many further blocks.
     pub fn leave_room(&mut self, pages: &Pages, blocks: usize) -> Result<(), PageError> {
         if matches!(self.blocks, Blocks::Small(_)) && self.count() + blocks > pages.limits.command_blocks_max {
-            let mut spill = Spill::new(pages.scratch_file()?);
+            let mut spill = SpillFile::new(pages.scratch_file()?);
             self.in_memory().try_for_each(|(number, block)| spill.write(*number, block))?;
             self.blocks = Blocks::Large(spill);
         }
@@ -86,16 +91,17 @@ impl Changes {
     pub fn resize(&mut self, bytes: u64) {
         let count = count_of(bytes);
         self.bytes = bytes;
-        self.kept = self.kept.min(count);
+        self.kept_blocks = self.kept_blocks.min(count);
         match &mut self.blocks {
             Blocks::Small(blocks) => drop(blocks.split_off(&count)),
             Blocks::Large(spill) => spill.truncate(count),
         }
     }
 
-    /// A commit must have every new block. Otherwise, one from before an earlier truncation could come back.
+    /// Writes zeros into each new block that the transaction has skipped. The ledger refuses a commit that lacks a new
+    /// block, because an old one from before a truncation could otherwise come back.
     pub fn fill_holes(&mut self, pages: &Pages) -> Result<(), PageError> {
-        for number in self.kept..count_of(self.bytes) {
+        for number in self.kept_blocks..count_of(self.bytes) {
             let is_written = match &self.blocks {
                 Blocks::Small(blocks) => blocks.contains_key(&number),
                 Blocks::Large(spill) => spill.contains(number),

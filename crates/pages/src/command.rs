@@ -1,13 +1,17 @@
-//! The commands in the log. Their names and fields are a stored format.
+//! The commands of a replicated file, as they stand in the Raft log. Their names and fields are a stored format.
+//!
+//! A command either moves the write token, or carries changes of the file. `ledger.rs` accepts or refuses it, and that
+//! decision is its *verdict*.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One process that writes the file. The number is random.
+/// One process that writes the file. The number is random, so a restarted node is a new writer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriterId(pub u64);
 
-/// Names one content of the file. No id is used twice, even if its commit is lost. The default names the empty file.
+/// Names one version of the file, by its writer and a number of that writer. No id is used twice, even if its commit is
+/// lost. The default names the empty file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitId(pub WriterId, pub u64);
 
@@ -47,7 +51,7 @@ impl TryFrom<EntryFields> for Entry {
             (None, Some(writer), Some(serial), Some(action)) => {
                 Ok(Entry::Bare(Command { note, ..Command::new(writer, serial, action) }))
             }
-            _ => Err("this is no command of slimcluster-vfs"),
+            _ => Err("this is not a command of slimcluster-vfs"),
         }
     }
 }
@@ -92,9 +96,9 @@ impl Command {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Action {
-    /// Gets the token, or a place in its queue. From the holder, this is a sign of life.
+    /// Gets the write token, or a place in its queue. From the holder, this is a keepalive.
     Ask,
-    /// Takes the token from a holder that has been silent since the ledger had this count.
+    /// Takes the write token from a silent holder. It is refused unless the ledger's `activity` still has this value.
     Take {
         activity: u64,
     },
@@ -110,6 +114,7 @@ pub(crate) enum Action {
     Commit(Commit),
 }
 
+/// Whether a writer leaves the queue, or goes to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Pass {
     Leave,
@@ -119,20 +124,24 @@ pub(crate) enum Pass {
 /// One or more transactions. They include every block by which the file grows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commit {
+    /// The predecessor: the commit that these transactions build on.
     pub after: CommitId,
     /// Equals `after` if the transactions have changed nothing.
     pub id: CommitId,
     /// The new size of the file.
     pub bytes: u64,
     pub content: Content,
+    /// The commit copies an existing file into the cluster.
     pub is_import: bool,
-    /// Saves the command that would pass the token on.
+    /// Also passes the write token on, which saves a command.
     pub pass: Option<Pass>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Content {
+    /// The changed bytes, in the format of `patch.rs`.
     Patch(Bytes),
+    /// The `count` blocks that earlier [`Action::Stage`] commands have brought.
     Staged { count: u32 },
 }
 

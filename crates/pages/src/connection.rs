@@ -1,4 +1,13 @@
-//! One transaction after the other: `begin`, reads, perhaps `reserve`, writes and `commit`, and then `end`.
+//! A connection to the replicated file. It runs one transaction at a time.
+//!
+//! ```text
+//! Idle ─ begin ─► Reading ─ reserve ─► Writing ─ commit, roll_back ─► Reading ─ end ─► Idle
+//!                                         └─ a write fails ─► Failed ─ roll_back ─► Reading
+//! ```
+//!
+//! A reader sees one fixed version (snapshot isolation). A writer also needs the write lock, and must build on the
+//! latest version, which may include *pending* commits: those of this node that the log has not decided yet. Its writes
+//! stay private until its commit. `writers/mod.rs` follows the commit from there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +19,7 @@ use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, ZEROS};
 use crate::changes::Changes;
 use crate::command::CommitId;
 use crate::mutants::mutant;
-use crate::store::{CachedBlock, Pin, Source};
+use crate::store::{CachedBlock, Pin, ReadSource};
 use crate::writers::{BaseVersion, LockId, LockTimes, Tip};
 use crate::{Host, PageError, Pages};
 
@@ -23,9 +32,9 @@ pub enum Intent {
     MayWrite,
     /// Takes the write lock, and reads a committed version.
     WriteSettled,
-    /// Takes the write lock, and reads the pending commits of this node, too.
+    /// Catches up with the cluster, takes the write lock, and reads the pending commits of this node, too.
     WriteCaughtUp,
-    /// The same without a round between the nodes. Only its commit shows that it has missed no other one.
+    /// The same without catching up, which saves a round trip. Only its commit proves that it has read the latest data.
     Write,
 }
 
@@ -39,7 +48,7 @@ pub enum Kind {
     Import,
 }
 
-/// Gives a transaction a command of its own, to which the host can add a note or a fence.
+/// Gives a transaction a command of its own. The host can then attach data to it (a *note*), or a fencing token.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     /// The host finds this number in [`Command::mark`](crate::Command::mark).
@@ -49,19 +58,20 @@ pub struct Mark {
     pub callers: usize,
 }
 
+/// One user's access to the file. Dropping it releases the write lock.
 pub struct Connection {
     pages: Arc<Pages>,
-    state: State,
+    state: TransactionState,
     /// The request for the write lock. It is no part of `state`: a reader may hold it, and a writer may have lost it.
     lock: Option<LockId>,
-    /// The outcome of the pending commits that the transaction has read.
-    rests_on: Option<Answer>,
+    /// The future outcome of the pending commits that the transaction has read. If they are lost, its reads were false.
+    read_dependency: Option<Answer>,
     /// The version that the caller has seen last. `None` if it has seen writes that were not committed.
     seen: Option<CommitId>,
 }
 
 #[derive(Default)]
-enum State {
+enum TransactionState {
     #[default]
     Idle,
     /// From `begin` on, and again during and after a commit.
@@ -74,21 +84,23 @@ enum State {
 
 /// The file as a transaction finds it.
 struct View {
+    /// The committed version.
     pin: Pin,
+    /// The pending commits on top of it. For a plain reader, there are none.
     tip: Tip,
-    /// The caller may go on reading after its commit.
+    /// The transaction's own writes after its commit, because the caller may go on reading.
     committed: Option<Arc<Changes>>,
 }
 
 impl Connection {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Connection { pages, state: State::Idle, lock: None, rests_on: None, seen: None }
+        Connection { pages, state: TransactionState::Idle, lock: None, read_dependency: None, seen: None }
     }
 
     /// A connection that has begun to read the current version of this node.
     pub fn reader(pages: Arc<Pages>) -> Result<Self, PageError> {
         let mut reader = Connection::new(pages);
-        reader.state = State::Reading(reader.committed_view()?);
+        reader.state = TransactionState::Reading(reader.committed_view()?);
         Ok(reader)
     }
 
@@ -114,29 +126,32 @@ impl Connection {
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = view.tip.id;
-        self.state = State::Reading(view);
+        self.state = TransactionState::Reading(view);
         Ok(self.seen.replace(id) == Some(id) || mutant!(CacheKept))
     }
 
-    /// Allows writes. After an error, the transaction can still read.
+    /// Takes the write lock if necessary, and allows writes. Fails with [`PageError::Outdated`] if another commit has
+    /// come since the transaction began. After an error, the transaction can still read.
     pub async fn reserve(&mut self, times: LockTimes) -> Result<(), PageError> {
         let Tip { id, bytes, .. } = self.view()?.tip;
-        if !self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times))) {
+        let holds_lock = self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times)));
+        if !holds_lock {
             self.release();
-            self.state = State::Reading(self.acquire(BaseVersion::AlreadyRead(id), times).await?);
+            self.state = TransactionState::Reading(self.acquire(BaseVersion::AlreadyRead(id), times).await?);
         } else if let (Some(kept), Some(_)) = (self.lock, &self.view()?.committed) {
-            self.state = State::Reading(self.view_of(kept)?);
+            // The connection has kept the lock after a commit. The new view includes that commit.
+            self.state = TransactionState::Reading(self.view_of(kept)?);
         }
-        self.enter(|view| State::Writing(view, Changes::new(bytes)));
+        self.enter(|view| TransactionState::Writing(view, Changes::new(bytes)));
         Ok(())
     }
 
     /// The size of the file.
     pub fn bytes(&self) -> u64 {
         match &self.state {
-            State::Idle => 0,
-            State::Reading(view) | State::Failed(view, _) => view.tip.bytes,
-            State::Writing(_, changes) => changes.bytes,
+            TransactionState::Idle => 0,
+            TransactionState::Reading(view) | TransactionState::Failed(view, _) => view.tip.bytes,
+            TransactionState::Writing(_, changes) => changes.bytes,
         }
     }
 
@@ -152,7 +167,7 @@ impl Connection {
 
     /// How many blocks the transaction has written.
     pub fn written(&self) -> usize {
-        if let State::Writing(_, changes) = &self.state { changes.count() } else { 0 }
+        if let TransactionState::Writing(_, changes) = &self.state { changes.count() } else { 0 }
     }
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
@@ -161,22 +176,23 @@ impl Connection {
         let (within, beyond) = buffer.split_at_mut(length);
         beyond.fill(0);
         let changes = match &self.state {
-            State::Idle | State::Reading(_) => None,
-            State::Writing(_, changes) => Some(changes),
-            State::Failed(_, error) => return Err(error.clone()),
+            TransactionState::Idle | TransactionState::Reading(_) => None,
+            TransactionState::Writing(_, changes) => Some(changes),
+            TransactionState::Failed(_, error) => return Err(error.clone()),
         };
         block::read_bytes(offset, within, |number, block| -> Result<(), PageError> {
             self.view()?.read(changes, number, block)?;
-            // So each read of the simulator checks both ways.
+            // With this, each read in the simulator also checks the zero-copy path.
             debug_assert!(self.cached(number).is_none_or(|cached| cached.bytes == *block));
             Ok(())
         })?;
         Ok(length)
     }
 
-    /// A block without a copy. With `None`, the caller must [read](Connection::read) it, which also reports errors.
+    /// Returns a block from the shared cache, without copying it. With `None`, the caller must [read](Connection::read)
+    /// it, which also reports errors.
     pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
-        let State::Reading(View { pin, tip, committed: None }) = &self.state else { return None };
+        let TransactionState::Reading(View { pin, tip, committed: None }) = &self.state else { return None };
         if tip.blocks.contains_key(&number) || number >= block::count_of(tip.bytes) { None } else { pin.cached(number) }
     }
 
@@ -200,6 +216,7 @@ impl Connection {
     pub fn resize(&mut self, bytes: u64) -> Result<(), PageError> {
         let used = (bytes % BLOCK_BYTES as u64) as usize;
         if used > 0 && bytes < self.bytes() {
+            // Zeros the rest of the last block. Otherwise the old bytes would come back when the file grows again.
             mutant!(CutBytesKept skips self.write(bytes, &ZEROS[used..])?);
         }
         self.change(bytes, |_, _, changes| {
@@ -225,15 +242,18 @@ impl Connection {
     /// With `keeps_lock`, other writers go on waiting, so that this connection can `reserve` again.
     pub async fn commit_and(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), PageError> {
         self.change(0, |pages, _, changes| changes.fill_holes(pages))?;
-        let changes = Arc::new(self.enter(State::Reading).ok_or(PageError::Displaced)?);
+        let changes = Arc::new(self.enter(TransactionState::Reading).ok_or(PageError::Displaced)?);
         let lock = self.lock.ok_or(PageError::Displaced)?;
-        self.lock.take_if(|_| !keeps_lock);
-        self.rests_on = None;
+        if !keeps_lock {
+            self.lock = None;
+        }
+        self.read_dependency = None;
         let (id, answer) = self.pages.writers_then(Host::lend_thread_to_sender, |writers, now| {
             writers.commit(now, lock, Arc::clone(&changes), kind, keeps_lock)
         })?;
+        // This ends when the local store has applied the commit, or when the commit has failed or is unknown.
         answer.wait().await?;
-        if let State::Reading(view) = &mut self.state {
+        if let TransactionState::Reading(view) = &mut self.state {
             view.tip.id = id;
             view.tip.bytes = changes.bytes;
             view.committed = Some(changes);
@@ -251,7 +271,7 @@ impl Connection {
 
     /// The writing transaction may hold up others for `further` from now on, but at most for `in_all`.
     pub fn allow_hold(&mut self, further: Duration, in_all: Duration) {
-        if let (Some(lock), State::Writing(..)) = (self.lock, &self.state) {
+        if let (Some(lock), TransactionState::Writing(..)) = (self.lock, &self.state) {
             self.pages.writers(|writers, _| writers.allow_hold(lock, further, in_all));
         }
     }
@@ -261,15 +281,15 @@ impl Connection {
     /// This waits for the pending commits that the transaction has read, and returns whether they have all happened.
     /// If not, no answer may rest on its reads, such as a duplicate key.
     pub async fn roll_back(&mut self) -> bool {
-        self.enter(State::Reading);
+        self.enter(TransactionState::Reading);
         self.release();
-        let Some(outcome) = self.rests_on.take() else { return true };
+        let Some(outcome) = self.read_dependency.take() else { return true };
         outcome.wait().await.is_ok() || mutant!(LostReadsBelieved)
     }
 
     /// Like [`Connection::roll_back`], and ends the reads.
     pub async fn end(&mut self) -> bool {
-        self.state = State::Idle;
+        self.state = TransactionState::Idle;
         self.roll_back().await
     }
 
@@ -288,8 +308,8 @@ impl Connection {
     }
 
     fn view_of(&mut self, lock: LockId) -> Result<View, PageError> {
-        let (pin, tip, rests_on) = self.pages.view_of(lock)?;
-        self.rests_on = rests_on;
+        let (pin, tip, read_dependency) = self.pages.view_of(lock)?;
+        self.read_dependency = read_dependency;
         Ok(View { pin, tip, committed: None })
     }
 
@@ -300,7 +320,8 @@ impl Connection {
         }
     }
 
-    /// `end` is the offset up to which the file will reach.
+    /// Runs one change of the write set. After a failure, the transaction can only roll back, because the change may be
+    /// half done. `end` is the offset up to which the file will reach.
     fn change(
         &mut self,
         end: u64,
@@ -308,20 +329,20 @@ impl Connection {
     ) -> Result<(), PageError> {
         self.seen = None;
         let result = match &mut self.state {
-            State::Failed(_, error) => Err(error.clone()),
+            TransactionState::Failed(_, error) => Err(error.clone()),
             _ if end > FILE_BYTES_MAX => Err(PageError::TooLarge(FILE_BYTES_MAX)),
-            State::Writing(view, changes) => change(&self.pages, view, changes),
-            State::Idle | State::Reading(_) => Err(PageError::Displaced),
+            TransactionState::Writing(view, changes) => change(&self.pages, view, changes),
+            TransactionState::Idle | TransactionState::Reading(_) => Err(PageError::Displaced),
         };
-        result.inspect_err(|error| drop(self.enter(|view| State::Failed(view, error.clone()))))
+        result.inspect_err(|error| drop(self.enter(|view| TransactionState::Failed(view, error.clone()))))
     }
 
     /// Takes the view of an open transaction into its next state. Returns the writes of the last one.
-    fn enter(&mut self, next: impl FnOnce(View) -> State) -> Option<Changes> {
+    fn enter(&mut self, next: impl FnOnce(View) -> TransactionState) -> Option<Changes> {
         let (view, changes) = match std::mem::take(&mut self.state) {
-            State::Idle => return None,
-            State::Reading(view) | State::Failed(view, _) => (view, None),
-            State::Writing(view, changes) => (view, Some(changes)),
+            TransactionState::Idle => return None,
+            TransactionState::Reading(view) | TransactionState::Failed(view, _) => (view, None),
+            TransactionState::Writing(view, changes) => (view, Some(changes)),
         };
         self.state = next(view);
         changes
@@ -329,8 +350,10 @@ impl Connection {
 
     fn view(&self) -> Result<&View, PageError> {
         match &self.state {
-            State::Idle => Err(PageError::Expired("the transaction has ended")),
-            State::Reading(view) | State::Writing(view, _) | State::Failed(view, _) => Ok(view),
+            TransactionState::Idle => Err(PageError::Expired("the transaction has ended")),
+            TransactionState::Reading(view)
+            | TransactionState::Writing(view, _)
+            | TransactionState::Failed(view, _) => Ok(view),
         }
     }
 }
@@ -342,13 +365,14 @@ impl Drop for Connection {
 }
 
 impl View {
+    /// Looks for a block in the transaction's own writes, then in the pending commits, and then in the store.
     fn read(&self, changes: Option<&Changes>, number: u32, block: &mut Block) -> Result<(), PageError> {
         if changes.or(self.committed.as_deref()).map_or(Ok(false), |changes| changes.read(number, block))? {
             return Ok(());
         }
         match self.tip.blocks.get(&number) {
             Some(pending) => *block = **pending,
-            None => self.pin.read(Source::Cache, number, block)?,
+            None => self.pin.read(ReadSource::Cache, number, block)?,
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Why a transaction cannot go on.
+//! The errors of a transaction on the replicated file. `slimcluster-vfs` turns them into the error codes of SQLite.
 
 use std::time::Duration;
 
@@ -9,17 +9,19 @@ use slimcluster_core::machine::disk::DiskError;
 pub enum PageError {
     #[error("another transaction holds the write lock: try again, or raise busy_timeout")]
     Busy,
-    #[error("another transaction has committed since this one read: run it again, best with BEGIN IMMEDIATE")]
+    #[error("another transaction has committed since this one read: run it again, preferably with BEGIN IMMEDIATE")]
     Outdated,
     #[error(
         "the transaction has held up other writers for {0:?}, and has lost the write lock: make it shorter, or raise \
          Options::hold_max"
     )]
     TooSlow(Duration),
+    /// Another node has the write token, or a pending commit that this transaction builds on has failed.
     #[error("this node has lost the write lock, or a commit before this one has failed: run the transaction again")]
     Displaced,
     #[error("the transaction changes more than {0} bytes: split it, or raise Options::transaction_bytes_max")]
     TooLarge(u64),
+    /// The node no longer keeps the version that the transaction reads, for this reason.
     #[error("the version that this transaction reads is no longer kept, because {0}: run it again")]
     Expired(&'static str),
     #[error("{0}")]
@@ -35,13 +37,14 @@ impl PageError {
         PageError::Unavailable("the node has stopped; it also stops when its last handle is dropped".to_owned())
     }
 
+    /// The error for a write on a node that is much slower than the others.
     pub fn slow_copy() -> Self {
         PageError::Unavailable(
             "this node is much slower than the others, and would hold up their writes: use another one".to_owned(),
         )
     }
 
-    /// The same trouble for a caller whose commit was not sent.
+    /// The same error for a caller whose commit was never sent. Its outcome is certain, so it must not be `Unknown`.
     pub(crate) fn for_unsent(&self) -> Self {
         match self {
             PageError::Unknown(reason) => PageError::Unavailable(reason.clone()),

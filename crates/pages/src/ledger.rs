@@ -1,4 +1,15 @@
-//! The replicated state apart from the blocks. It accepts or refuses each command, in the same way on every node.
+//! The ledger: the replicated state that decides which commits count. It is everything apart from the blocks.
+//!
+//! It holds the id of the last commit, the *head*, and the queue for the write token. Every node applies each command
+//! of the log to its ledger, and accepts or refuses it in the same way. No clock is involved.
+//!
+//! A commit is accepted only if all of this holds:
+//! 1. Its sender holds the write token. This fences a writer from which the token was taken.
+//! 2. Its predecessor is the head, as in a compare-and-swap. This keeps out a commit that builds on a lost or an
+//!    outdated version, and a second copy of a commit that has moved the head.
+//! 3. It is whole: it has each block by which the file grows, and none beyond the new end.
+//!
+//! A commit that is too large for one command is *staged*: its blocks come in chunks, and a last command commits them.
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
@@ -15,24 +26,26 @@ const QUEUE_MAX: usize = 128;
 pub(crate) struct Ledger {
     /// The last commit.
     pub head: CommitId,
+    /// The size of the file.
     pub bytes: u64,
     /// The file began as the copy of an existing one.
     pub is_imported: bool,
     /// The first writer holds the token. The others wait for it.
     pub queue: Vec<WriterId>,
-    /// Rises with each new holder, and with each command of the holder.
+    /// Rises with each new holder, and with each command of the holder. While it stays the same, the holder is silent.
     pub activity: u64,
     /// The large commit that the holder is sending.
     pub staged: Option<(CommitId, Coverage)>,
 }
 
-/// A summary of the blocks of one commit.
+/// A summary of the blocks that one commit has, enough to check that it is whole.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage {
+    /// The number of blocks.
     count: u32,
-    /// The blocks beyond the present end of the file.
+    /// How many of them lie beyond the present end of the file.
     added: u32,
-    /// All numbers are below this one.
+    /// All block numbers are below this one.
     end: u32,
 }
 
@@ -61,6 +74,7 @@ impl Ledger {
             }
             Action::Commit(commit) => is_holder && self.commit(writer, commit),
         };
+        // The former holder can no longer finish its large commit.
         if self.holder() != holder {
             self.staged = None;
         }
@@ -81,7 +95,8 @@ impl Ledger {
         let is_silent = activity == self.activity;
         if is_silent {
             sometimes(Situation::TokenTaken);
-            // Each dead waiter would cost another second. The living ones ask again.
+            // The other waiters are dropped too, because each dead one would stall writes for another second when its
+            // turn came. The living ones ask again.
             self.queue = vec![writer];
         }
         is_silent
@@ -94,6 +109,7 @@ impl Ledger {
         }
     }
 
+    /// Adds a chunk to the staged blocks. Returns `None` unless it is a first chunk, or continues the earlier ones.
     fn stage(&mut self, id: CommitId, before: u32, numbers: &[u32]) -> Option<()> {
         let earlier = if before == 0 { Coverage::default() } else { self.staged_with(id, before)? };
         self.staged = Some((id, self.cover(earlier, numbers.iter().copied())?));
@@ -128,11 +144,12 @@ impl Ledger {
             && coverage.is_some_and(|coverage| coverage.end <= new && coverage.added == new.saturating_sub(old))
     }
 
+    /// The staged blocks, if they belong to the commit `id`, and are exactly `count`.
     fn staged_with(&self, id: CommitId, count: u32) -> Option<Coverage> {
         self.staged.and_then(|(staged, coverage)| (staged == id && coverage.count == count).then_some(coverage))
     }
 
-    /// Returns `None` unless the numbers rise.
+    /// Adds blocks to a summary. Returns `None` unless their numbers rise.
     fn cover(&self, earlier: Coverage, mut numbers: impl Iterator<Item = u32>) -> Option<Coverage> {
         numbers.try_fold(earlier, |Coverage { count, added, end }, number| {
             let end = number.checked_add(1).filter(|_| number >= end)?;

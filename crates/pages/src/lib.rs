@@ -1,7 +1,7 @@
-//! One file that all nodes share, with transactions. `slimcluster-vfs` puts SQLite on top of it.
+//! One replicated file with transactions, which all nodes share. `slimcluster-vfs` puts SQLite on top of it.
 //!
-//! A transaction runs once, on one node. The log carries the bytes that it has changed. The file is cut into *blocks*
-//! of 4 KiB, whatever the page size of the database is.
+//! A transaction runs once, on one node. The Raft log carries the bytes that it has changed (physical replication). The
+//! file is cut into *blocks* of 4 KiB, whatever the page size of the database is.
 //!
 //! ```text
 //! Connection ─► write lock ─► pending commits ─► Command ─► the log ─► Store, on every node
@@ -10,17 +10,21 @@
 //!     └─────────────────────────────────────── Pin ◄─ Versions ◄─────────┘
 //! ```
 //!
+//! The *ledger* is the replicated record of the last commit and of the queue for the write token. A commit is *pending*
+//! until the ledger has accepted or refused it. The *store* keeps the committed blocks of one node, and a reader *pins*
+//! one version of them. `writers/mod.rs` tells how a commit survives a failover.
+//!
 //! Invariants:
-//! 1. Each commit names its predecessor, and the ledger refuses any other. So the commits form one chain, whatever the
-//!    nodes believe about the write token.
+//! 1. Each commit names its predecessor, and the ledger refuses it unless that is the last commit. So the commits form
+//!    one chain, whatever the nodes believe about the write token.
 //! 2. A reader sees one committed version from its beginning to its end. Nothing waits for a reader.
 //! 3. A writer may see pending commits of its own node. Its commit goes through the log even if it has changed nothing,
-//!    so it succeeds only if all its reads were true.
-//! 4. A process has only a few commands in flight, and their outcomes count in the order of sending. Commits that
-//!    gather meanwhile become one command.
+//!    so it succeeds only if all commits that it has read succeed.
+//! 4. A process has only a few commands in flight, and handles their outcomes in the order of sending. Commits that
+//!    arrive meanwhile share the next command (group commit).
 //!
-//! The host passes in the time, the files and the results of the log. It also runs the steps of the checkpoints. This
-//! crate contains no SQLite, and the simulator runs all of it.
+//! The [`Host`] passes in the time, the files and the results of the log. It also runs the steps of the checkpoints.
+//! This crate contains no SQLite, and the simulator runs all of it.
 //!
 //! Reading order: `command`, `ledger` (the rules of the log), `block`, `patch`, `connection`, `changes`, `writers`,
 //! `pages` (joins them), `store`, `scratch`.

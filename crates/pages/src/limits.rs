@@ -1,10 +1,11 @@
-//! The sizes by which one node works. Nodes may have different ones, and the simulator makes them small.
+//! The size limits for transactions, commands and checkpoints. Nodes may differ, and the simulator uses small values.
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The blocks that one transaction may change, in bytes. Each GiB takes about 10 MiB of memory.
     pub transaction_bytes_max: u64,
-    /// The blocks in one command, which has at most 1.25 MiB. A larger transaction goes to disk, and is staged.
+    /// The blocks in one command, which has at most 1.25 MiB. A larger transaction spills to disk, and is sent in
+    /// chunks.
     pub command_blocks_max: usize,
     /// A checkpoint begins when this many blocks are only in memory. At twice as many, commands wait for it.
     pub checkpoint_blocks: usize,

@@ -1,4 +1,10 @@
-//! The hook for the deliberate bugs that `slimcluster_core::mutants` lists. It has the same forms as the hook there.
+//! The hook for mutation testing: deliberate bugs that the tests and the simulator must catch.
+//!
+//! `slimcluster_core::mutants` lists the bugs. Without the feature `mutants`, none is ever active.
+//!
+//! * `mutant!(Name)` is true while that bug is planted.
+//! * `mutant!(Name => bug)` runs `bug` only then.
+//! * `mutant!(Name skips safeguard)` runs `safeguard` except then. So normal builds always run it.
 
 macro_rules! mutant {
     ($mutant:ident) => {{

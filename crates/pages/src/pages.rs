@@ -1,4 +1,9 @@
-//! The file in one process: everything that its connections, its store and its host share.
+//! [`Pages`]: the state of one replicated file in one process, which its connections, its store and its host share.
+//!
+//! Connections commit through it, and the store publishes each new version through it. The *host* is the code around
+//! this crate. Its *sender* task polls for commands, and submits them to the Raft log.
+//!
+//! Lock order: `writers`, and then `versions`. Callers and the sender are woken only after both are released.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -31,13 +36,14 @@ pub trait Host: Send + Sync {
     /// The host must call [`Pages::step_checkpoint`] until that returns false.
     fn wake_checkpoint(&self);
 
-    /// The store replaces a damaged file from its memory. The operator should check the disk.
+    /// The store has found a damaged or deleted file, and writes it again. The operator should check the disk.
     fn on_repair(&self, _damage: &str) {}
 
     /// Readers get the version after this commit from now on. The call may repeat.
     fn on_version(&self, _head: CommitId) {}
 }
 
+/// One replicated file in this process.
 pub struct Pages {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) limits: Limits,
@@ -51,7 +57,9 @@ pub struct Pages {
 
 /// The numbers of one process, for its metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "Stats")]
 pub struct Figures {
+    /// The size of the file.
     pub bytes: u64,
     pub has_token: bool,
     /// The process refuses writes, because it is slow.
@@ -108,8 +116,9 @@ impl Pages {
         self.writers(|writers, _| writers.allow(writes));
     }
 
-    /// The home gets the writes of all nodes. It keeps the token while no other process asks. Only the leader should
-    /// be the home, because the others take the token from a dead leader sooner.
+    /// Says whether this process is the *home*, to which all nodes forward their writes. The home keeps the write token
+    /// while no other process asks. Only the leader should be the home, because the others take the token from a dead
+    /// leader sooner.
     pub fn set_home(&self, is_home: bool) {
         self.writers(|writers, _| writers.set_home(is_home));
     }
@@ -118,7 +127,7 @@ impl Pages {
         self.writers(Writers::on_new_leader);
     }
 
-    /// The node will stop soon. From now on, it holds the token only while it writes.
+    /// The node will stop soon. From now on, it holds the write token only while it writes.
     pub fn on_stopping(&self) {
         self.writers(|writers, _| writers.on_stopping());
     }
@@ -193,12 +202,16 @@ impl Pages {
         lock(&self.writers).figures()
     }
 
+    /// The view of the holder of the write lock: the committed version, the pending commits on top of it, and their
+    /// future outcome. One lock covers all three, so that no new version comes in between.
     pub(crate) fn view_of(&self, holder: LockId) -> Result<(Pin, Tip, Option<Answer>), PageError> {
         let mut writers = lock(&self.writers);
         let pin = self.versions.pin()?;
         writers.read_tip(holder).map(|(tip, outcome)| (pin, tip, outcome))
     }
 
+    /// Makes `version` the current one, and tells the writers the verdicts of its batch. Both happen under one lock, so
+    /// a caller whose commit has returned always finds it in its next read.
     pub(crate) fn publish(&self, version: &Arc<Version>, verdicts: &[Verdict]) {
         // The old version may be large, so it is dropped outside the lock.
         let _old = self.writers(|writers, now| {
@@ -213,6 +226,7 @@ impl Pages {
         self.writers_then(Host::wake_sender, change)
     }
 
+    /// Like [`Pages::writers`]. `send` is the way to wake the sender, if a command or a timeout is due.
     pub(crate) fn writers_then<R>(
         &self,
         send: fn(&(dyn Host + 'static)),

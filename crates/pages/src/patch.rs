@@ -1,4 +1,7 @@
-//! The bytes that a commit has changed. All numbers are little-endian.
+//! The binary diff in which a commit carries its changes: for each block, the byte ranges that differ.
+//!
+//! Each block also has the checksum of the result, so a node notices if its old block differs from the writer's. All
+//! numbers are little-endian.
 //!
 //! ```text
 //! patch = block*, by rising number

@@ -1,4 +1,7 @@
-//! A file of whole blocks, by rising number. The journal or the manifest says which blocks these are.
+//! The files `blocks-N`: whole blocks, by rising number. They hold a large commit, or the first copy of a checkpoint.
+//!
+//! Such a file has no header. Its [`Listing`], which is stored in the journal or the manifest, says which block is at
+//! each *place* (position in the file), and gives its checksum.
 
 use std::sync::Arc;
 
@@ -19,6 +22,7 @@ pub(super) struct Entry {
 /// The content of a file of blocks, or of a part of one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Listing {
+    /// The `N` in the name of the file.
     pub file: u64,
     pub entries: Vec<Entry>,
 }
@@ -83,6 +87,7 @@ impl GrowingFile {
         self.parts.push_back_mut(entries);
     }
 
+    /// A view of the blocks that the file has now.
     pub fn complete(&self) -> BlockFile {
         let entries = self.parts.iter().flatten().copied().collect();
         BlockFile { file: Arc::clone(&self.file), listing: Listing { file: self.number, entries } }

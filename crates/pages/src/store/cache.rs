@@ -1,4 +1,4 @@
-//! Verified blocks of main files, in memory.
+//! The block cache: verified blocks of the databases' main files (`database.sqlite`), which all connections share.
 //!
 //! SQLite drops the whole cache of a connection after each commit of another one. Without this cache, each block would
 //! then cost a system call and a checksum again.

@@ -1,4 +1,16 @@
-//! Moves the layers of one version into the main file. A step that meets a full disk can be repeated.
+//! A checkpoint: moves the *layers* of one version, its blocks that are newer than the main file, into the main file.
+//!
+//! It runs in small steps, so that commands and readers go on. A step that meets a full disk can be repeated.
+//!
+//! | Phase | Work | After a crash in this phase |
+//! |---|---|---|
+//! | `Save` | copies the layers from memory to files of blocks, and syncs them | the journals still have everything |
+//! | (`record`) | writes the *plan*, which names those files, to the manifest | as before, or as in the next row |
+//! | `Copy` | saves old blocks for readers, and overwrites the main file | the start copies the blocks again |
+//! | `Cleanup` | deletes the old journals and files of blocks | the next checkpoint deletes them |
+//!
+//! The first copy is a doublewrite buffer. A power loss can tear a block of the main file, and the journal could not
+//! repair that, because it has only the changed bytes of each block.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -37,22 +49,23 @@ struct Progress {
 struct Checkpoint {
     version: Arc<Version>,
     plan: Plan,
-    phase: Phase,
+    phase: CheckpointPhase,
 }
 
-enum Phase {
-    /// The next layer gets a file, which has the blocks below `next`.
+enum CheckpointPhase {
+    /// The next layer is being copied to `file`, which already has its blocks with numbers below `next`.
     Save {
         file: Option<GrowingFile>,
         next: u32,
     },
-    /// The main file has the first `done` of these blocks. Those beyond its new end only concern the old readers.
+    /// The main file has the first `done` of the blocks `numbers`. Blocks beyond its new end are only saved for the old
+    /// readers, because the file will be truncated.
     Copy {
         readers: OldReaders,
         numbers: Vec<u32>,
         done: usize,
     },
-    Tidy,
+    Cleanup,
 }
 
 impl Checkpoints {
@@ -61,7 +74,7 @@ impl Checkpoints {
         let staged = version.staged.as_ref().map(|staged| staged.complete().listing);
         let plan = Plan { position: version.position.clone(), journal, layers: Vec::new(), staged };
         let mut progress = lock(&self.progress);
-        progress.running = Some(Checkpoint { version, plan, phase: Phase::Save { file: None, next: 0 } });
+        progress.running = Some(Checkpoint { version, plan, phase: CheckpointPhase::Save { file: None, next: 0 } });
         self.is_running.store(true, Ordering::Release);
     }
 
@@ -110,7 +123,7 @@ impl Checkpoint {
         let plan = &mut self.plan;
         let main = &version.main;
         match &mut self.phase {
-            Phase::Save { file, next } => match version.layers.get(plan.layers.len()) {
+            CheckpointPhase::Save { file, next } => match version.layers.get(plan.layers.len()) {
                 Some(Layer::File(file)) => plan.layers.push(file.listing.clone()),
                 Some(Layer::Memory(layer)) => {
                     let number = plan.journal - 1 - plan.layers.len() as u64;
@@ -127,21 +140,22 @@ impl Checkpoint {
                 }
                 None => self.record(pages, manifest)?,
             },
-            Phase::Copy { readers, numbers, done } if *done < numbers.len() => {
+            CheckpointPhase::Copy { readers, numbers, done } if *done < numbers.len() => {
                 let part = &numbers[*done..numbers.len().min(*done + step_blocks)];
                 mutant!(OldReadersNotSaved skips readers.save(part, old_blocks_max));
                 copy(version, &part[..part.partition_point(|number| *number < version.count())])?;
                 *done += part.len();
             }
-            Phase::Copy { readers, .. } => {
+            CheckpointPhase::Copy { readers, .. } => {
+                // All blocks are copied. The manifest may say so only after the main file is durable.
                 main.file.resize(version.position.ledger.bytes)?;
                 mutant!(MainFileNotSynced skips main.file.sync()?);
                 manifest.as_mut().map(Manifest::finish).transpose()?;
                 plan.update(&mut lock(&main.checksums));
                 readers.drop_layers();
-                self.phase = Phase::Tidy;
+                self.phase = CheckpointPhase::Cleanup;
             }
-            Phase::Tidy => return self.remove_old_files().map(|()| false),
+            CheckpointPhase::Cleanup => return self.remove_old_files().map(|()| false),
         }
         Ok(true)
     }
@@ -161,10 +175,11 @@ impl Checkpoint {
         let mut numbers: Vec<u32> = changed.chain(count..readers.count_max()).collect();
         numbers.sort_unstable();
         numbers.dedup();
-        self.phase = Phase::Copy { readers, numbers, done: 0 };
+        self.phase = CheckpointPhase::Copy { readers, numbers, done: 0 };
         Ok(())
     }
 
+    /// Deletes the numbered files before the new journal, except that of a large commit which is still arriving.
     fn remove_old_files(&self) -> Result<(), DiskError> {
         let folder = &self.version.main.folder;
         let staged = self.plan.staged.as_ref().map(|staged| staged.file);

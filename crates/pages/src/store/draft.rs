@@ -1,11 +1,15 @@
-//! The next version, while the commands of a batch are applied to it.
+//! Applies one batch of commands from the Raft log to a private copy of the current version, the *draft*.
+//!
+//! The ledger accepts or refuses each command, and that decision is its *verdict*. Only an accepted command changes
+//! blocks. The store then writes the batch to its journal, and publishes the draft. After an error, it drops the draft,
+//! so readers never see half a batch.
 
 use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError};
 use slimcluster_core::situations::{Situation, sometimes};
 
 use super::block_file::GrowingFile;
 use super::journal::{Batch, Effect};
-use super::version::{Position, Version};
+use super::version::{Position, STAGED_BLOCKS_MISSING, Version};
 use crate::Command;
 use crate::command::{Action, Commit, CommitId, Content};
 use crate::writers::Verdict;
@@ -13,9 +17,11 @@ use crate::writers::Verdict;
 /// A command of a few bytes can change hundreds of blocks. A batch ends once it has added this many to the memory.
 const BLOCKS_MAX: usize = 1_024;
 
+/// The next version, while a batch is applied to it.
 pub struct Draft<'a> {
     version: Version,
     last_file: &'a mut u64,
+    /// The recent blocks in memory before this batch.
     blocks_before: usize,
     effects: Vec<Effect>,
     verdicts: Vec<Verdict>,
@@ -31,11 +37,12 @@ impl<'a> Draft<'a> {
         self.version.recent.size() < self.blocks_before + BLOCKS_MAX
     }
 
+    /// Applies one command. `digest` is the hash by which nodes compare their states.
     pub fn apply(&mut self, command: Command, digest: Option<&mut Digest>) -> Result<(), DiskError> {
         let count = self.version.count();
         let ledger = &mut self.version.position.ledger;
         let is_accepted = ledger.apply(&command);
-        // The checksums in the patches compare the blocks.
+        // The digest needs no blocks: the checksums in each patch already show a block that differs between nodes.
         if let Some(digest) = digest {
             let CommitId(writer, number) = ledger.head;
             digest.add([writer.0, number, ledger.activity].map(u64::to_le_bytes).as_flattened());
@@ -71,6 +78,7 @@ impl<'a> Draft<'a> {
         self.verdicts.last().is_some_and(|verdict| verdict.is_accepted)
     }
 
+    /// Returns the new version, its record for the journal, and the verdicts for the writers.
     pub(super) fn finish(mut self, bookmark: Bookmark) -> (Version, Batch, Vec<Verdict>) {
         let Position { batches, ledger, .. } = self.version.position.clone();
         let position = Position { batches: batches + 1, bookmark: bookmark.to_bytes().into(), ledger };
@@ -78,11 +86,12 @@ impl<'a> Draft<'a> {
         (self.version, Batch { position, effects: self.effects }, self.verdicts)
     }
 
+    /// The file for the chunks of a large commit. A first chunk begins a new one.
     fn staged(&mut self, is_first_chunk: bool) -> Result<&mut GrowingFile, DiskError> {
         if is_first_chunk {
             *self.last_file += 1;
             self.version.staged = Some(GrowingFile::create(&*self.version.main.folder, *self.last_file)?);
         }
-        self.version.staged.as_mut().ok_or_else(|| DiskError::Damaged("staged blocks are missing".to_owned()))
+        self.version.staged.as_mut().ok_or_else(|| DiskError::Damaged(STAGED_BLOCKS_MISSING.to_owned()))
     }
 }

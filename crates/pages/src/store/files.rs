@@ -1,4 +1,6 @@
-//! The disk as the store sees it, and the names of the files.
+//! The file system interface of the store, and the names of its files.
+//!
+//! `std_files.rs` implements it for the operating system. The simulator has its own implementation, with faults.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,8 +15,8 @@ pub const MAIN_FILE: &str = "database.sqlite";
 pub const CONVERTED_FILE: &str = "converted.sqlite";
 pub const MANIFEST: &str = "manifest";
 pub(super) const NEW_MANIFEST: &str = "manifest.new";
-pub(super) const JOURNAL: Numbered = Numbered("journal-");
-pub(super) const BLOCKS: Numbered = Numbered("blocks-");
+pub(super) const JOURNAL: NumberedName = NumberedName("journal-");
+pub(super) const BLOCKS: NumberedName = NumberedName("blocks-");
 
 /// One directory. Changes of its names are durable only after [`Folder::sync`].
 pub trait Folder: Send + Sync {
@@ -58,10 +60,10 @@ pub trait File: Send + Sync {
     fn sync(&self) -> Result<(), DiskError>;
 }
 
-/// A kind of files. All kinds draw their numbers from one counter.
-pub(super) struct Numbered(&'static str);
+/// The prefix of a kind of numbered files, such as `journal-`. All kinds draw their numbers from one counter.
+pub(super) struct NumberedName(&'static str);
 
-impl Numbered {
+impl NumberedName {
     pub fn name(&self, number: u64) -> String {
         format!("{}{number}", self.0)
     }

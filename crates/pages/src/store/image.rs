@@ -1,16 +1,18 @@
-//! The whole state as one file, for another node or a backup.
+//! An *image*: a snapshot of the whole store as one file, for another node or a backup.
 //!
 //! ```text
-//! the blocks of the shared file | staged blocks | format | summary | offset of the format: u64 | MAGIC
+//! the blocks of the replicated file | staged blocks | format | summary | offset of the format: u64 | MAGIC
 //! ```
 //!
-//! An image begins like the main file, so an import renames it and cuts off the rest.
+//! *Staged* blocks are the chunks of a large commit that is still arriving. The receiver needs them, because the rest
+//! of that commit follows in the log. An image begins like the main file, so an import renames it and cuts off the
+//! rest.
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::disk::{DiskError, Image};
 use slimcluster_core::situations::{Situation, sometimes};
 
-use super::Source;
+use super::ReadSource;
 use super::block_file::{BlockFile, Entry, GrowingFile};
 use super::files::{File, Folder, JOURNAL, MANIFEST, number_of, read_block};
 use super::manifest::{Manifest, Plan};
@@ -22,9 +24,10 @@ use crate::mutants::mutant;
 use crate::{Limits, PageError};
 
 const MAGIC: [u8; 8] = *b"SLIMPAGE";
-/// Ends the image of a database that is being converted. The size of its old file comes before.
+/// Ends the image of a database of release 0.1.2 that is being converted. The size of its old file comes before.
 pub const CONVERTING_MAGIC: [u8; 8] = *b"SLIMBOTH";
 
+/// All that a store needs beside the blocks.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
     position: Position,
@@ -32,7 +35,8 @@ pub(super) struct Summary {
     staged: Option<Vec<Entry>>,
 }
 
-pub(super) struct Exported {
+/// An image that is read from a pinned version on demand, so it takes no copy of the database.
+pub(super) struct ExportedImage {
     pin: Pin,
     staged: Option<BlockFile>,
     /// The bytes after all blocks, and their offset.
@@ -40,7 +44,7 @@ pub(super) struct Exported {
     tail_at: u64,
 }
 
-impl Exported {
+impl ExportedImage {
     pub fn new(version: &Version, pin: Pin) -> Result<Self, DiskError> {
         let staged = version.staged.as_ref().filter(|_| !mutant!(StagedBlocksNotExported)).map(GrowingFile::complete);
         let entries = staged.as_ref().map(|staged| staged.listing.entries.clone());
@@ -49,13 +53,13 @@ impl Exported {
         let mut tail = records::encode(tail_at, &FORMAT)?;
         tail.extend(records::encode(tail_at + tail.len() as u64, &summary)?);
         tail.extend([tail_at.to_le_bytes(), MAGIC].as_flattened());
-        Ok(Exported { pin, staged, tail, tail_at })
+        Ok(ExportedImage { pin, staged, tail, tail_at })
     }
 
     fn read_block(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
         match (number.checked_sub(count_of(self.pin.bytes)), &self.staged) {
             (Some(place), Some(staged)) => staged.read(place as usize, block),
-            _ => self.pin.read(Source::Disk, number, block).map_err(|error| match error {
+            _ => self.pin.read(ReadSource::Disk, number, block).map_err(|error| match error {
                 PageError::Disk(error) => error,
                 expired => DiskError::Failed(expired.to_string()),
             }),
@@ -63,7 +67,7 @@ impl Exported {
     }
 }
 
-impl Image for Exported {
+impl Image for ExportedImage {
     fn bytes(&self) -> u64 {
         self.tail_at + self.tail.len() as u64
     }
@@ -85,6 +89,7 @@ pub fn old_bytes_in_image(image: &dyn File) -> Result<Option<u64>, DiskError> {
     number_before(image, CONVERTING_MAGIC)
 }
 
+/// The number before the last eight bytes, if those are `magic`.
 fn number_before(image: &dyn File, magic: [u8; 8]) -> Result<Option<u64>, DiskError> {
     let mut end = [[0; 8]; 2];
     image.read(image.bytes()?.saturating_sub(size_of_val(&end) as u64), end.as_flattened_mut())?;
@@ -101,7 +106,7 @@ impl Summary {
         Ok(Some(summary))
     }
 
-    /// Durably replaces all files but the main one.
+    /// Durably replaces all files but the main one by those that this summary describes.
     pub fn unpack(self, image: &dyn File, folder: &dyn Folder, limits: &Limits) -> Result<(), DiskError> {
         let is_old = |name: &&String| *name == MANIFEST || number_of(name).is_some();
         folder.list()?.iter().filter(is_old).try_for_each(|name| folder.remove(name))?;

@@ -1,4 +1,6 @@
-//! The batches since the last checkpoint. A journal is synced only when the node wants to free its log.
+//! The redo journal: one record for each batch of commands since the last checkpoint. A start replays it.
+//!
+//! The Raft log already makes a commit durable. So a journal is synced only when the node wants to compact its log.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,6 +11,7 @@ use super::block_file::{GrowingFile, Listing};
 use super::records::RecordReader;
 use super::version::{Position, Version};
 
+/// One record: the changes of a batch, and the position after it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Batch {
     pub position: Position,
@@ -19,16 +22,15 @@ pub(super) struct Batch {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Effect {
     /// The file had `count` blocks before.
-    Patch {
-        count: u32,
-        patch: Bytes,
-    },
+    Patch { count: u32, patch: Bytes },
+    /// A chunk of a large commit is in a file of blocks. No reader sees it yet.
     Stage(Listing),
+    /// All those chunks become visible.
     CommitStaged,
 }
 
-/// Applies the batches that continue `version`. The log has those after a torn record, or else the node notices that
-/// the state ends too early.
+/// Applies the batches that continue `version`, up to a torn record or a gap. The Raft log still has the commands after
+/// that point. If it does not, the node notices that the state ends too early.
 pub(super) fn replay(journal: &dyn File, version: &mut Version) -> Result<(), DiskError> {
     let mut records = RecordReader::new(journal, 0)?;
     while let Some(Batch { position, effects }) = records.next()?

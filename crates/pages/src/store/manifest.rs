@@ -1,7 +1,10 @@
-//! The root of the files. Its records are the format, the checksums of the main file, and then two for each checkpoint.
+//! The manifest: the file from which recovery starts. It names the other files, and has the checksums of the main file.
 //!
-//! A damaged record looks like a torn one. But the records before it name files that are deleted, which shows the
-//! damage.
+//! Its records are the format version, the checksums with a first [`Plan`], and then two for each checkpoint: `Begun`
+//! with its plan, and `Done`. A plan without `Done` tells a start that the main file may be half overwritten.
+//!
+//! Reading stops at the first bad record, because a crash may have torn the last one. Damage in an earlier record is
+//! still noticed: the records before it name files that are deleted by now.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -41,6 +44,7 @@ enum Record<P> {
 
 pub(super) struct Manifest {
     records: RecordWriter,
+    /// At this size, the next checkpoint writes a new manifest instead of appending.
     bytes_max: u64,
 }
 
@@ -78,7 +82,9 @@ impl Manifest {
         self.records.end < self.bytes_max
     }
 
+    /// Durably records that a checkpoint will now overwrite the main file.
     pub fn begin(&mut self, folder: &dyn Folder, plan: &Plan) -> Result<(), DiskError> {
+        // The plan must not name a file whose directory entry a power loss could still undo.
         folder.sync()?;
         mutant!(MainFileWrittenEarly => return self.records.append(&Record::Begun(plan)));
         self.append(&Record::Begun(plan))
@@ -113,6 +119,7 @@ pub(super) fn load(folder: &Arc<dyn Folder>, cache: Option<CachedFile>) -> Resul
 
     sometimes_if(!plan.layers.is_empty(), Situation::CheckpointResumed);
     let file = folder.open(MAIN_FILE)?;
+    // During a checkpoint, the main file may still lack its new blocks. At any other time, a short file is damage.
     if plan.layers.is_empty() && count_of(file.bytes()?) < count_of(plan.position.ledger.bytes) {
         return Err(DiskError::Damaged(format!("{} is too short", file.name())));
     }

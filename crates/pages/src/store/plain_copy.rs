@@ -1,4 +1,6 @@
-//! A copy of the shared file that takes further commands. It has no readers and no journal, so it is changed in place.
+//! Builds an ordinary SQLite file from the store of a stopped node and later commands of the log, for tools.
+//!
+//! The copy has no readers and needs no crash safety. So it has no journal, and each commit changes it in place.
 
 use std::sync::{Arc, Mutex, OnceLock};
 

@@ -1,4 +1,4 @@
-//! A sequence of records in a file: the form of journals, of the manifest, and of the end of an image.
+//! Checksummed records in a file: the format of journals, of the manifest, and of the end of a snapshot image.
 //!
 //! A record is its size (u64), an XXH3 that is seeded with its offset (u64), and a value as MessagePack without names.
 
@@ -13,12 +13,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::File;
 use super::scrub::RecordScrub;
 
-/// The first record of a manifest or an image. It also stands for the files that these name.
+/// The format version. It is the first record of a manifest or an image, and also covers the files that these name.
 pub(super) const FORMAT: u32 = 1;
 const HEAD_BYTES: usize = 16;
 
 pub(super) struct RecordWriter {
     pub file: Arc<dyn File>,
+    /// The offset of the next record.
     pub end: u64,
     pub scrub: RecordScrub,
 }
@@ -85,7 +86,7 @@ impl<'a> RecordReader<'a> {
         Ok(Some(value))
     }
 
-    /// Reads a record that was synced before the file got its name.
+    /// Reads a record that must exist. It was synced before the file got its name, so it cannot be torn by a crash.
     pub fn expect<T: DeserializeOwned>(&mut self) -> Result<T, DiskError> {
         self.next()?.ok_or_else(|| self.damage())
     }
@@ -102,6 +103,6 @@ impl<'a> RecordReader<'a> {
     }
 
     fn damage(&self) -> DiskError {
-        DiskError::Damaged(format!("{} has no sound record at offset {}", self.file.name(), self.offset))
+        DiskError::Damaged(format!("{} has a damaged or missing record at offset {}", self.file.name(), self.offset))
     }
 }

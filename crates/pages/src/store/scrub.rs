@@ -1,7 +1,8 @@
-//! Verifies the files of an open store, a little in each upkeep, while a sound source still exists (rule 60).
+//! Scrubbing: finds damaged or deleted files of an open store early, while a good copy still exists (rule 60).
 //!
-//! The source of a block is another node. The source of the manifest and of the journal is the memory of this process,
-//! so a checkpoint replaces them.
+//! Each *upkeep*, the node's call for background work about once per second, verifies a small part. A damaged block is
+//! repaired from another node. A damaged manifest or journal is replaced by a checkpoint, from the memory of this
+//! process.
 
 use slimcluster_core::machine::disk::DiskError;
 
@@ -14,10 +15,13 @@ use crate::block::{ZEROS, offset_of};
 /// databases. So a pass goes past the cache only after this many upkeeps, which take about an hour.
 const CACHED_UPKEEPS: u32 = 3_600;
 
+/// The progress of the pass over all blocks.
 #[derive(Default)]
 pub(super) struct BlockScrub {
     next: u32,
+    /// This pass reads from the disk, and not from the kernel's page cache.
     is_uncached: bool,
+    /// The upkeeps since the last such pass.
     cached_upkeeps: u32,
 }
 
@@ -44,7 +48,8 @@ impl BlockScrub {
 #[derive(Default)]
 pub(super) struct RecordScrub {
     offset: u64,
-    /// The bytes that were read ahead of the rate. The first record of a manifest has a checksum for each block.
+    /// The bytes that were read ahead of the rate limit. Later upkeeps skip their work until this is paid off. One
+    /// record can be large: the first one of a manifest has a checksum for each block.
     debt: u64,
 }
 
@@ -54,6 +59,7 @@ const RECORD_BYTES: u64 = 16 << 10;
 const PASS_BYTES: u64 = 10 * RECORD_BYTES;
 
 impl RecordWriter {
+    /// Verifies the next records, at a limited rate.
     pub fn scrub(&mut self, is_deleted: bool) -> Result<(), DiskError> {
         if is_deleted {
             return Err(DiskError::Damaged(format!("{} was deleted", self.file.name())));
@@ -75,29 +81,30 @@ impl RecordWriter {
 
 /// A deleted file can still be read and written, until the process ends. So only its folder shows the loss.
 #[derive(Default)]
-pub(super) struct Deleted {
+pub(super) struct DeletedFiles {
     pub main_file: bool,
     pub manifest: bool,
     pub journal: bool,
 }
 
-impl Deleted {
-    /// No checkpoint may run, because it replaces files.
-    pub fn in_folder(folder: &dyn Folder) -> Result<Deleted, DiskError> {
+impl DeletedFiles {
+    /// Finds the deleted files. No checkpoint may run meanwhile, because it replaces files.
+    pub fn in_folder(folder: &dyn Folder) -> Result<DeletedFiles, DiskError> {
         let names = match folder.list() {
             Ok(names) => names,
             Err(missing @ DiskError::Damaged(_)) => return Err(missing),
             // The list needs a free file descriptor. The next upkeep tries again.
-            Err(_) => return Ok(Deleted::default()),
+            Err(_) => return Ok(DeletedFiles::default()),
         };
         let [main_file, manifest] = [MAIN_FILE, MANIFEST].map(|wanted| names.iter().all(|name| name != wanted));
-        Ok(Deleted { main_file, manifest, journal: names.iter().all(|name| JOURNAL.number(name).is_none()) })
+        Ok(DeletedFiles { main_file, manifest, journal: names.iter().all(|name| JOURNAL.number(name).is_none()) })
     }
 }
 
 const COPIED_BYTES: usize = 1 << 20;
 
-/// Copies the open main file to its name. No peer is asked, because one script may have deleted it on all nodes.
+/// Restores a deleted main file from its open descriptor. No peer is asked, because one script may have deleted it on
+/// all nodes.
 pub(super) fn write_back(version: &Version) -> Result<(), DiskError> {
     let (old, folder) = (&version.main.file, &version.main.folder);
     let copy = || {

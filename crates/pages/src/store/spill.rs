@@ -1,4 +1,6 @@
-//! Blocks in a temporary file: the writes of a large transaction, or the old blocks of a long reader.
+//! Blocks that are spilled to a temporary file: the writes of a large transaction, or the old blocks of a long reader.
+//!
+//! The index is only in memory, so the file means nothing after a restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +10,24 @@ use slimcluster_core::machine::disk::DiskError;
 use super::files::{File, read_block};
 use crate::block::{Block, checksum, offset_of};
 
-pub(crate) struct Spill {
+pub(crate) struct SpillFile {
     file: Arc<dyn File>,
-    /// The place and the checksum of each block.
-    index: BTreeMap<u32, (u32, u32)>,
+    /// By the number of the block.
+    index: BTreeMap<u32, SpilledBlock>,
+    /// The length of the file, in blocks.
     places: u32,
 }
 
-impl Spill {
+#[derive(Clone, Copy)]
+struct SpilledBlock {
+    /// The position in the temporary file, in blocks.
+    place: u32,
+    checksum: u32,
+}
+
+impl SpillFile {
     pub fn new(file: Arc<dyn File>) -> Self {
-        Spill { file, index: BTreeMap::new(), places: 0 }
+        SpillFile { file, index: BTreeMap::new(), places: 0 }
     }
 
     pub fn count(&self) -> usize {
@@ -34,14 +44,14 @@ impl Spill {
 
     /// Returns false if the block is not here.
     pub fn read(&self, number: u32, block: &mut Block) -> Result<bool, DiskError> {
-        let Some(&(place, checksum)) = self.index.get(&number) else { return Ok(false) };
+        let Some(&SpilledBlock { place, checksum }) = self.index.get(&number) else { return Ok(false) };
         read_block(&*self.file, place, checksum, block).map(|()| true)
     }
 
     pub fn write(&mut self, number: u32, block: &Block) -> Result<(), DiskError> {
-        let place = self.index.get(&number).map_or(self.places, |(place, _)| *place);
+        let place = self.index.get(&number).map_or(self.places, |spilled| spilled.place);
         self.file.write(offset_of(place), block)?;
-        self.index.insert(number, (place, checksum(block)));
+        self.index.insert(number, SpilledBlock { place, checksum: checksum(block) });
         self.places = self.places.max(place + 1);
         Ok(())
     }

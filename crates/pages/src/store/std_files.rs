@@ -1,4 +1,7 @@
-//! The files of the operating system.
+//! Implements the store's [`Folder`] and [`File`] on the files of the operating system.
+//!
+//! It also sorts IO errors by the node's reaction: it waits after `DiskError::Full`, fetches the database from another
+//! node after `Damaged`, and stops applying commands after `Failed`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -16,6 +19,8 @@ use crate::scratch::{self, GrowthLimit};
 
 pub struct StdFolder {
     path: PathBuf,
+    /// The real name of the main file. The store always calls it [`MAIN_FILE`], but during the conversion of a database
+    /// of release 0.1.2, the old file still has that name.
     main: &'static str,
     is_main_renamed: AtomicBool,
     /// Stays open, so that a sync needs no free descriptor.
@@ -70,6 +75,7 @@ impl Folder for StdFolder {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names: Vec<String> =
             in_folder(&self.path, fs::read_dir(&self.path).and_then(|all| all.map(name).collect()))?;
+        // Hides the old file of a conversion, and lists the main file under its usual name.
         let own = names.into_iter().filter(|name| name == self.main() || name != MAIN_FILE);
         Ok(own.map(|name| if name == self.main() { MAIN_FILE.to_owned() } else { name }).collect())
     }
@@ -155,6 +161,7 @@ impl File for StdFile {
     }
 }
 
+/// Adds the path to an error. A missing file counts as damage.
 fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|error| match error.kind() {
         ErrorKind::NotFound => DiskError::Damaged(format!("{} is missing", path.display())),

@@ -1,4 +1,6 @@
-//! The store of a stopped node, as the command-line tool reads it. Its files are never changed.
+//! Reads and verifies the database files of a stopped node, for the command-line tool. The files are never changed.
+//!
+//! If the node had received a snapshot (an *image*) and not installed it yet, that snapshot is its state.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,7 +46,8 @@ impl StoppedStore {
     }
 }
 
-/// There are two signs, so that a store is still recognized after the loss of any one file.
+/// Whether the folder belongs to this kind of state machine: it has a manifest, or a main file and a journal. With two
+/// signs, a store is still recognized after the loss of any one file.
 fn is_store(folder: &Path) -> Result<bool, DiskError> {
     if folder.join(CONVERTED_FILE).exists() {
         return Ok(false);

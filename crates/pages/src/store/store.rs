@@ -1,4 +1,10 @@
-//! The machine on disk. `slimcluster::disk::DiskStateMachine` has the promises of each method.
+//! The on-disk state machine of a replicated file: it applies batches of commands, and schedules the checkpoints.
+//!
+//! `slimcluster::disk::DiskStateMachine` has the contract of each method, and `store/mod.rs` has the design. An
+//! *upkeep* is the node's call for background work, about once per second.
+//!
+//! After a full disk, the store stays open, and the node repeats the call. Any other error closes the store, and ends
+//! all transactions. In both cases, writers get the error until a call succeeds.
 
 use std::sync::Arc;
 
@@ -7,10 +13,10 @@ use slimcluster_core::situations::{Situation, sometimes_if};
 
 use super::draft::Draft;
 use super::files::{File, Folder, JOURNAL, MAIN_FILE, MANIFEST, number_of};
-use super::image::{Exported, Summary};
+use super::image::{ExportedImage, Summary};
 use super::manifest::{self, Manifest, Plan};
 use super::records::RecordWriter;
-use super::scrub::{BlockScrub, Deleted, write_back};
+use super::scrub::{BlockScrub, DeletedFiles, write_back};
 use super::version::{Layer, Version};
 use crate::block::ZEROS;
 use crate::mutants::mutant;
@@ -21,63 +27,70 @@ const LAYERS_MAX: usize = 16;
 /// The main file is brought up to date after this many seconds without a command.
 const QUIET_UPKEEPS: u32 = 5;
 
+/// The files of one replicated database on this node.
 pub struct Store {
     pages: Arc<Pages>,
-    stage: Stage,
+    state: StoreState,
     /// The writers were told that the store cannot apply commands.
     has_reported_error: bool,
 }
 
-enum Stage {
+enum StoreState {
     Closed,
     /// The first checkpoint has met a full disk. The next attempt continues it: a new one would take more space.
-    Opening(Open),
-    Open(Open),
+    Opening(OpenStore),
+    Open(OpenStore),
 }
 
-impl Stage {
-    fn as_open(&mut self) -> Option<&mut Open> {
-        if let Stage::Open(open) = self { Some(open) } else { None }
+impl StoreState {
+    fn as_open(&mut self) -> Option<&mut OpenStore> {
+        if let StoreState::Open(open) = self { Some(open) } else { None }
     }
 }
 
-struct Open {
+struct OpenStore {
     version: Arc<Version>,
     journal: RecordWriter,
+    /// The highest number that a journal or a file of blocks has got.
     last_file: u64,
-    running: Option<Running>,
+    running: Option<RunningCheckpoint>,
+    /// The upkeeps since the last batch.
     quiet_upkeeps: u32,
     scrub: BlockScrub,
-    /// Staged blocks were given up. A checkpoint deletes their file.
+    /// The staged file of a large commit was committed or abandoned. A checkpoint must delete it.
     has_garbage: bool,
 }
 
-/// The parts that the running checkpoint makes needless.
-struct Running {
+/// The parts of the store that can be dropped when the running checkpoint has finished.
+struct RunningCheckpoint {
+    /// The number of oldest layers that it moves into the main file.
     layers: usize,
+    /// The previous journal. Until then, `sync` must cover it too.
     journal: Arc<dyn File>,
 }
 
 impl Store {
     pub fn new(pages: Arc<Pages>) -> Self {
-        Store { pages, stage: Stage::Closed, has_reported_error: false }
+        Store { pages, state: StoreState::Closed, has_reported_error: false }
     }
 
+    /// Recovers the state from the files. Returns the position in the log that it has reached.
     pub fn open(&mut self, folder: &Arc<dyn Folder>) -> Result<Bookmark, DiskError> {
         let open = self.try_open(folder).inspect_err(|error| match error {
-            DiskError::Full(_) => self.refuse(error.clone().into()),
-            _ => self.shut(error.clone().into()),
+            DiskError::Full(_) => self.end_transactions(error.clone().into()),
+            _ => self.close_with_error(error.clone().into()),
         })?;
         self.pages.publish(&open.version, &[]);
-        self.stage = Stage::Open(open);
+        self.state = StoreState::Open(open);
         self.with_open(|open, _| Bookmark::from_bytes(&open.version.position.bookmark))
     }
 
     /// `fill` applies the commands of one batch to the draft, and returns the bookmark after them.
     pub fn apply(&mut self, fill: impl FnOnce(&mut Draft<'_>) -> Result<Bookmark, DiskError>) -> Result<(), DiskError> {
         self.with_open(|open, pages| {
-            // This comes first, because nothing may fail after the record.
-            open.tend_checkpoints(pages)?;
+            // This comes first, because nothing may fail after the journal has the record. The node repeats a batch
+            // after a full disk, and would then apply it twice.
+            open.poll_checkpoints(pages)?;
             let mut last_file = open.last_file;
             let mut draft = Draft::new(Version::clone(&open.version), &mut last_file);
             let bookmark = fill(&mut draft)?;
@@ -88,11 +101,13 @@ impl Store {
             open.last_file = last_file;
             open.quiet_upkeeps = 0;
             open.version = Arc::new(version);
+            // Readers see the batch from here on, and the callers of its commits are woken.
             pages.publish(&open.version, &verdicts);
             Ok(())
         })
     }
 
+    /// Makes all applied batches durable, so that the node may drop them from its log.
     pub fn sync(&mut self) -> Result<(), DiskError> {
         self.with_open(|open, _| {
             open.running.as_ref().map(|running| running.journal.sync()).transpose()?;
@@ -101,14 +116,15 @@ impl Store {
         })
     }
 
+    /// Returns a snapshot of the current version, for another node or a backup.
     pub fn export(&mut self) -> Result<Arc<dyn Image>, DiskError> {
         self.with_open(|open, pages| {
             let pin = pages.versions.pin().map_err(|error| DiskError::Failed(error.to_string()))?;
-            Ok(Arc::new(Exported::new(&open.version, pin)?) as _)
+            Ok(Arc::new(ExportedImage::new(&open.version, pin)?) as _)
         })
     }
 
-    /// `move_in` renames the image to [`MAIN_FILE`] in the folder.
+    /// Replaces the state by a snapshot. `move_in` renames the image to [`MAIN_FILE`] in the folder.
     pub fn import(
         &mut self,
         folder: &dyn Folder,
@@ -116,7 +132,7 @@ impl Store {
         move_in: impl FnOnce() -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
         self.give_up();
-        let foreign = || DiskError::Damaged(format!("{} is no database of slimcluster-vfs", image.name()));
+        let foreign = || DiskError::Damaged(format!("{} is not a database of slimcluster-vfs", image.name()));
         Summary::read(image)?.ok_or_else(foreign)?.unpack(image, folder, &self.pages.limits)?;
         move_in()?;
         folder.sync()
@@ -124,19 +140,21 @@ impl Store {
 
     /// Closes the files, because others will replace them.
     pub fn give_up(&mut self) {
-        self.shut(PageError::Unavailable("this node takes the database from another one".to_owned()));
+        let reason = "this node is replacing its copy of the database by a snapshot: try again, or use another node";
+        self.close_with_error(PageError::Unavailable(reason.to_owned()));
     }
 
+    /// Background work: drives the checkpoints, scrubs a part of the files, and restores a deleted main file.
     pub fn upkeep(&mut self) -> Result<(), DiskError> {
         let to_reopen = self.with_open(|open, pages| {
             open.quiet_upkeeps = open.quiet_upkeeps.saturating_add(1);
-            open.tend_checkpoints(pages)?;
+            open.poll_checkpoints(pages)?;
             let deleted = if open.running.is_none() {
-                Deleted::in_folder(&*open.version.main.folder)?
+                DeletedFiles::in_folder(&*open.version.main.folder)?
             } else {
-                Deleted::default()
+                DeletedFiles::default()
             };
-            open.verify_some(pages, &deleted)?;
+            open.scrub_step(pages, &deleted)?;
             if !deleted.main_file {
                 return Ok(None);
             }
@@ -146,69 +164,75 @@ impl Store {
             Ok(Some(Arc::clone(&open.version.main.folder)))
         })?;
         let Some(folder) = to_reopen else { return Ok(()) };
-        self.shut(PageError::Unavailable("this node replaces a deleted file of the database".to_owned()));
+        let reason = "this node is restoring a deleted file of the database: try again, or use another node";
+        self.close_with_error(PageError::Unavailable(reason.to_owned()));
         self.open(&folder).map(drop)
     }
 
     /// The orderly stop: ends all transactions, and brings the main file up to date.
     pub fn close(&mut self) -> Result<(), DiskError> {
         let stopped = PageError::stopped();
-        self.report(Some(stopped.clone()));
+        self.report_to_writers(Some(stopped.clone()));
         self.pages.versions.close(stopped.clone());
-        let result = self.stage.as_open().map_or(Ok(()), |open| {
+        let result = self.state.as_open().map_or(Ok(()), |open| {
             open.finish_checkpoint(&self.pages)?;
             if open.journal.end > 0 {
                 mutant!(ClosedWithoutCheckpoint skips open.begin_checkpoint(&self.pages)?);
             }
             open.finish_checkpoint(&self.pages)
         });
-        self.shut(stopped);
+        self.close_with_error(stopped);
         result
     }
 
-    fn try_open(&mut self, folder: &Arc<dyn Folder>) -> Result<Open, DiskError> {
-        let mut open = match std::mem::replace(&mut self.stage, Stage::Closed) {
-            Stage::Opening(open) => open,
-            Stage::Closed | Stage::Open(_) => Open::new(&self.pages, folder)?,
+    fn try_open(&mut self, folder: &Arc<dyn Folder>) -> Result<OpenStore, DiskError> {
+        let mut open = match std::mem::replace(&mut self.state, StoreState::Closed) {
+            StoreState::Opening(open) => open,
+            StoreState::Closed | StoreState::Open(_) => OpenStore::new(&self.pages, folder)?,
         };
         if let Err(error) = open.finish_checkpoint(&self.pages) {
-            self.stage = Stage::Opening(open);
+            self.state = StoreState::Opening(open);
             return Err(error);
         }
         Ok(open)
     }
 
-    fn with_open<T>(&mut self, work: impl FnOnce(&mut Open, &Pages) -> Result<T, DiskError>) -> Result<T, DiskError> {
-        let open = self.stage.as_open().ok_or_else(|| DiskError::Failed("the database is not open".to_owned()))?;
+    /// Runs `work` on the open store, and handles its error. Damage that a reader has found counts as such an error.
+    fn with_open<T>(
+        &mut self,
+        work: impl FnOnce(&mut OpenStore, &Pages) -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
+        let open = self.state.as_open().ok_or_else(|| DiskError::Failed("the database is not open".to_owned()))?;
         let result = open.version.main.damage.get().cloned().map_or_else(|| work(open, &self.pages), Err);
         match &result {
-            Ok(_) => self.report(None),
-            Err(full @ DiskError::Full(_)) => self.report(Some(full.clone().into())),
-            Err(error) => self.shut(error.clone().into()),
+            Ok(_) => self.report_to_writers(None),
+            Err(full @ DiskError::Full(_)) => self.report_to_writers(Some(full.clone().into())),
+            Err(error) => self.close_with_error(error.clone().into()),
         }
         result
     }
 
-    fn shut(&mut self, error: PageError) {
-        self.refuse(error);
+    fn close_with_error(&mut self, error: PageError) {
+        self.end_transactions(error);
         self.pages.checkpoints.close();
-        self.stage = Stage::Closed;
+        self.state = StoreState::Closed;
     }
 
     /// Ends all transactions. New ones get this error.
-    fn refuse(&mut self, error: PageError) {
-        self.report(Some(error.clone()));
+    fn end_transactions(&mut self, error: PageError) {
+        self.report_to_writers(Some(error.clone()));
         self.pages.versions.close(error);
     }
 
-    fn report(&mut self, store_error: Option<PageError>) {
+    /// Tells the writers an error, or that the last one is over. A success after a success does not take their mutex.
+    fn report_to_writers(&mut self, store_error: Option<PageError>) {
         if std::mem::replace(&mut self.has_reported_error, store_error.is_some()) || store_error.is_some() {
             self.pages.writers(|writers, now| writers.on_store_error(now, store_error));
         }
     }
 }
 
-impl Open {
+impl OpenStore {
     fn new(pages: &Pages, folder: &Arc<dyn Folder>) -> Result<Self, DiskError> {
         let names = folder.list()?;
         if !names.iter().any(|name| name == MANIFEST) {
@@ -220,17 +244,19 @@ impl Open {
         version.read(0, &mut { ZEROS })?;
         let mut last_file = names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0);
         let journal = next_journal(&mut version, &mut last_file)?;
-        let running = Some(Running { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
+        let running = Some(RunningCheckpoint { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
         let version = Arc::new(version);
         let (quiet_upkeeps, scrub, has_garbage) = Default::default();
         pages.checkpoints.begin(Arc::clone(&version), last_file);
-        Ok(Open { version, journal, last_file, running, quiet_upkeeps, scrub, has_garbage })
+        Ok(OpenStore { version, journal, last_file, running, quiet_upkeeps, scrub, has_garbage })
     }
 
     /// Takes the result of the running checkpoint, and begins the next one if it is due.
-    fn tend_checkpoints(&mut self, pages: &Pages) -> Result<(), DiskError> {
+    fn poll_checkpoints(&mut self, pages: &Pages) -> Result<(), DiskError> {
         if let Some(running) = &self.running {
-            let is_overdue = self.fill(pages, running.layers) >= 2 || self.version.layers.len() > LAYERS_MAX;
+            // Backpressure: if the checkpoint is far behind, this thread finishes it, and commands wait meanwhile.
+            // Otherwise the memory and the journal could grow without a limit.
+            let is_overdue = self.backlog(pages, running.layers) >= 2 || self.version.layers.len() > LAYERS_MAX;
             if pages.checkpoints.is_running() && !pages.checkpoints.has_failed() && !is_overdue {
                 return Ok(());
             }
@@ -239,7 +265,7 @@ impl Open {
             pages.publish(&self.version, &[]);
         }
         let is_quiet = self.quiet_upkeeps >= QUIET_UPKEEPS && self.journal.end > 0;
-        let is_required = self.fill(pages, 0) >= 1 || !self.version.layers.is_empty() || self.has_garbage;
+        let is_required = self.backlog(pages, 0) >= 1 || !self.version.layers.is_empty() || self.has_garbage;
         if is_required || is_quiet {
             match self.begin_checkpoint(pages) {
                 // The checkpoint of a quiet store only tidies up. The present journal can take further commands.
@@ -251,8 +277,9 @@ impl Open {
         Ok(())
     }
 
-    /// How many checkpoints the journal or the memory above these layers would fill.
-    fn fill(&self, pages: &Pages, layers: usize) -> u64 {
+    /// The work that waits for a checkpoint, in multiples of the limit at which one is due. It counts the current
+    /// journal, or the blocks in memory above the first `layers` layers, whichever gives more.
+    fn backlog(&self, pages: &Pages, layers: usize) -> u64 {
         let size = |layer: &Layer| if let Layer::Memory(blocks) = layer { blocks.size() } else { 0 };
         let blocks = self.version.recent.size() + self.version.layers[layers..].iter().map(size).sum::<usize>();
         ((blocks / pages.limits.checkpoint_blocks) as u64).max(self.journal.end / pages.limits.checkpoint_journal_bytes)
@@ -261,7 +288,7 @@ impl Open {
     fn begin_checkpoint(&mut self, pages: &Pages) -> Result<(), DiskError> {
         let journal = next_journal(Arc::make_mut(&mut self.version), &mut self.last_file)?;
         let journal = std::mem::replace(&mut self.journal, journal).file;
-        self.running = Some(Running { layers: self.version.layers.len(), journal });
+        self.running = Some(RunningCheckpoint { layers: self.version.layers.len(), journal });
         self.has_garbage = false;
         pages.checkpoints.begin(Arc::clone(&self.version), self.last_file);
         Ok(())
@@ -276,7 +303,8 @@ impl Open {
         Ok(())
     }
 
-    fn verify_some(&mut self, pages: &Pages, deleted: &Deleted) -> Result<(), DiskError> {
+    /// Verifies a part of the files. A checkpoint replaces a damaged manifest or journal. A damaged block is an error.
+    fn scrub_step(&mut self, pages: &Pages, deleted: &DeletedFiles) -> Result<(), DiskError> {
         if self.running.is_none()
             && let Err(damage) =
                 pages.checkpoints.scrub_manifest(deleted.manifest).and_then(|()| self.journal.scrub(deleted.journal))

@@ -1,4 +1,13 @@
-//! The whole state after one batch. A clone shares all blocks.
+//! A version: the whole replicated file after one batch of commands. A clone shares all blocks, so readers keep one.
+//!
+//! A read looks for a block from the newest place to the oldest:
+//!
+//! ```text
+//! recent blocks (memory) ─► layers, newest first (memory or files) ─► block cache ─► main file
+//! ```
+//!
+//! A *layer* is an immutable set of blocks that no checkpoint has moved into the main file yet. Each block from a file
+//! is verified against its checksum.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -15,6 +24,8 @@ use crate::ledger::Ledger;
 use crate::mutants::mutant;
 use crate::patch;
 
+pub(super) const STAGED_BLOCKS_MISSING: &str = "this node lacks the earlier parts of a large transaction";
+
 #[derive(Clone)]
 pub(crate) struct Version {
     pub position: Position,
@@ -30,8 +41,9 @@ pub(crate) struct Version {
 /// The state apart from its blocks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// Orders the versions of one node.
+    /// The number of applied batches. It orders the versions of one node.
     pub batches: u64,
+    /// The position in the Raft log after the last batch, as an encoded `Bookmark`.
     pub bookmark: Bytes,
     pub ledger: Ledger,
 }
@@ -44,7 +56,7 @@ impl Position {
             return Ok(());
         }
         Err(DiskError::Damaged(format!(
-            "{} leads to a state that is impossible with {blocks} blocks: {self:?}",
+            "{} is damaged: it describes a database that cannot exist with the {blocks} stored blocks: {self:?}",
             file.name()
         )))
     }
@@ -56,11 +68,13 @@ impl Default for Position {
     }
 }
 
+/// `database.sqlite`: the file as of the last checkpoint. All versions share it.
 pub(crate) struct MainFile {
     pub folder: Arc<dyn Folder>,
     pub(super) file: Arc<dyn File>,
+    /// One for each block.
     pub(super) checksums: Mutex<Vec<u32>>,
-    /// Tools have none.
+    /// `None` in command-line tools.
     pub(super) cache: Option<CachedFile>,
     /// The first error of any reader. The store reports it to the node.
     pub(super) damage: OnceLock<DiskError>,
@@ -68,7 +82,7 @@ pub(crate) struct MainFile {
 
 /// Where a read looks for the blocks of the main file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ReadSource {
     /// Transactions use the cache, and fill it.
     Cache,
     /// A scrub must find damage, and a backup must not evict the blocks of the queries.
@@ -82,15 +96,17 @@ pub(super) enum Layer {
 }
 
 impl Version {
+    /// The size of the file, in blocks.
     pub fn count(&self) -> u32 {
         count_of(self.position.ledger.bytes)
     }
 
     /// A block beyond the end has zeros.
     pub(super) fn read(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
-        self.read_within(Source::Disk, self.count(), number, block)
+        self.read_within(ReadSource::Disk, self.count(), number, block)
     }
 
+    /// The block from the shared cache, unless this version has a newer one.
     pub(super) fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
         let is_replaced = self.recent.contains_key(&number) || self.layers.iter().any(|layer| layer.has(number));
         if is_replaced || number >= self.count() { None } else { self.main.cache.as_ref()?.get(number) }
@@ -107,12 +123,17 @@ impl Version {
 
     /// Applies a patch to a file that had `count` blocks.
     pub(super) fn patch(&mut self, count: u32, bytes: &[u8]) -> Result<(), DiskError> {
-        for patch in patch::parse(bytes).ok_or_else(|| DiskError::Damaged("a patch is malformed".to_owned()))? {
+        for patch in patch::parse(bytes)
+            .ok_or_else(|| DiskError::Damaged("the stored changes of a commit are malformed".to_owned()))?
+        {
             let mut block = Arc::new(ZEROS);
             let content = Arc::make_mut(&mut block);
-            self.read_within(Source::Disk, count, patch.number, content)?;
+            self.read_within(ReadSource::Disk, count, patch.number, content)?;
             if !patch.apply(content) {
-                return Err(DiskError::Damaged(format!("block {} differs from that of the writer", patch.number)));
+                return Err(DiskError::Damaged(format!(
+                    "block {} of this node's database differs from that of the node that wrote the commit",
+                    patch.number
+                )));
             }
             self.recent.insert_mut(patch.number, block);
         }
@@ -121,7 +142,7 @@ impl Version {
 
     /// Makes the staged blocks the newest layer.
     pub(super) fn commit_staged(&mut self) -> Result<(), DiskError> {
-        let staged = self.staged.take().ok_or_else(|| DiskError::Damaged("staged blocks are missing".to_owned()))?;
+        let staged = self.staged.take().ok_or_else(|| DiskError::Damaged(STAGED_BLOCKS_MISSING.to_owned()))?;
         self.freeze();
         self.layers.push(Layer::File(Arc::new(staged.complete())));
         Ok(())
@@ -134,7 +155,7 @@ impl Version {
         }
     }
 
-    /// Ends a batch.
+    /// Ends a batch. Drops the staged blocks if the ledger has abandoned their commit.
     pub(super) fn move_to(&mut self, position: Position) {
         self.staged.take_if(|_| position.ledger.staged.is_none());
         self.position = position;
@@ -154,9 +175,10 @@ impl Version {
         checksums
     }
 
+    /// Reads a block as if the file had `count` blocks. Remembers the first error, so that the store reports it.
     pub(super) fn read_within(
         &self,
-        source: Source,
+        source: ReadSource,
         count: u32,
         number: u32,
         block: &mut Block,
@@ -175,8 +197,8 @@ impl Version {
 }
 
 impl MainFile {
-    fn read(&self, source: Source, number: u32, block: &mut Block) -> Result<(), DiskError> {
-        let cache = if source == Source::Cache { self.cache.as_ref() } else { None };
+    fn read(&self, source: ReadSource, number: u32, block: &mut Block) -> Result<(), DiskError> {
+        let cache = if source == ReadSource::Cache { self.cache.as_ref() } else { None };
         if let Some(cached) = cache.and_then(|cache| cache.get(number)) {
             *block = cached.bytes;
             return Ok(());

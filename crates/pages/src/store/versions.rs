@@ -1,19 +1,24 @@
-//! The current version, and the older ones that readers have pinned.
+//! Multi-version reads: the current version of the file, and the older ones that open transactions have *pinned*.
+//!
+//! All versions share one main file, which a checkpoint overwrites in place. So the checkpoint first saves the old
+//! blocks for each older reader, in a temporary file of that reader. It never waits for a reader to end. If the copies
+//! grow too large, the oldest readers fail with `PageError::Expired`, like "snapshot too old" in other databases.
 
 use std::sync::{Arc, Mutex, Weak};
 
 use slimcluster_core::machine::disk::{Bookmark, DiskError};
 use slimcluster_core::situations::{Situation, sometimes};
 
-use super::{CachedBlock, Source, Spill, Version};
+use super::{CachedBlock, ReadSource, SpillFile, Version};
 use crate::PageError;
 use crate::answer::lock;
 use crate::block::{Block, BlockMap, ZEROS};
 use crate::command::CommitId;
 
-pub(crate) struct Versions(Mutex<State>);
+pub(crate) struct Versions(Mutex<VersionsState>);
 
-struct State {
+struct VersionsState {
+    /// The error says why the store is closed.
     current: Result<Arc<Version>, PageError>,
     /// The oldest reader comes first.
     readers: Vec<Weak<Reader>>,
@@ -32,7 +37,7 @@ type Reader = Mutex<Result<Pinned, &'static str>>;
 struct Pinned {
     version: Arc<Version>,
     /// The blocks that checkpoints have overwritten since.
-    saved: Option<Spill>,
+    saved: Option<SpillFile>,
 }
 
 /// The readers whose blocks a checkpoint overwrites.
@@ -41,7 +46,7 @@ pub(super) struct OldReaders(Vec<Weak<Reader>>);
 impl Default for Versions {
     fn default() -> Self {
         let closed = PageError::Unavailable("this node has not opened its files yet".to_owned());
-        Versions(Mutex::new(State { current: Err(closed), readers: Vec::new() }))
+        Versions(Mutex::new(VersionsState { current: Err(closed), readers: Vec::new() }))
     }
 }
 
@@ -51,11 +56,12 @@ impl Versions {
     }
 
     pub fn pin(&self) -> Result<Pin, PageError> {
-        let State { current, readers } = &mut *lock(&self.0);
+        let VersionsState { current, readers } = &mut *lock(&self.0);
         let version = current.clone()?;
         let head = version.position.ledger.head;
         let bytes = version.position.ledger.bytes;
         let reader = Arc::new(Mutex::new(Ok(Pinned { version, saved: None })));
+        // Ended readers are removed only when the list is full, which keeps the average cost of a pin constant.
         if readers.len() == readers.capacity() {
             readers.retain(|reader| reader.strong_count() > 0);
             readers.reserve(readers.len());
@@ -71,12 +77,13 @@ impl Versions {
 
     /// Ends all readers. New ones get this error.
     pub(super) fn close(&self, error: PageError) {
-        let old = std::mem::replace(&mut *lock(&self.0), State { current: Err(error), readers: Vec::new() });
+        let old = std::mem::replace(&mut *lock(&self.0), VersionsState { current: Err(error), readers: Vec::new() });
         for reader in old.readers.iter().filter_map(Weak::upgrade) {
             *lock(&reader) = Err("this node has closed its files");
         }
     }
 
+    /// The readers whose content differs from that of `new`, and is older.
     pub(super) fn older_than(&self, new: &Version) -> OldReaders {
         let is_older = |pinned: &Pinned| {
             let old = &pinned.version.position;
@@ -102,7 +109,7 @@ impl Pin {
         if saved.as_ref().is_some_and(|saved| saved.contains(number)) { None } else { version.cached(number) }
     }
 
-    pub fn read(&self, source: Source, number: u32, block: &mut Block) -> Result<(), PageError> {
+    pub fn read(&self, source: ReadSource, number: u32, block: &mut Block) -> Result<(), PageError> {
         let reader = lock(&self.reader);
         let Pinned { version, saved } = reader.as_ref().map_err(|why| PageError::Expired(why))?;
         match saved.as_ref().map_or(Ok(false), |saved| saved.read(number, block)) {
@@ -123,8 +130,8 @@ impl OldReaders {
         counts.max().unwrap_or(0)
     }
 
-    /// Gives each reader a copy of these blocks. The oldest readers end if the copies exceed `blocks_max`, and the size
-    /// of their own versions. So one reader alone never ends.
+    /// Gives each reader a copy of these blocks, from the newest reader to the oldest. A reader fails if all copies so
+    /// far exceed both `blocks_max` and the size of its own version. So the limit never ends a single reader.
     pub fn save(&self, numbers: &[u32], blocks_max: usize) {
         let mut total = 0;
         for reader in self.living().rev() {
@@ -162,7 +169,7 @@ impl OldReaders {
 impl Pinned {
     /// Returns how many blocks are saved in all.
     fn save(&mut self, numbers: &[u32]) -> Result<usize, DiskError> {
-        let saved = self.saved.take().map_or_else(|| self.version.main.folder.scratch().map(Spill::new), Ok)?;
+        let saved = self.saved.take().map_or_else(|| self.version.main.folder.scratch().map(SpillFile::new), Ok)?;
         let saved = self.saved.insert(saved);
         let mut block = ZEROS;
         for &number in numbers {

@@ -10,7 +10,7 @@ use crate::block::{Block, ZEROS, count_of};
 use crate::changes::Changes;
 use crate::command::{Action, Commit, CommitId, Content, Pass};
 use crate::mutants::mutant;
-use crate::store::{Pin, Source};
+use crate::store::{Pin, ReadSource};
 use crate::{Command, Kind, PageError, WriterId, patch};
 
 /// A command that is planned, but not built yet.
@@ -123,6 +123,6 @@ impl CommitGroup {
                 return Ok(());
             }
         }
-        committed.read(Source::Cache, number, block)
+        committed.read(ReadSource::Cache, number, block)
     }
 }
