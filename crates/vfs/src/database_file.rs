@@ -10,7 +10,7 @@ use slimcluster::discovery::BoxFuture;
 use crate::address::Reads;
 use crate::boxed::SyncBoxFuture;
 use crate::replica::Replica;
-use crate::session::{ExactTurn, Migrations};
+use crate::session::{ExplicitLockGuard, Migrations};
 use crate::{Error, Failure, Options, source, transfer};
 
 tokio::task_local! {
@@ -117,14 +117,14 @@ impl DatabaseFile {
     pub async fn migrate<T>(&self, migrations: impl Future<Output = T>) -> Result<T, Error> {
         let mut migrating = MIGRATING.try_with(Vec::clone).unwrap_or_default();
         let is_nested = migrating.iter().any(|outer| Arc::ptr_eq(outer, &self.replica));
-        let _turn = if is_nested { None } else { Some(self.take_migration_turn().await?) };
+        let _lock = if is_nested { None } else { Some(self.take_migration_lock().await?) };
         migrating.push(Arc::clone(&self.replica));
         Ok(MIGRATING.scope(migrating, migrations).await)
     }
 
-    fn take_migration_turn(&self) -> BoxFuture<'_, Result<ExactTurn, Error>> {
+    fn take_migration_lock(&self) -> BoxFuture<'_, Result<ExplicitLockGuard, Error>> {
         Box::pin(async move {
-            Ok(self.replica.background.run(Migrations::take_exact_turn(Arc::clone(&self.replica))).await??)
+            Ok(self.replica.background.run(Migrations::lock_explicitly(Arc::clone(&self.replica))).await??)
         })
     }
 

@@ -139,7 +139,7 @@ where
                 };
                 answer
                     .and_then(unless_hidden)
-                    .inspect_err(|failure| replica.note(failure))
+                    .inspect_err(|failure| replica.record_failure(failure))
                     .unwrap_or_else(|failure| Ok(refusal(&failure, is_grpc)))
             }),
         }

@@ -44,7 +44,7 @@ impl DatabaseFile {
                 let _ = replica.cluster().answer(&topic(replica), |_, _| ready(""));
             }
             tokio::select! {
-                joined = replica.joined() => joined?,
+                caught_up = replica.wait_until_caught_up() => caught_up?,
                 () = has_data(replica) => {}
             }
             if !lacks_file {

@@ -16,7 +16,7 @@ use crate::ffi::{Handle, SqliteError};
 use crate::replica::{Replica, lock};
 use crate::transfer;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 /// `ANALYZE` writes the tables of statistics, also when a program only opens and closes its file.
 const SCHEMA: &str = "SELECT type, name, sql FROM sqlite_master WHERE name NOT LIKE 'sqlite\\_stat%' ESCAPE '\\'";
 /// Virtual tables keep their rows in ordinary ones.
@@ -136,7 +136,7 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<Stamp>) 
             }
             equal = Some(stamp);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 

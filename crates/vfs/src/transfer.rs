@@ -24,7 +24,7 @@ const MAGIC: &[u8] = b"SQLite format 3\0";
 const COMPANIONS: [&str; 2] = ["-wal", "-journal"];
 const COPY: &str = "copy";
 const OTHERS_BEGIN_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// An export syncs after each part, so that a sync of the log never waits behind much data.
 const PART_BYTES: usize = 4 << 20;
 
@@ -66,7 +66,7 @@ fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error>
         if replica.background.block_on(lock.holders()).is_ok_and(|holders| !holders.is_empty()) {
             seen = replica.now();
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_EVERY);
     }
     Ok(!needs_import(replica)?)
 }

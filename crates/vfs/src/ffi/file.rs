@@ -110,7 +110,7 @@ impl File {
         };
         let failure = catch_unwind(AssertUnwindSafe(|| replica.explain(failure.clone()))).unwrap_or(failure);
         // This runs the program's own logger.
-        let _ = catch_unwind(AssertUnwindSafe(|| replica.note_statement(&failure)));
+        let _ = catch_unwind(AssertUnwindSafe(|| replica.record_statement_failure(&failure)));
         let mut code = failure.code(primary);
         if let Content::Temporary(_) = self.content {
             // After `SQLITE_FULL`, SQLite may undo only the statement, and the rest of the transaction could commit.
@@ -253,7 +253,7 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
             let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
             session.reserve(statement)?;
             hooks.has_failed_write.set(false);
-            hooks.is_migrating.set(session.is_in_guessed_turn());
+            hooks.is_migrating.set(session.is_in_inferred_migration());
         }
         Ok(())
     })
@@ -277,7 +277,7 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
         if let Err(failure) = ended
             && owner.hooks().is_some_and(|hooks| !hooks.has_failed.get() && hooks.can_veto() && hooks.veto.cast())
         {
-            session.replica.note_statement(&failure);
+            session.replica.record_statement_failure(&failure);
             failure.leave_on_thread();
         }
         Ok(code)

@@ -17,7 +17,7 @@ use super::owner::{describe, running};
 use super::veto::{self, Veto};
 use super::vfs::is_ours;
 use crate::replica::lock;
-use crate::session::{Nesting, Session, WAIT_MIN, temporary};
+use crate::session::{Session, TransactionTracker, WAIT_MIN, temporary};
 
 // `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.
 const BEGINS: c_uint = 1;
@@ -48,7 +48,7 @@ pub(super) struct Hooks {
     pub has_failed: Cell<bool>,
     /// This crate runs statements of its own.
     is_quiet: Cell<bool>,
-    nesting: RefCell<Nesting>,
+    transaction_tracker: RefCell<TransactionTracker>,
     /// When the trace hook was last taken back from the program.
     adopted_at: Cell<Option<Instant>>,
     /// The writes whose rows the driver still reads, so that it will see the result of their commit.
@@ -85,7 +85,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             has_failed_write: Default::default(),
             has_failed: Default::default(),
             is_quiet: Default::default(),
-            nesting: Default::default(),
+            transaction_tracker: Default::default(),
             adopted_at: Default::default(),
             followed: Default::default(),
         });
@@ -180,7 +180,7 @@ impl Hooks {
     pub fn take_trace_back(&self) -> bool {
         let is_needed = self.has_trace() == Some(false) && (self.is_in_transaction() || self.is_lost());
         if is_needed {
-            self.nesting.borrow_mut().adopt();
+            self.transaction_tracker.borrow_mut().adopt();
             self.adopted_at.set(Some(Instant::now()));
             let this = ptr::from_ref(self).cast_mut().cast();
             // SAFETY: see `Hooks`. This is the pointer that `on_open` has passed.
@@ -190,7 +190,7 @@ impl Hooks {
     }
 
     pub fn is_lost(&self) -> bool {
-        self.nesting.borrow().is_lost()
+        self.transaction_tracker.borrow().is_lost()
     }
 
     pub fn is_followed(&self, statement: *mut sqlite3_stmt) -> bool {
@@ -198,7 +198,7 @@ impl Hooks {
     }
 
     pub fn is_stand_in(&self) -> bool {
-        self.nesting.borrow().is_stand_in() && self.is_in_transaction()
+        self.transaction_tracker.borrow().is_stand_in() && self.is_in_transaction()
     }
 
     /// No method of the main file may run, and `work` must not make SQLite call one.
@@ -242,11 +242,15 @@ impl Hooks {
                 self.follow_transaction();
             }
             if self.is_lost() && self.adopted_at.get().is_some_and(|at| at.elapsed() >= LOST_FOR) {
-                self.nesting.take();
+                self.transaction_tracker.take();
             }
             self.note_activity(true);
             let has_rows = sqlite3_column_count(statement) > 0;
-            let first = if has_rows { None } else { self.nesting.borrow_mut().before(CStr::from_ptr(sql).to_bytes()) };
+            let first = if has_rows {
+                None
+            } else {
+                self.transaction_tracker.borrow_mut().before(CStr::from_ptr(sql).to_bytes())
+            };
             self.run_text(first);
             if sqlite3_stmt_readonly(statement) == 0 {
                 self.veto.on_write(statement, has_rows && !self.is_in_transaction());
@@ -313,7 +317,7 @@ impl Hooks {
     }
 
     fn follow_transaction(&self) {
-        let stand_in = self.nesting.borrow_mut().after(self.is_in_transaction(), self.has_failed.take());
+        let stand_in = self.transaction_tracker.borrow_mut().after(self.is_in_transaction(), self.has_failed.take());
         self.run_text(stand_in.as_deref());
     }
 

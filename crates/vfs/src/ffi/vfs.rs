@@ -142,7 +142,7 @@ fn open_journal(path: &str) -> Result<Content, Failure> {
 
 fn refuse(path: &str, failure: Failure) -> c_int {
     match address::find(path) {
-        Ok(replica) => replica.note(&failure),
+        Ok(replica) => replica.record_failure(&failure),
         Err(_) => log!(WARN, "a statement fails: {failure}"),
     }
     let code = failure.code(SQLITE_CANTOPEN);

@@ -1,4 +1,7 @@
-//! The runtime of one database, on a thread of its own. It ends when this value is dropped.
+//! The private tokio runtime of one database, on a thread of its own, and the ways to block on a future.
+//!
+//! SQLite calls the VFS synchronously, often on a thread of the program's runtime. The work that such a call waits for
+//! must therefore run elsewhere, or the program would deadlock.
 
 use std::panic::resume_unwind;
 use std::pin::pin;
@@ -13,6 +16,7 @@ use tokio::task::coop::unconstrained;
 use super::lock;
 use crate::Error;
 
+/// The thread ends when this value is dropped.
 pub(crate) struct Background {
     pub runtime: Handle,
     _alive: oneshot::Sender<()>,
@@ -51,7 +55,7 @@ impl Background {
             return done.unwrap_or_else(|panic| resume_unwind(panic));
         }
         let _timers = self.runtime.enter();
-        // The budget of the surrounding task would never be filled again.
+        // Tokio's cooperative budget is refilled only when the surrounding task yields, which it cannot do here.
         block_on(unconstrained(work))
     }
 }

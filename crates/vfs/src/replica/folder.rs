@@ -1,4 +1,7 @@
-//! The folder in the address of a database. Programs check that it exists, and keep files of their own in it.
+//! The folder that appears in the address of a database: `files` in the data directory.
+//!
+//! The database itself is not stored there. But programs treat the address as a path: they check that its folder
+//! exists, and keep files of their own in it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -58,5 +61,9 @@ impl Folder {
 
 /// The database works without its folder, so a failure is only a warning.
 fn warn(cluster: &Cluster, id: &str, error: &io::Error) {
-    log!(WARN, node = cluster.node_name(), "the folder in the address of {id:?} does not exist: {error}");
+    log!(
+        WARN,
+        node = cluster.node_name(),
+        "the database {id:?} works, but the folder for the program's own files beside it cannot be created: {error}"
+    );
 }

@@ -1,4 +1,8 @@
-//! The ways of commands to the log. The state machine is this crate's own, or that of `slimcluster-sqlite`.
+//! The replica's access to the Raft log: submitting commands, and catching up for reads.
+//!
+//! The state machine is this crate's own, or that of `slimcluster-sqlite`. [`AnyOnDisk`] hides that type. A `Database`
+//! of that crate submits its commits itself, to add data or a fencing token. It *marks* them for that, and
+//! [`MarkedCommits`] leads from a mark to the function that submits.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,10 +23,12 @@ type Work<'a> = Pin<&'a mut (dyn Future<Output = ()> + Send)>;
 type Submit = Box<dyn FnOnce(Command) -> Outcome<'static, PageError> + Send>;
 
 /// An [`OnDisk`] without the type of its machine.
-pub(super) trait Log: Send + Sync {
+pub(super) trait AnyOnDisk: Send + Sync {
     fn name(&self) -> &str;
     fn cluster(&self) -> &Cluster;
+    /// The nodes that cannot apply the commands of this database.
     fn nodes_without_pages(&self) -> Vec<String>;
+    /// Waits until the local state is new enough for this kind of reads.
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
     fn applied(&self) -> Outcome<'_, ReadError>;
     #[cfg(feature = "http")]
@@ -32,7 +38,7 @@ pub(super) trait Log: Send + Sync {
     fn report_problem(&self, kind: ProblemKind, text: Option<String>);
 }
 
-impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
+impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
     fn name(&self) -> &str {
         self.name()
     }
@@ -82,14 +88,14 @@ impl<M: DiskStateMachine<Command: From<Command>>> Log for OnDisk<M> {
     }
 }
 
-/// The commits whose owners submit them themselves. Each direct connection has at most one.
+/// The submit functions of marked commits, by the number of the mark. Each direct connection has at most one.
 #[derive(Default)]
-pub(crate) struct Marked {
+pub(crate) struct MarkedCommits {
     next: AtomicU64,
     by_number: Mutex<BTreeMap<u64, Submit>>,
 }
 
-impl Marked {
+impl MarkedCommits {
     pub fn add(&self, submit: Submit) -> u64 {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         lock(&self.by_number).insert(number, submit);

@@ -1,4 +1,5 @@
-//! The store of pages as a state machine on disk.
+//! The on-disk state machine of a database. The node applies the Raft log to it, and it passes each call to the `Store`
+//! of `slimcluster-pages`.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +27,8 @@ impl DiskStateMachine for Machine {
     type Reply = ();
     type Reader = ();
 
-    /// A node that has another kind of database under the same name then gets no command of this one, and gives none.
+    /// With its own name for commands, this database never exchanges one with another kind of database that some node
+    /// has attached under the same name.
     fn variants(&self) -> Vec<String> {
         vec![VARIANT.to_owned()]
     }

@@ -1,17 +1,20 @@
-//! One database on one node: it connects `slimcluster-pages` to the log, the clock and the disk.
+//! A *replica* is one database on one node. It connects `slimcluster-pages` to the Raft log, the clock and the disk.
+//!
+//! Commits go out through `sender`, which retries them across an election. They come back on every node through
+//! `machine`, which applies the log to the store.
 //!
 //! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a replica
 //! runs on the program's runtime.
 //!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
-//! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `outages` (the failures that
-//! a request must not hide), `folder`, `figures` (the metrics).
+//! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `outages` (the failures that a request
+//! must not hide), `folder`, `metrics`.
 
 mod background;
-mod figures;
 mod folder;
 mod log;
 mod machine;
+mod metrics;
 mod outages;
 #[allow(clippy::module_inception)]
 mod replica;
@@ -21,6 +24,6 @@ mod signals;
 mod tasks;
 
 pub(crate) use background::{Background, block_on};
-pub(crate) use figures::TransactionStart;
 pub(crate) use machine::Machine;
+pub(crate) use metrics::TransactionStart;
 pub(crate) use replica::{Replica, lock};

@@ -1,8 +1,11 @@
-//! Counts the statements that the cluster has failed, so that no handler can take such an error for "no row".
+//! Counts the statements that have failed because of an outage of the cluster, so that no request can hide one.
 //!
-//! Nothing tells the request of a statement, so one failure counts against all requests that run on the node. Only
-//! failures count that hit those requests too: a lost majority, a lost leadership, and an unknown outcome. A busy
-//! database, a limit, a slow node and a migration do not.
+//! A handler may treat any SQL error as "no row", and answer 404. So `DatabaseFile::confirm` and its layer compare this
+//! counter before and after a request, and report an unknown outcome if it has changed.
+//!
+//! The VFS cannot tell to which request a statement belongs, so one failure counts against all requests that run on the
+//! node. So only failures count that hit those requests too: a lost majority, a lost leadership, and an unknown
+//! outcome. A busy database, a limit, a slow node and a migration do not.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,21 +16,21 @@ use super::Replica;
 use crate::{Cause, Failure};
 
 const HIDDEN: &str =
-    "the outcome is unknown: the cluster has failed a statement meanwhile, and the answer may hide that";
+    "the outcome is unknown: a statement has failed in a cluster outage, and the request may have ignored that error";
 
 #[derive(Default)]
 pub(crate) struct Outages(AtomicU64);
 
 impl Outages {
-    /// The driver must not have the error yet.
+    /// Call this before the driver gets the error. Otherwise its request could end before the counter changes.
     pub(super) fn count(&self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 impl Replica {
-    /// Like [`Replica::note`], for the failure of a statement.
-    pub fn note_statement(&self, failure: &Failure) {
+    /// Like [`Replica::record_failure`], for the failure of a statement.
+    pub fn record_statement_failure(&self, failure: &Failure) {
         let is_outage = match failure.cause() {
             Cause::Unknown => true,
             // A cluster with a leader has refused the statement for a reason of its own.
@@ -41,7 +44,7 @@ impl Replica {
         if is_outage {
             self.outages.count();
         }
-        self.note(failure);
+        self.record_failure(failure);
     }
 
     /// Also returns a failure if the cluster has failed a statement while `work` ran.

@@ -1,4 +1,7 @@
-//! The parts that all connections to one database share.
+//! [`Replica`]: one database on this node, with the state that all its connections share.
+//!
+//! It attaches the state machine, and makes readers wait until the node has *caught up*: applied the log as far as
+//! their kind of reads requires. It also adds the node's knowledge to the failures of statements, and logs them.
 
 use std::any::TypeId;
 use std::fmt::Display;
@@ -17,9 +20,9 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::background::Background;
-use super::figures::Gauges;
 use super::folder::Folder;
-use super::log::{Log, Marked};
+use super::log::{AnyOnDisk, MarkedCommits};
+use super::metrics::Gauges;
 use super::outages::Outages;
 use super::requests::Requests;
 use super::signals::Signals;
@@ -27,13 +30,14 @@ use super::tasks;
 use crate::address::{self, Reads};
 use crate::direct::Wrapper;
 use crate::feed::Feeds;
-use crate::session::{Forecast, Migrations, Schemas};
+use crate::session::{Migrations, Schemas, WritePredictor};
 use crate::{Cause, Error, Failure, Options};
 
 /// A program ends if its first statements fail. So these wait while people start the other nodes.
 const START_WAIT_MAX: Duration = Duration::from_secs(300);
+/// A failed read counts as permanent once the node has stayed in the same stage for this time.
 const FAILURE_LASTS_FOR: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 /// A node without a majority may fail thousands of statements per second.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 /// A caller that tries again and again is refused within this time.
@@ -41,12 +45,12 @@ const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 
 const IGNORED_ERROR: &str =
     "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
-const IGNORED_ERROR_REMEDY: &str = "This one cannot commit before that row, so put it into a transaction";
+const IGNORED_ERROR_REMEDY: &str = "This statement cannot commit before that row, so put it into a transaction";
 
 pub(crate) struct Replica {
     pub pages: Arc<Pages>,
     options: Mutex<Options>,
-    /// False for a `Database`.
+    /// Whether the state machine is this crate's `Machine`. False for a `Database` of `slimcluster-sqlite`.
     pub has_own_machine: bool,
     pub requests: Requests,
     pub(super) outages: Outages,
@@ -54,26 +58,31 @@ pub(crate) struct Replica {
     pub source_watch: Mutex<Option<AbortHandle>>,
     pub background: Background,
     pub migrations: Migrations,
-    pub forecast: Forecast,
+    pub predictor: WritePredictor,
     pub feeds: Feeds,
     pub schemas: Schemas,
     /// A connection has asked for WAL mode. In SQLite, that holds for all connections to a file.
     pub wants_wal: AtomicBool,
-    pub marked: Marked,
+    pub marked: MarkedCommits,
     pub gauges: Gauges,
+    /// The `Database` around this replica, if there is one.
     pub wrapper: OnceLock<Weak<dyn Wrapper>>,
-    /// Does not keep the node running.
-    pub(super) machine: Box<dyn Log>,
+    /// The handle for submitting commands and for reads. It does not keep the node running.
+    pub(super) machine: Box<dyn AnyOnDisk>,
     pub(super) signals: Arc<Signals>,
+    /// The name of the database in its address, unique in this process.
     id: String,
     folder: OnceLock<Folder>,
+    /// The files had data when they were opened, so local reads need no other node.
     has_found_state: Arc<AtomicBool>,
+    /// The wait for the cluster at the start is over.
     has_started: AtomicBool,
     /// Each commit that must not be given up early has a clone.
     long_retries: Arc<()>,
     has_warned_of_ignored_errors: AtomicBool,
     /// With the time at which its cause was last logged.
     last_failure: Mutex<Option<(Failure, Instant)>>,
+    /// The health problem of [`Replica::report_refusal`], and the time of the last refusal.
     last_refusal: Mutex<Option<(ShownProblem, Instant)>>,
 }
 
@@ -109,8 +118,8 @@ impl Replica {
             source_watch: Mutex::default(),
             background,
             migrations: Default::default(),
-            forecast: Default::default(),
-            marked: Marked::default(),
+            predictor: Default::default(),
+            marked: MarkedCommits::default(),
             gauges: Gauges::default(),
             wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
@@ -170,9 +179,10 @@ impl Replica {
         self.folder.get_or_init(|| Folder::choose(self.cluster(), &self.id)).create(self.cluster(), &self.id)
     }
 
-    /// Waits until this node can serve such reads for the first time. The next call reports any failure.
-    pub async fn started(&self, reads: Reads) {
-        if self.has_started.load(Ordering::Relaxed) || self.is_enough(reads) {
+    /// Waits until this node can serve such reads for the first time, for five minutes at most. It returns no error,
+    /// because the caller's next read meets the same one.
+    pub async fn wait_for_start(&self, reads: Reads) {
+        if self.has_started.load(Ordering::Relaxed) || self.can_read_locally(reads) {
             return;
         }
         let has_caught_up = async {
@@ -180,13 +190,13 @@ impl Replica {
                 && let Err(ReadError::NoLeader { .. } | ReadError::Behind) =
                     self.machine.catch_up(Reads::Linearizable).await
             {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_EVERY).await;
             }
             self.has_started.store(true, Ordering::Relaxed);
         };
         let has_opened = async {
-            while !self.is_enough(reads) {
-                sleep(LOOK_EVERY).await;
+            while !self.can_read_locally(reads) {
+                sleep(POLL_EVERY).await;
             }
         };
         tokio::select! {
@@ -196,7 +206,7 @@ impl Replica {
     }
 
     /// Waits until this node has caught up, however long its peers take.
-    pub async fn joined(&self) -> Result<(), Failure> {
+    pub async fn wait_until_caught_up(&self) -> Result<(), Failure> {
         let mut stage = self.cluster().status().stage;
         let mut since = self.now();
         while let Err(error) = self.machine.catch_up(Reads::Linearizable).await {
@@ -208,14 +218,15 @@ impl Replica {
             let has_lasted = self.now().since(since) > FAILURE_LASTS_FOR;
             match error {
                 ReadError::Failed { .. } if has_lasted && lacks_machine => {
-                    let remedy = "If it is only late: attach all queues, databases and state machines first";
+                    let remedy =
+                        "If the program attaches it later, attach all queues, databases and state machines first";
                     return Err(Failure::new(Cause::Unavailable, format!("{error}. {remedy}")));
                 }
                 ReadError::Failed { .. } if !has_lasted => {}
                 ReadError::NoLeader { .. } | ReadError::Behind | ReadError::Overloaded => {}
                 _ => return Err(Failure::of(self.unreadable(error))),
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
         Ok(())
     }
@@ -226,9 +237,10 @@ impl Replica {
     }
 
     pub(super) async fn try_catch_up(&self, reads: Reads) -> Result<(), ReadError> {
-        if self.is_enough(reads) { Ok(()) } else { self.machine.catch_up(reads).await }
+        if self.can_read_locally(reads) { Ok(()) } else { self.machine.catch_up(reads).await }
     }
 
+    /// The error for a failed read. A problem of the local store comes first, because it is the likely cause.
     pub(super) fn unreadable(&self, error: ReadError) -> PageError {
         self.pages.trouble().unwrap_or_else(|| PageError::Unavailable(self.with_problems(error)))
     }
@@ -237,7 +249,7 @@ impl Replica {
         self.wrapper.get()?.upgrade()
     }
 
-    /// Unlike a program at its start, a person does not wait minutes for a majority.
+    /// Catches up for `slimcluster sql`. Unlike a program at its start, a person does not wait minutes for a majority.
     pub async fn prepare_for_shell(&self, writes: bool) -> slimcluster::Result<()> {
         self.catch_up(Reads::Linearizable).await.map_err(Failure::of)?;
         match self.wrapper() {
@@ -248,12 +260,13 @@ impl Replica {
 
     /// A reader of the whole file. This blocks.
     pub fn snapshot(&self, reads: Reads) -> Result<Connection, Failure> {
-        self.background.block_on(self.started(reads));
+        self.background.block_on(self.wait_for_start(reads));
         self.background.block_on(self.catch_up(reads)).map_err(Failure::of)?;
         Connection::reader(Arc::clone(&self.pages)).map_err(Failure::of)
     }
 
-    /// Commands are tried for much longer as long as the result exists.
+    /// Makes the sender retry commands for minutes, as long as the result exists. This is for a commit whose error the
+    /// driver would ignore.
     pub fn retry_for_long(&self) -> Arc<()> {
         if !self.has_warned_of_ignored_errors.swap(true, Ordering::Relaxed) {
             let node = self.cluster().node_name();
@@ -272,6 +285,7 @@ impl Replica {
         Arc::strong_count(&self.long_retries) > 1 && !self.cluster().is_stopped()
     }
 
+    /// Reports a connection that hangs on purpose, because its driver would treat a failed commit as a success.
     pub fn report_stuck(&self) {
         let text = format!(
             "a connection to {:?} hangs after a failed commit, because {IGNORED_ERROR}. {IGNORED_ERROR_REMEDY}",
@@ -296,7 +310,8 @@ impl Replica {
         lock(&self.last_refusal).take_if(|(_, at)| self.now().since(*at) >= REFUSAL_SHOWN_FOR);
     }
 
-    /// A writer sees only that its commands are refused or unanswered. The node knows the cause.
+    /// Replaces a vague failure by its cause: nodes that lack the database, or a full disk. A writer itself sees only
+    /// that its commands are refused or unanswered.
     pub fn explain(&self, failure: Failure) -> Failure {
         let is_new = matches!(failure.cause(), Cause::Busy | Cause::Unavailable) && self.pages.figures().bytes == 0;
         if is_new
@@ -314,7 +329,8 @@ impl Replica {
         full.map_or(failure, |problem| Failure::new(Cause::DiskFull, problem.text))
     }
 
-    pub fn note(&self, failure: &Failure) {
+    /// Remembers the last failure, and logs it. Repetitions of a cause are logged once per second, and `Busy` never.
+    pub fn record_failure(&self, failure: &Failure) {
         let now = self.now();
         let mut last = lock(&self.last_failure);
         let logged = last.take().filter(|(last, at)| last.cause() == failure.cause() && now.since(*at) < LOG_EVERY);
@@ -329,17 +345,17 @@ impl Replica {
         lock(&self.last_failure).as_ref().map(|(failure, _)| failure.clone())
     }
 
-    /// The node often knows the cause behind an error, such as a full disk.
+    /// Appends the node's health problems to an error, because they often name its cause, such as a full disk.
     pub(super) fn with_problems(&self, error: impl Display) -> String {
         self.cluster().status().problems.iter().fold(error.to_string(), |text, problem| text + "; " + &problem.text)
     }
 
-    fn is_enough(&self, reads: Reads) -> bool {
+    fn can_read_locally(&self, reads: Reads) -> bool {
         reads == Reads::Local && self.has_found_state.load(Ordering::Relaxed)
     }
 }
 
-/// Only the cache runs code of the user under a lock, and a panic there leaves it sound.
+/// Locks a mutex, and ignores poisoning. Only `Cache` runs the user's code under a lock, and a panic leaves it valid.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,12 @@
-//! The requests that run on a database: one round between the nodes at their start, and a check of their answers.
+//! Runs a request of the program, such as an HTTP handler, for `DatabaseFile::confirm` and its layer.
 //!
-//! A driver runs a statement on any thread, so nothing tells its request. Statements skip their own round while *any*
-//! request runs that has caught up. A program that forgets the layer is therefore slow, and not wrong.
+//! A linearizable read costs a *round*: a round trip in which the node catches up with the cluster. With `per_request`
+//! reads, a request makes one round at its start, and its statements share it. At the end of any request, its answer
+//! waits until the pending commits that it may have read are decided.
+//!
+//! A driver runs a statement on any thread, so the VFS cannot tell to which request it belongs. Statements skip their
+//! own round while *any* request runs that has caught up. A program that forgets the layer is therefore slow, and not
+//! wrong.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +24,7 @@ const ROUND_SHARED_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// Each request has a clone.
+    /// Each running request has a clone, so the reference count counts them.
     running: Arc<()>,
     /// Each request that has caught up has a clone. The value is the start of the latest round.
     caught_up: Arc<Mutex<Instant>>,
@@ -48,25 +53,25 @@ impl Replica {
     /// See [`DatabaseFile::confirm`](crate::DatabaseFile::confirm).
     pub async fn run_request<T>(&self, reads: Reads, work: impl Future<Output = T>) -> Result<T, Failure> {
         if reads != Reads::PerRequest {
-            return self.hold_answer(work).await;
+            return self.run_and_confirm_reads(work).await;
         }
-        self.started(reads).await;
+        self.wait_for_start(reads).await;
         let began = self.now();
         self.catch_up(reads).await.map_err(Failure::of)?;
         let _round = self.requests.share_round(began);
-        self.hold_answer(work).await
+        self.run_and_confirm_reads(work).await
     }
 
     /// The same for a request that will probably commit. On the leader, that commit replaces the round.
     #[cfg(feature = "http")]
     pub async fn run_writing_request<T: Send>(&self, work: impl Future<Output = T> + Send) -> Result<T, Failure> {
-        self.started(Reads::PerRequest).await;
+        self.wait_for_start(Reads::PerRequest).await;
         // Until its confirmation, the state of a leader may be half a second old.
         let began = Instant::ZERO + self.now().since(Instant::ZERO + Duration::from_millis(500));
         let mut answer = None;
         let request = async {
             let _round = self.requests.share_round(began);
-            answer = Some(self.hold_answer(work).await);
+            answer = Some(self.run_and_confirm_reads(work).await);
         };
         let round = self.machine.latest_during(std::pin::pin!(request)).await;
         match (answer, round) {
@@ -88,7 +93,8 @@ impl Replica {
     /// Waits until the current version is new enough for a statement.
     pub async fn catch_up_statement(&self, reads: Reads) -> Result<(), PageError> {
         if self.shares_round(reads) {
-            // The pages have their own thread. A job may start before that has applied the transaction of the job.
+            // The database applies the log on its own thread. A queue job can start before that thread has applied the
+            // transaction that pushed the job, so even a shared round waits for that thread.
             return self.machine.applied().await.map_err(|error| self.unreadable(error));
         }
         let began = (reads == Reads::PerRequest).then(|| self.now());
@@ -105,11 +111,12 @@ impl Replica {
         Ok(())
     }
 
-    async fn hold_answer<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
+    /// Runs `work`, and then waits for the pending commits that it may have read. Fails if one of them is lost.
+    async fn run_and_confirm_reads<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let _running = Arc::clone(&self.requests.running);
         let lost_before = self.pages.lost_reads();
         let answer = work.await;
-        let reason = "the outcome is unknown: the answer may rest on a commit that this node has lost";
+        let reason = "the outcome is unknown: the request may have read data from a commit that then failed";
         if self.pages.confirm_reads(lost_before).await { Ok(answer) } else { Err(Failure::new(Cause::Unknown, reason)) }
     }
 }

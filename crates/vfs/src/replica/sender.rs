@@ -1,8 +1,17 @@
-//! Brings the commands of the pages to the log.
+//! Submits the commands of `slimcluster-pages` to the Raft log, and retries them across elections.
+//!
+//! # Retries and unknown outcomes
+//!
+//! New attempts for a command begin for 3 s. One that was certainly not committed is submitted again. One with an
+//! unknown outcome is *resubmitted* under its old id, so that the log applies it at most once. If the time ends without
+//! a result, `Pages::on_failure` gets `Unavailable` in the first case, and `Unknown` in the second. `writers/mod.rs` in
+//! `slimcluster-pages` tells what follows from that.
+//!
+//! # The fast path
 //!
 //! A usual commit never wakes the thread of the replica. The connection submits the command on its own thread, and the
-//! store tells it the verdict. The result of the submission matters only after a failure. So the task reads many
-//! results together, on a timer.
+//! store wakes it when the command is applied. The result of the submission matters only after a failure. So the sender
+//! task polls the submissions later, many together, on a timer.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,27 +29,32 @@ use super::{Replica, lock};
 
 /// A command is tried again for this time, which covers several elections.
 const SUBMIT_FOR: Duration = Duration::from_secs(3);
-/// The same for a commit whose failure would leave a connection stuck. The node forgets a command after this time.
+/// The same for a commit whose driver would ignore the error. The node forgets a command's id after this time.
 const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
 const RESULTS_READ_EVERY: Duration = Duration::from_millis(10);
 
-/// The submissions that nobody polls, with their times. The pages limit the commands under way.
-type Unread = VecDeque<(Instant, Pin<Box<dyn Future<Output = ()> + Send>>)>;
+/// The submissions that no task polls yet, the oldest first. `slimcluster-pages` limits the commands in flight.
+type UnpolledSubmissions = VecDeque<Submission>;
+
+struct Submission {
+    sent: Instant,
+    future: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
 
 pub(super) struct Sender {
     replica: Arc<Replica>,
     /// This lock also keeps the commands in order.
-    unread: Mutex<Unread>,
+    unpolled: Mutex<UnpolledSubmissions>,
 }
 
 impl Sender {
     pub async fn run(replica: Arc<Replica>) {
-        let sender = Arc::new(Sender { replica: Arc::clone(&replica), unread: Mutex::default() });
+        let sender = Arc::new(Sender { replica: Arc::clone(&replica), unpolled: Mutex::default() });
         replica.signals.sender.get_or_init(|| Arc::downgrade(&sender));
         loop {
             let woken = replica.signals.commands.notified();
-            match sender.turn() {
+            match sender.poll() {
                 Some(due) => drop(timeout(due.since(replica.now()), woken).await),
                 None => woken.await,
             }
@@ -53,26 +67,26 @@ impl Sender {
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
             return false;
         }
-        let Ok(mut unread) = self.unread.try_lock() else { return false };
+        let Ok(mut unpolled) = self.unpolled.try_lock() else { return false };
         let _timers = self.replica.background.runtime.enter();
-        self.send_next(&mut unread);
+        self.send_next(&mut unpolled);
         true
     }
 
-    /// Returns when the next turn is due. The pages ask for regular turns while a commit is pending.
-    fn turn(&self) -> Option<Instant> {
-        let mut unread = lock(&self.unread);
-        self.send_next(&mut unread);
+    /// Sends the next command, and gives older submissions a task each. Returns when the next call is due.
+    fn poll(&self) -> Option<Instant> {
+        let mut unpolled = lock(&self.unpolled);
+        self.send_next(&mut unpolled);
         let now = self.replica.now();
-        let old = unread.partition_point(|(sent, _)| now.since(*sent) >= RESULTS_READ_EVERY);
-        for (_, submission) in unread.drain(..old) {
-            tokio::spawn(submission);
+        let old = unpolled.partition_point(|submission| now.since(submission.sent) >= RESULTS_READ_EVERY);
+        for submission in unpolled.drain(..old) {
+            tokio::spawn(submission.future);
         }
-        let next_read = unread.front().map(|(sent, _)| *sent + 2 * RESULTS_READ_EVERY);
+        let next_read = unpolled.front().map(|submission| submission.sent + 2 * RESULTS_READ_EVERY);
         self.replica.pages.poll_timeout().into_iter().chain(next_read).min()
     }
 
-    fn send_next(&self, unread: &mut Unread) {
+    fn send_next(&self, unpolled: &mut UnpolledSubmissions) {
         let Some(command) = self.replica.pages.poll_command() else { return };
         let is_result_awaited = command.mark.is_some();
         let mut submission = Box::pin(unconstrained(submit(Arc::clone(&self.replica), command)));
@@ -83,18 +97,19 @@ impl Sender {
         if is_result_awaited {
             tokio::spawn(submission);
         } else {
-            unread.push_back((self.replica.now(), submission));
+            unpolled.push_back(Submission { sent: self.replica.now(), future: submission });
         }
     }
 }
 
-/// After a success, the store has already told the writers.
+/// Submits one command, and reports a failure to the writers. After a success, the store has already told them.
 async fn submit(replica: Arc<Replica>, command: Command) {
     let serial = command.serial;
     let result = match command.mark.map(|mark| replica.marked.take(mark)) {
         None => submit_unmarked(&replica, command).await,
         Some(Some(submit)) => submit(command).await,
-        // Its owner has given it up. It must not go without its note and its fence.
+        // A marked command is submitted by its `Database`, which has given this one up. It must not go without the data
+        // and the fencing token that the `Database` would add.
         Some(None) => Err(PageError::Displaced),
     };
     if let Err(error) = result {
@@ -102,6 +117,7 @@ async fn submit(replica: Arc<Replica>, command: Command) {
     }
 }
 
+/// Submits an ordinary command, with the retries that the head of this file describes.
 async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), PageError> {
     if replica.pages.figures().bytes == 0 {
         wait_for_builds(replica).await?;
@@ -124,7 +140,8 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
     })
 }
 
-/// Even a refused command would give the log a format that release 0.1.2 cannot open.
+/// Holds back the commands of an empty database until all nodes can read them. Even a refused command would give the
+/// log a format that release 0.1.2 cannot open.
 async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
     let began = replica.now();
     loop {

@@ -1,4 +1,4 @@
-//! The host of the pages: their clock, their cache, and the ways to wake the tasks of the replica.
+//! Implements the `Host` of `slimcluster-pages`: its clock, its block cache, and the wake-ups of the replica's tasks.
 
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
@@ -13,8 +13,11 @@ pub(super) struct Signals {
     began: std::time::Instant,
     cache: Arc<SharedCache>,
     pub sender: OnceLock<Weak<Sender>>,
+    /// Wakes the sender task.
     pub commands: Notify,
+    /// Wakes the task that runs the checkpoints.
     pub checkpoint: Notify,
+    /// The last commit that readers see, for live feeds.
     pub head: watch::Sender<CommitId>,
 }
 

@@ -1,4 +1,6 @@
-//! The work of a replica beside its connections. It moves commands and time, and decides nothing.
+//! The background tasks of a replica: the sender, the checkpoints, the metrics, and the link to the node's status.
+//!
+//! They only pass commands, time and status changes on. `slimcluster-pages` makes the decisions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,18 +10,18 @@ use slimcluster::{ProblemKind, Status};
 use tokio::time::sleep;
 
 use super::sender::Sender;
-use super::{Replica, figures};
+use super::{Replica, metrics};
 use crate::shell;
 
 /// A refusal ends by itself when the other nodes stop writing, so no event announces that.
 const REFUSALS_READ_EVERY: Duration = Duration::from_millis(500);
 
-/// Shows the database to operators.
+/// Registers the database's metrics, and the actions behind `slimcluster sql`.
 pub(super) fn show(replica: &Arc<Replica>) -> ShownTable {
     let shells = shell::Shells::new(Arc::clone(replica));
     let of_rows = Arc::clone(replica);
-    let rows = move || vec![(of_rows.name().to_owned(), figures::row(&of_rows))];
-    let shown = replica.cluster().show_table(figures::table(), rows);
+    let rows = move || vec![(of_rows.name().to_owned(), metrics::row(&of_rows))];
+    let shown = replica.cluster().show_table(metrics::table(), rows);
     shown.with_actions(move |action| shell::answer(Arc::clone(&shells), action))
 }
 
@@ -30,7 +32,7 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
         tokio::spawn(run_checkpoints(Arc::clone(&replica))),
         tokio::spawn(report_refusals(Arc::clone(&replica))),
         tokio::spawn(follow_status(Arc::clone(&replica))),
-        tokio::spawn(figures::follow_migrations(Arc::clone(&replica))),
+        tokio::spawn(metrics::follow_migrations(Arc::clone(&replica))),
     ];
     replica.cluster().stopping().await;
     replica.pages.on_stopping();
@@ -39,7 +41,7 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
-/// Tells the node whether the pages refuse writes.
+/// Shows a health problem while this node refuses writes because it is slow.
 async fn report_refusals(replica: Arc<Replica>) {
     loop {
         sleep(REFUSALS_READ_EVERY).await;
@@ -49,6 +51,8 @@ async fn report_refusals(replica: Arc<Replica>) {
     }
 }
 
+/// Tells the writers which writes the node's health allows, when a leader is elected, and whether this node is the
+/// *home*: the leader to which the other nodes forward their writes.
 async fn follow_status(replica: Arc<Replica>) {
     let mut status = replica.cluster().watch_status();
     let mut are_forwarded = replica.requests.are_forwarded.subscribe();

@@ -1,5 +1,7 @@
-//! SQLite's rollback journal. Only its own connection reads it, for savepoints and rollbacks, so it is never durable.
-//! Temporary files are kept in the same way.
+//! A private file of one connection: SQLite's rollback journal, a temporary file, or the upload of a shell.
+//!
+//! It stays in memory up to 1 MiB, and then spills to a temporary file. It is never synced or replicated. SQLite needs
+//! its journal only for savepoints and rollbacks here, because uncommitted writes never reach the database's files.
 
 use std::sync::Arc;
 
@@ -15,7 +17,9 @@ const FIRST_BYTES: usize = 32 << 10;
 
 pub(crate) struct Journal {
     pub replica: Arc<Replica>,
+    /// The size of the file.
     pub bytes: u64,
+    /// A write beyond this size fails. Only the temporary files of a `Database` have a limit.
     pub bytes_max: u64,
     memory: Vec<u8>,
     file: Option<Arc<dyn File>>,

@@ -1,4 +1,5 @@
-//! The files of one SQLite connection, in safe code.
+//! The files of one SQLite connection, in safe code: this module turns SQLite's file calls into replicated
+//! transactions.
 //!
 //! SQLite runs with a rollback journal, and its locks mark the steps of a transaction:
 //!
@@ -10,10 +11,6 @@
 //! | `SQLITE_FCNTL_COMMIT_PHASETWO` | commits them through the log |
 //! | unlock | drops them, and then the version |
 //!
-//! Reading order: `session`, `writing`, `statement`, `forecast` (which transactions will write), `retry` (SQLite's busy
-//! handler), `nesting` (savepoints after a failure), `migrations`, `same_schema`, `page_file`, `loans`, `journal`,
-//! `temporary`.
-//!
 //! # The path of a SQL commit
 //!
 //! The folders `writers` and `store` are in the crate `slimcluster-pages`.
@@ -23,36 +20,60 @@
 //!    in `writers/write_lock.rs`, while `writers/token.rs` requests the cluster's write token through the log.
 //! 2. The transaction's writes go through `session/writing.rs`, and stay private in `pages/src/changes.rs`. The commit
 //!    moves them to `writers/pending.rs` and releases the write lock, so the next writer can begin.
-//! 3. `writers/pending.rs` chooses the commits that are replicated together, and `writers/outgoing.rs` merges them into
-//!    one patch. `replica/sender.rs` submits the patch as a command, usually on the thread of the committing
-//!    connection. `writers/in_flight.rs` lets further patches follow before the first one is decided.
-//! 4. On every node, `store/draft.rs` asks `pages/src/ledger.rs` whether to accept the patch, and builds the next
-//!    version. On the writer's node, this decision wakes the connections that wait for their commits.
+//! 3. `writers/pending.rs` chooses the commits that are replicated together (group commit), and `writers/outgoing.rs`
+//!    merges them into one patch. `replica/sender.rs` submits the patch as a command, usually on the thread of the
+//!    committing connection. `writers/in_flight.rs` lets further patches follow before the first one is decided.
+//! 4. A majority stores the command. On every node, `store/draft.rs` then asks `pages/src/ledger.rs` whether to accept
+//!    the patch, and builds the next version. On the writer's node, this decision wakes the connections that wait for
+//!    their commits. Only then does `COMMIT` return.
 //!
 //! `sqlite/src/writer/mod.rs` describes how a write of `Database` joins this path.
+//!
+//! # A failover during a commit
+//!
+//! `writers/mod.rs` has the protocol. In short, a commit that has returned is in the Raft log of a majority. If the
+//! writing node dies, another one takes the write token through that log, and so has the commit before it writes. All
+//! nodes refuse a late commit of the old writer, because it lacks the token or names an outdated predecessor. If only
+//! the Raft leader dies, `replica/sender.rs` retries the command, which is applied at most once. If the retries end
+//! without a decision, the program gets `Cause::Unknown`. The library never runs the transaction again.
+//!
+//! This module makes sure that the program learns the true outcome, although SQLite and its drivers assume a local
+//! disk:
+//!
+//! | Invariant | The failure that it prevents | File |
+//! |---|---|---|
+//! | `RETURNING` commits before its first row | the driver ignores the commit's error | `writing` |
+//! | A failed transaction stays failed | its later statements commit one by one | `transaction_tracker` |
+//! | A lost commit empties SQLite's page cache | the connection reads rows that do not exist | `page_file` |
+//! | No writer reads a pending change of the schema | a lost schema stays cached | `writing` |
+//!
+//! `vfs/src/confirm.rs` covers the remaining case: a transaction that has read a pending commit, and then rolls back.
+//!
+//! Reading order: `session`, `writing`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
+//! `migrations`, `same_schema`, `page_file`, `zero_copy`, `journal`, `temporary`.
 
-mod forecast;
+mod busy_handler;
 mod journal;
-mod loans;
 mod migrations;
-mod nesting;
 mod page_file;
-mod retry;
 mod same_schema;
 mod schema_watch;
 #[allow(clippy::module_inception)]
 mod session;
 mod statement;
 pub(crate) mod temporary;
+mod transaction_tracker;
+mod write_predictor;
 mod writing;
+mod zero_copy;
 
-pub(crate) use forecast::Forecast;
+pub(crate) use busy_handler::defer_sleep;
 pub(crate) use journal::Journal;
-pub(crate) use migrations::{ExactTurn, Migrations};
-pub(crate) use nesting::Nesting;
+pub(crate) use migrations::{ExplicitLockGuard, Migrations};
 pub(crate) use page_file::PageFile;
-pub(crate) use retry::defer_sleep;
 pub(crate) use same_schema::Schemas;
 pub use schema_watch::schema_may_have_changed;
 pub(crate) use session::{Purpose, Session, WAIT_MIN};
 pub(crate) use statement::{Statement, without_comments};
+pub(crate) use transaction_tracker::TransactionTracker;
+pub(crate) use write_predictor::WritePredictor;

@@ -1,11 +1,15 @@
-//! The shared file as SQLite must see it. Its header tells SQLite when to drop its cache.
+//! Presents the replicated file to SQLite as a database file, and controls when SQLite drops its page cache.
+//!
+//! At the start of each transaction, SQLite reads the change counters in the header, and keeps its cache if they are
+//! unchanged. That test is not enough here: a lost commit and the one that replaces it have the same counters. So this
+//! file answers that read itself, with counters that differ whenever the version does.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use slimcluster_pages::{CachedBlock, CommitId, Connection, Pages};
 
-use super::loans::Loans;
+use super::zero_copy::ZeroCopyPolicy;
 use crate::replica::{Replica, TransactionStart};
 use crate::{Cause, Failure};
 
@@ -28,9 +32,11 @@ const ROLLBACK_JOURNAL: [u8; 2] = [1, 1];
 
 pub(crate) struct PageFile {
     pub connection: Connection,
+    /// SQLite must drop its page cache at the start of its next transaction.
     pub is_cache_outdated: bool,
+    /// For the metric of the oldest open transaction.
     pub start: TransactionStart,
-    loans: Loans,
+    zero_copy: ZeroCopyPolicy,
     /// The header that SQLite has last read or written.
     header: Option<[u8; HEADER_BYTES]>,
 }
@@ -42,7 +48,7 @@ impl PageFile {
             connection,
             is_cache_outdated: false,
             start: replica.gauges.add_connection(),
-            loans: Loans::NONE,
+            zero_copy: ZeroCopyPolicy::NONE,
             header: None,
         }
     }
@@ -52,7 +58,7 @@ impl PageFile {
         if (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len()) {
             if self.header.is_some() && std::mem::take(&mut self.is_cache_outdated) {
                 self.header = None;
-                self.loans.forget();
+                self.zero_copy.forget();
             }
             // No database has the counters of this filler, so SQLite drops its cache.
             buffer.copy_from_slice(&self.header.unwrap_or([0xfe; HEADER_BYTES])[CHANGE_COUNTERS]);
@@ -65,8 +71,9 @@ impl PageFile {
         Ok(length)
     }
 
+    /// A block of the shared cache that SQLite may use without a copy, if there is one.
     pub fn lend(&mut self, number: u32) -> Option<Arc<CachedBlock>> {
-        if self.loans.allow(number) { self.connection.cached(number) } else { None }
+        if self.zero_copy.allow(number) { self.connection.cached(number) } else { None }
     }
 
     /// Whether this write brings another schema or page size.
@@ -76,7 +83,7 @@ impl PageFile {
             .is_some_and(|new| [PAGE_SIZE, SCHEMA_COOKIE].into_iter().any(|field| old[field.clone()] != new[field]))
     }
 
-    /// Whether this write would change nothing but the stamps of a commit.
+    /// Whether the file already has these bytes, apart from the `COMMIT_STAMPS`.
     pub fn has(&self, offset: u64, bytes: &[u8]) -> bool {
         let mut stored = vec![0; bytes.len()];
         let is_within = self.connection.read(offset, &mut stored) == Ok(bytes.len());
@@ -86,12 +93,13 @@ impl PageFile {
         is_within && stored == bytes
     }
 
-    /// SQLite believes that it has made this write.
+    /// Remembers the header of a write that was skipped, because SQLite believes that it has made the write.
     pub fn note_header(&mut self, offset: u64, bytes: &[u8]) {
         self.header = header_in(offset, bytes).copied().or(self.header);
     }
 
-    /// SQLite would do this only at the end of its commit.
+    /// Gives the file the size that its header states, for an early commit. SQLite would do this only in its own
+    /// commit.
     pub fn resize_as_in_header(&mut self) -> Result<(), Failure> {
         let header = Header::of(&self.connection)?;
         self.connection.resize(u64::from(header.number(PAGE_COUNT)) * header.page_bytes()).map_err(Failure::of)
@@ -133,7 +141,7 @@ impl Header {
         self.number(SCHEMA_COOKIE.start)
     }
 
-    /// SQLCipher can leave the first bytes readable, and encrypt the rest.
+    /// Whether the header is unencrypted. SQLCipher can leave the first bytes readable, and encrypt the rest.
     pub fn is_plain(&self) -> bool {
         self.0.starts_with(MAGIC) && self.0[ALWAYS_ZERO].iter().all(|byte| *byte == 0)
     }
@@ -143,7 +151,7 @@ impl Header {
         self.number(LAST_ROOT_PAGE) > 0 && self.number(IS_VACUUM_INCREMENTAL) == 0 && self.number(FREE_PAGES) > 0
     }
 
-    /// The value 1 stands for 65,536.
+    /// The page size. It is stored big-endian, and the value 1 stands for 65,536. The shifts decode both forms.
     pub fn page_bytes(&self) -> u64 {
         u64::from(self.0[PAGE_SIZE.start]) << 8 | u64::from(self.0[PAGE_SIZE.start + 1]) << 16
     }

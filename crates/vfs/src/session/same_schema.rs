@@ -1,4 +1,4 @@
-//! `PRAGMA slimcluster_same_schema`: a connection that must not meet other columns than its first ones.
+//! `PRAGMA slimcluster_same_schema`: lets a pool replace the connections that have seen an older schema.
 //!
 //! sqlx keeps the columns of a statement, although SQLite compiles it again. After a new column, its worker panics,
 //! and the program gets no rows and no error. So the pool replaces a connection after each change of the schema. A
@@ -20,10 +20,12 @@ use crate::{Cause, Failure};
 
 const DEFINITIONS: &CStr = c"SELECT group_concat(hex(sql), ' ') FROM sqlite_master WHERE type IN ('table', 'view')";
 
+/// The check of one connection.
 #[derive(Default)]
 pub(super) struct SameSchema {
     /// The schema of the last transaction.
     known: Option<Arc<Schema>>,
+    /// The schema has changed during the life of the connection, so the pool should replace it.
     has_met_another: bool,
 }
 
@@ -32,7 +34,7 @@ pub(super) struct SameSchema {
 pub(crate) struct Schemas(Mutex<Option<Arc<Schema>>>);
 
 struct Schema {
-    /// SQLite's number for it.
+    /// SQLite's schema cookie, which rises with each change of the schema.
     cookie: u32,
     /// A hash of each table and view. `None` if they could not be read.
     definitions: Option<BTreeSet<u64>>,
@@ -45,6 +47,8 @@ impl SameSchema {
         if self.has_met_another || is_other { Err(changed()) } else { Ok(()) }
     }
 
+    /// A transaction begins with the statement `first`, on the schema `cookie`. Fails if a table or view has changed,
+    /// and the transaction could return other columns than sqlx has cached.
     pub fn admit(&mut self, replica: &Replica, first: Statement, cookie: u32) -> Result<(), Failure> {
         let known = self.known.get_or_insert_with(|| Schema::with_cookie(replica, cookie));
         if known.cookie == cookie {
@@ -62,7 +66,7 @@ impl SameSchema {
         Ok(())
     }
 
-    /// The migrations on this connection must go on.
+    /// This connection changes the schema itself. Its migrations must go on, so only the pool's next check fails.
     pub fn on_own_change(&mut self) {
         *self = SameSchema { known: None, has_met_another: true };
         schema_watch::on_outdated_connection();
@@ -82,7 +86,8 @@ impl Schema {
     }
 }
 
-/// The asking connection is within a call of its file, so another one must read. That may find a later schema.
+/// Hashes each table and view. The asking connection is within a call of its file, so a second one reads them. Returns
+/// `None` if that fails, or finds another schema than `cookie`.
 fn definitions(replica: &Replica, cookie: u32) -> Option<BTreeSet<u64>> {
     let uri = format!("file:{}", replica.address(Reads::Local));
     let reader = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;

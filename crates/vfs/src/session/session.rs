@@ -1,40 +1,48 @@
-//! The database file of one SQLite connection: its locks and its reads.
+//! The database file of one SQLite connection: the beginning and the end of its transactions, its locks and its reads.
+//!
+//! SQLite first takes a read lock, and asks for the write lock only at its first write. By then, another commit may
+//! have outdated its version, which gives `SQLITE_BUSY`. So [`Session::begin`] predicts whether the transaction will
+//! write, and lets a probable writer queue for the write lock before it reads. `session/writing.rs` has the writes and
+//! the commit.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_pages::{CachedBlock, Connection, Instant, Intent, Kind, LockTimes, PageError};
 
-use super::forecast::Guess;
-use super::migrations::{Migrations, Step};
+use super::migrations::{MigrationTransaction, Migrations};
 use super::page_file::{Header, PageFile};
 use super::same_schema::SameSchema;
 use super::schema_watch::{self, SeenSchema};
-use super::statement::{Sort, Statement};
-use super::writing::Stage;
-use super::{retry, temporary};
+use super::statement::{Statement, StatementKind};
+use super::write_predictor::Prediction;
+use super::writing::WriteState;
+use super::{busy_handler, temporary};
 use crate::address::Reads;
 use crate::replica::{Replica, block_on};
 use crate::{Cause, Failure};
 
-/// A writer waits this long even with a shorter `busy_timeout`. The token takes time to arrive.
+/// A writer waits this long even with a shorter `busy_timeout`. The write token takes time to arrive.
 pub(crate) const WAIT_MIN: Duration = Duration::from_secs(5);
 /// A statement that may not write at all goes on as a reader after this time.
-const WAIT_OF_A_READER: Duration = Duration::from_secs(1);
-/// A supposed writer holds up others this long before its first write. So one wrong guess makes none of them fail.
+const SPECULATIVE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A predicted writer holds up others at most this long before its first write. That is less than `WAIT_MIN`, so one
+/// wrong prediction makes none of them fail.
 const HOLD_WITHOUT_WRITE: Duration = Duration::from_secs(3);
 /// A program ends if a migration fails, so these wait longer: for the write lock, and for a majority.
-const WAIT_OF_A_MIGRATION: Duration = Duration::from_secs(30);
+const MIGRATION_WAIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 /// An import may wait for that of another node, and may hold it up, for this time.
 const IMPORT_MAX: Duration = Duration::from_secs(3_600);
 
+/// The use of a connection. It decides how long a writer waits, and how long it may hold up others.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     ReadOnly,
     ReadWrite,
+    /// It copies an existing file into the empty database.
     Import,
-    /// A shell that may write. Its statements are new each time, so no forecast knows them.
+    /// A `slimcluster sql` shell that may write. Its statements are new each time, so the predictor does not know them.
     Operator {
         hold_max: Duration,
     },
@@ -46,21 +54,26 @@ pub(crate) struct Session {
     pub purpose: Purpose,
     pub(super) file: PageFile,
     transaction: Option<Transaction>,
-    pub(super) stage: Stage,
-    /// The open transaction, if it belongs to a turn.
-    pub(super) migration: Option<Step>,
+    pub(super) write_state: WriteState,
+    /// Set if the open transaction belongs to the migrations that this node runs under the migration lock.
+    pub(super) migration: Option<MigrationTransaction>,
+    /// This connection has changed the schema or used the record of migrations, under the migration lock.
     has_migrated: bool,
+    /// Set after `PRAGMA slimcluster_same_schema`.
     pub(super) same_schema: Option<SameSchema>,
     /// The last statement that got `BUSY`.
     refused: Option<Attempt>,
 }
 
 struct Transaction {
+    /// The statement that has begun the transaction.
     first: Attempt,
     /// The first statement that has asked for the write lock.
     writer: Option<Statement>,
 }
 
+/// A statement's wait for a lock. It lasts across the retries of SQLite's busy handler, and keeps its place in the
+/// queue.
 #[derive(Clone, Copy)]
 struct Attempt {
     statement: Statement,
@@ -77,7 +90,7 @@ impl Session {
             reads,
             purpose,
             file,
-            stage: Stage::Reading,
+            write_state: WriteState::Reading,
             migration: None,
             has_migrated: false,
             same_schema: None,
@@ -86,11 +99,13 @@ impl Session {
         }
     }
 
+    /// Whether SQLite holds at least its read lock.
     pub fn is_reading(&self) -> bool {
         self.transaction.is_some()
     }
 
-    /// `may_read_pending` is false for a statement whose answer could not be taken back.
+    /// SQLite takes its read lock: chooses the version to read. `may_read_pending` is false for a statement whose
+    /// result could not be turned into an error if a pending commit is lost. That one reads only committed data.
     pub fn begin(&mut self, statement: Statement, may_read_pending: bool) -> Result<(), Failure> {
         Failure::take_from_thread();
         temporary::on_transaction(&self.replica);
@@ -103,46 +118,52 @@ impl Session {
         };
         let replica = Arc::clone(&self.replica);
         let first = replica.background.block_on(self.choose_version(statement, intent, retried));
-        let first = first.and_then(|first| self.admit(statement).map(|()| first)).inspect_err(|_| {
+        let first = first.and_then(|first| self.check_schema(statement).map(|()| first)).inspect_err(|_| {
             self.migration = None;
             block_on(self.file.connection.end());
         })?;
-        self.migration.iter_mut().for_each(Step::on_reading);
+        self.migration.iter_mut().for_each(MigrationTransaction::on_reading);
         self.file.start.set(Some(first.since));
         self.transaction = Some(Transaction { first, writer: None });
         Ok(())
     }
 
+    /// SQLite takes its write lock. Fails with `BUSY` if another commit has come since the transaction began.
     pub fn reserve(&mut self, statement: Statement) -> Result<(), Failure> {
         let transaction = self.transaction.as_mut().ok_or_else(without_lock)?;
-        let first =
-            Some(transaction.first).filter(|first| first.statement == statement && transaction.writer.is_none());
+        // The statement that has begun the transaction continues its wait. A later one begins a new wait.
+        let continues_wait = transaction.first.statement == statement && transaction.writer.is_none();
+        let first = if continues_wait { Some(transaction.first) } else { None };
         transaction.writer.get_or_insert(statement);
         if self.purpose == Purpose::Import && self.bytes() > 0 {
-            return Err(Failure::new(Cause::Busy, "another node has filled the database"));
+            return Err(Failure::new(Cause::Busy, "another node has written to the database before this import"));
         }
-        self.migration.iter_mut().for_each(Step::on_writing);
+        self.migration.iter_mut().for_each(MigrationTransaction::on_writing);
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
         let times = self.times(attempt);
-        block_on(self.file.connection.reserve(times)).map_err(|error| self.refuse(attempt, error))?;
-        self.stage = Stage::Writing(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
+        block_on(self.file.connection.reserve(times)).map_err(|error| self.on_lock_error(attempt, error))?;
+        self.write_state =
+            WriteState::Writing(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
         Ok(())
     }
 
-    pub fn is_in_guessed_turn(&self) -> bool {
-        self.purpose == Purpose::ReadWrite && self.migration.as_ref().is_some_and(|step| !step.is_exact())
+    pub fn is_in_inferred_migration(&self) -> bool {
+        self.purpose == Purpose::ReadWrite && self.migration.as_ref().is_some_and(|migration| !migration.is_explicit())
     }
 
-    /// A guessed migration may hold up other writers while its statements run. A pause between them gets only the usual
-    /// time, because the program may have forgotten the transaction.
+    /// An inferred migration may hold up other writers while its statements run. A pause between them gets only the
+    /// usual time, because the program may have forgotten the transaction.
     pub fn on_migration_activity(&mut self, is_running: bool) {
-        let (Some(step), Stage::Writing(_)) = (&self.migration, &self.stage) else { return };
+        let (Some(migration), WriteState::Writing(_)) = (&self.migration, &self.write_state) else { return };
         let usual = self.replica.options().hold_max;
-        step.set_paused(!is_running);
-        self.file.connection.allow_hold(if is_running { Duration::MAX } else { usual }, step.hold_max().max(usual));
+        migration.set_paused(!is_running);
+        self.file
+            .connection
+            .allow_hold(if is_running { Duration::MAX } else { usual }, migration.hold_max().max(usual));
     }
 
-    /// Switches the check on. Fails if the connection has seen another schema than the present one.
+    /// Answers `PRAGMA slimcluster_same_schema`, and switches that check on. Fails if the connection has seen another
+    /// schema than the present one.
     pub fn keep_schema(&mut self) -> Result<(), Failure> {
         let same_schema = self.same_schema.get_or_insert_default();
         let pages = &self.replica.pages;
@@ -150,7 +171,7 @@ impl Session {
         let cookie = reader.as_ref().map(Header::of).transpose()?.map(|header| header.schema_cookie());
         let head = reader.as_ref().and_then(Connection::version);
         schema_watch::on_pragma(pages, head.zip(cookie).map(|(head, cookie)| SeenSchema { head, cookie }));
-        // A node without a version has its own errors.
+        // Without a reader, the store is closed. The next statement reports that, with its own error.
         cookie.map_or(Ok(()), |cookie| same_schema.check(cookie))
     }
 
@@ -169,49 +190,53 @@ impl Session {
         self.file.read(offset, buffer)
     }
 
+    /// A block of the shared cache that SQLite may use without a copy, if there is one.
     pub fn lend(&mut self, number: u32) -> Option<Arc<CachedBlock>> {
         if self.is_writing() { None } else { self.file.lend(number) }
     }
 
-    /// Fails like [`Session::stop_writing`].
+    /// SQLite releases its last lock. Fails like [`Session::stop_writing`].
     pub fn end(&mut self) -> Result<(), Failure> {
         let Some(transaction) = self.transaction.take() else { return Ok(()) };
         let stopped = self.stop_writing();
-        self.replica.forecast.learn(transaction.first.statement, transaction.writer);
+        self.replica.predictor.learn(transaction.first.statement, transaction.writer);
         self.file.start.set(None);
         self.migration = None;
-        stopped.and(confirmed(block_on(self.file.connection.end())))
+        stopped.and(check_reads(block_on(self.file.connection.end())))
     }
 
     /// The earlier attempt, if SQLite's busy handler repeats this statement.
     fn take_retry(&mut self, statement: Statement) -> Option<Attempt> {
-        let sleep = retry::take_deferred_sleep();
+        let sleep = busy_handler::take_deferred_sleep();
         let refused = self.refused.take()?;
-        let sleep = sleep.filter(|_| refused.statement == statement);
-        // The program may have waited for its own writer, so the query must not count as one forever.
-        if sleep.is_none() && refused.statement.sort == Sort::Query {
-            self.replica.forecast.learn(refused.statement, None);
+        let sleep = if refused.statement == statement { sleep } else { None };
+        // SQLite has given the statement up. The query may have waited for a writer of the same program, which in turn
+        // waits for the query. So it must not count as a writer forever.
+        if sleep.is_none() && refused.statement.kind == StatementKind::Query {
+            self.replica.predictor.learn(refused.statement, None);
         }
         Some(Attempt { granted: refused.granted + sleep?, ..refused })
     }
 
+    /// Decides whether a transaction takes the write lock before it reads, and which version it reads.
     fn intent(&self, first: Statement, is_retry: bool) -> Intent {
-        match (self.purpose, self.replica.forecast.guess(first)) {
+        match (self.purpose, self.replica.predictor.predict(first)) {
             (Purpose::ReadOnly, _) => Intent::Read,
             (Purpose::Import, _) => Intent::WriteSettled,
-            (Purpose::Operator { .. }, _) if first.sort != Sort::Query => Intent::WriteSettled,
-            (_, Guess::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
-            (_, Guess::Change) => Intent::Write,
-            (_, Guess::NewChange) => Intent::WriteCaughtUp,
-            (_, Guess::QueryOfWriter) if self.replica.requests.are_running() => Intent::WriteCaughtUp,
-            (_, Guess::QueryOfWriter) => Intent::WriteSettled,
+            (Purpose::Operator { .. }, _) if first.kind != StatementKind::Query => Intent::WriteSettled,
+            (_, Prediction::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
+            (_, Prediction::Change) => Intent::Write,
+            (_, Prediction::NewChange) => Intent::WriteCaughtUp,
+            (_, Prediction::QueryOfWriter) if self.replica.requests.are_running() => Intent::WriteCaughtUp,
+            (_, Prediction::QueryOfWriter) => Intent::WriteSettled,
             // Only a writer gets `BUSY`.
             _ if is_retry => Intent::WriteSettled,
-            (_, Guess::MayWrite) => Intent::MayWrite,
-            (_, Guess::Reader) => Intent::Read,
+            (_, Prediction::MayWrite) => Intent::MayWrite,
+            (_, Prediction::Reader) => Intent::Read,
         }
     }
 
+    /// Waits for the node's start, the migration lock and the write lock, as far as required, and pins a version.
     async fn choose_version(
         &mut self,
         statement: Statement,
@@ -219,19 +244,21 @@ impl Session {
         retried: Option<Attempt>,
     ) -> Result<Attempt, Failure> {
         let replica = Arc::clone(&self.replica);
-        let needs_cluster = self.reads != Reads::Local || statement.sort != Sort::Query;
-        replica.started(if needs_cluster { Reads::Linearizable } else { self.reads }).await;
+        let needs_cluster = self.reads != Reads::Local || statement.kind != StatementKind::Query;
+        replica.wait_for_start(if needs_cluster { Reads::Linearizable } else { self.reads }).await;
         if needs_cluster {
-            Migrations::guess_turn(&replica, statement).await?;
+            Migrations::infer_lock(&replica, statement).await?;
         }
         let first = retried.unwrap_or_else(|| self.attempt(statement));
-        self.migration = Migrations::step(&replica, statement, &mut self.has_migrated);
-        // Older nodes write during a deployment. A migration that reads first would get `BUSY`, and end its program.
-        // But its query on a second connection must not wait for its own writer.
+        self.migration = Migrations::transaction(&replica, statement, &mut self.has_migrated);
+        // Under the explicit migration lock, a transaction takes the write lock even if it reads first. Older nodes
+        // write during a deployment, so it would otherwise get `BUSY`, and end its program. The exception is a write
+        // lock that this process already holds: a query on a second connection must not wait for the migration's own
+        // writer.
         if intent == Intent::Read
             && self.purpose == Purpose::ReadWrite
             && statement.is_of_transaction
-            && self.migration.as_ref().is_some_and(Step::is_exact)
+            && self.migration.as_ref().is_some_and(MigrationTransaction::is_explicit)
             && !replica.pages.figures().is_lock_held
         {
             intent = Intent::WriteSettled;
@@ -239,7 +266,7 @@ impl Session {
         let mut times = self.times(first);
         times.hold_max = times.hold_max.min(HOLD_WITHOUT_WRITE);
         if intent == Intent::MayWrite {
-            times.deadline = first.since + WAIT_OF_A_READER;
+            times.deadline = first.since + SPECULATIVE_WAIT_MAX;
         }
         loop {
             match self.file.connection.begin(intent, times, replica.catch_up_statement(self.reads)).await {
@@ -248,21 +275,24 @@ impl Session {
                     return Ok(first);
                 }
                 Err(PageError::Unavailable(_)) if self.migration.is_some() && may_wait(&replica, first).await => {}
-                // This node can read, but not write. The guess may be wrong, and a write gets the same error later.
+                // This node can read, but not write. The prediction may be wrong, so the transaction begins as a
+                // reader. If it does write, it gets the same error then.
                 Err(error) if self.can_only_read(&error) && !matches!(intent, Intent::Read | Intent::Write) => {
                     intent = Intent::Read;
                 }
-                Err(error) => return Err(self.refuse(first, error)),
+                Err(error) => return Err(self.on_lock_error(first, error)),
             }
         }
     }
 
+    /// Whether this error of the write lock still allows reads: a disk error, a slow node, or local reads without a
+    /// majority.
     fn can_only_read(&self, error: &PageError) -> bool {
         let is_own = matches!(error, PageError::Disk(_)) || *error == PageError::slow_copy();
         is_own || self.reads == Reads::Local && matches!(error, PageError::Unavailable(_))
     }
 
-    fn admit(&mut self, first: Statement) -> Result<(), Failure> {
+    fn check_schema(&mut self, first: Statement) -> Result<(), Failure> {
         let Some(same_schema) = &mut self.same_schema else { return Ok(()) };
         same_schema.admit(&self.replica, first, Header::of(&self.file.connection)?.schema_cookie())
     }
@@ -271,16 +301,17 @@ impl Session {
         Attempt { statement, since: self.replica.now(), granted: Duration::ZERO }
     }
 
+    /// How long this attempt may wait for the write lock, and how long it may then hold up others.
     fn times(&self, Attempt { since, granted, .. }: Attempt) -> LockTimes {
         let (wait, hold) = match (self.purpose, &self.migration) {
             (Purpose::Import, _) => (IMPORT_MAX, IMPORT_MAX),
-            (Purpose::Operator { hold_max }, step) => {
-                (WAIT_OF_A_MIGRATION, step.as_ref().map_or(hold_max, |step| step.hold_max().max(hold_max)))
+            (Purpose::Operator { hold_max }, migration) => {
+                (MIGRATION_WAIT, migration.as_ref().map_or(hold_max, |migration| migration.hold_max().max(hold_max)))
             }
             // Other nodes probably have the same `hold_max`, and one of them may use it up.
-            (_, Some(step)) => (
-                self.replica.options().hold_max.saturating_mul(3).clamp(WAIT_OF_A_MIGRATION, IMPORT_MAX),
-                step.hold_max(),
+            (_, Some(migration)) => (
+                self.replica.options().hold_max.saturating_mul(3).clamp(MIGRATION_WAIT, IMPORT_MAX),
+                migration.hold_max(),
             ),
             _ => (WAIT_MIN, Duration::ZERO),
         };
@@ -289,10 +320,11 @@ impl Session {
         LockTimes { since, deadline: since + granted.max(wait), hold_max, is_essential }
     }
 
-    fn refuse(&mut self, attempt: Attempt, error: PageError) -> Failure {
+    /// After `BUSY`, remembers the attempt for a retry by SQLite's busy handler.
+    fn on_lock_error(&mut self, attempt: Attempt, error: PageError) -> Failure {
         if matches!(error, PageError::Busy | PageError::Outdated) {
             self.refused = Some(attempt);
-            retry::expect_sleep();
+            busy_handler::expect_sleep();
         }
         Failure::of(error)
     }
@@ -301,10 +333,11 @@ impl Session {
 /// Pauses before the next attempt of a migration. Returns false if there is none.
 async fn may_wait(replica: &Replica, attempt: Attempt) -> bool {
     tokio::time::sleep(PAUSE).await;
-    replica.now().since(attempt.since) < WAIT_OF_A_MIGRATION && !replica.cluster().is_stopped()
+    replica.now().since(attempt.since) < MIGRATION_WAIT && !replica.cluster().is_stopped()
 }
 
-pub(super) fn confirmed(do_reads_count: bool) -> Result<(), Failure> {
+/// Fails if the transaction has read a pending commit that was then lost.
+pub(super) fn check_reads(do_reads_count: bool) -> Result<(), Failure> {
     let reason = "the statement has read a commit of this node that has then failed: run it again";
     if do_reads_count { Ok(()) } else { Err(Failure::new(Cause::Interrupted, reason)) }
 }

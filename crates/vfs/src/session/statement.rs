@@ -1,4 +1,6 @@
-//! The facts about the statement that asks for a lock.
+//! Classifies the SQL statement that asks for a lock, by its first words and SQLite's read-only flag.
+//!
+//! The session uses the result to predict writes, to recognize migrations, and to protect cached columns.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -10,19 +12,19 @@ const HEAD_BYTES: usize = 96;
 /// The default stands for work without SQL, such as loading the schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Statement {
-    /// Stands for the text, and for whether a transaction was open.
+    /// Identifies the statement: a hash of its text, and of whether a transaction was open.
     pub hash: u64,
-    pub sort: Sort,
+    pub kind: StatementKind,
     /// It prepares, reads or writes the record of migrations.
     pub is_about_migrations: bool,
     /// It begins a transaction, or belongs to one.
     pub is_of_transaction: bool,
-    /// The schema may decide which columns it returns.
+    /// Its text has a `*`, so the schema may decide which columns it returns.
     pub has_star: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Sort {
+pub(crate) enum StatementKind {
     #[default]
     Query,
     /// It takes the write lock of the same files each time, such as `INSERT` and `BEGIN IMMEDIATE`.
@@ -39,28 +41,31 @@ impl Statement {
         let head = text[..text.len().min(HEAD_BYTES)].split(|byte| *byte == b'\'').next().unwrap_or_default();
         let begins = |word: &&str| head.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
         let names = |word: &&str| head.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
-        let sort = match is_read_only {
-            true => Sort::Query,
-            // It writes only its target, whose name is new each time, so no forecast could learn that.
-            false if begins(&"vacuum") && names(&"into") => Sort::Query,
-            false if ["insert", "update", "delete", "replace", "with", "begin"].iter().any(begins) => Sort::Change,
-            false if ["create", "alter", "drop"].iter().any(begins) => Sort::Definition,
-            false => Sort::Other,
+        let kind = match is_read_only {
+            true => StatementKind::Query,
+            // `VACUUM INTO` writes only another file. That name is new each time, so the predictor could not learn
+            // this.
+            false if begins(&"vacuum") && names(&"into") => StatementKind::Query,
+            false if ["insert", "update", "delete", "replace", "with", "begin"].iter().any(begins) => {
+                StatementKind::Change
+            }
+            false if ["create", "alter", "drop"].iter().any(begins) => StatementKind::Definition,
+            false => StatementKind::Other,
         };
         let is_about_migrations =
             if begins(&"pragma") { names(&"user_version") } else { !is_read_only && HISTORY_TABLES.iter().any(names) };
         Statement {
             hash: xxh3_64_with_seed(sql, is_in_transaction.into()),
-            sort,
+            kind,
             is_about_migrations,
             is_of_transaction: is_in_transaction || begins(&"begin"),
             has_star: text.contains(&b'*'),
         }
     }
 
-    /// Whether it notes a migration as done.
+    /// Whether it records a migration as done.
     pub fn records_migration(self) -> bool {
-        self.is_about_migrations && matches!(self.sort, Sort::Change | Sort::Other)
+        self.is_about_migrations && matches!(self.kind, StatementKind::Change | StatementKind::Other)
     }
 }
 
@@ -86,18 +91,18 @@ mod tests {
 
     #[test]
     fn statements_are_told_apart_by_their_first_words() {
-        for (sql, is_read_only, sort, is_about_migrations) in [
-            ("SELECT * FROM _sqlx_migrations", true, Sort::Query, false),
-            ("PRAGMA user_version", true, Sort::Query, true),
-            (" -- insert\r\n/* a */ Insert INTO t VALUES (1)", false, Sort::Change, false),
-            ("/* insert */ CREATE TABLE IF NOT EXISTS t (a)", false, Sort::Definition, false),
-            ("\nCREATE TABLE IF NOT EXISTS __diesel_schema_migrations (", false, Sort::Definition, true),
-            ("INSERT INTO \"seaql_migrations\" VALUES (?)", false, Sort::Change, true),
-            ("\u{feff} ;; DELETE FROM t WHERE a = 'bird_migrations'", false, Sort::Change, false),
-            ("/* open", false, Sort::Other, false),
+        for (sql, is_read_only, kind, is_about_migrations) in [
+            ("SELECT * FROM _sqlx_migrations", true, StatementKind::Query, false),
+            ("PRAGMA user_version", true, StatementKind::Query, true),
+            (" -- insert\r\n/* a */ Insert INTO t VALUES (1)", false, StatementKind::Change, false),
+            ("/* insert */ CREATE TABLE IF NOT EXISTS t (a)", false, StatementKind::Definition, false),
+            ("\nCREATE TABLE IF NOT EXISTS __diesel_schema_migrations (", false, StatementKind::Definition, true),
+            ("INSERT INTO \"seaql_migrations\" VALUES (?)", false, StatementKind::Change, true),
+            ("\u{feff} ;; DELETE FROM t WHERE a = 'bird_migrations'", false, StatementKind::Change, false),
+            ("/* open", false, StatementKind::Other, false),
         ] {
             let statement = Statement::new(sql.as_bytes(), is_read_only, false);
-            assert_eq!((statement.sort, statement.is_about_migrations), (sort, is_about_migrations), "{sql}");
+            assert_eq!((statement.kind, statement.is_about_migrations), (kind, is_about_migrations), "{sql}");
         }
     }
 }

@@ -1,7 +1,8 @@
 //! SQLite's temporary files: sorts, statement journals, temporary tables and `VACUUM`.
 //!
-//! They follow the rule in `pages/src/scratch.rs`, so they need a data directory. SQLite does not say for which
-//! connection it opens one. So the thread stands for the connection, both for the place and for a failure.
+//! `pages/src/scratch.rs` chooses their folder, and needs the data directory of a node for that. But SQLite does not
+//! say for which connection it opens such a file. So thread-local values link the two: the file belongs to the database
+//! that last began a transaction on this thread, and its failure counts against the statement that runs on this thread.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
@@ -15,13 +16,14 @@ thread_local! {
     static HAS_FAILED: Cell<bool> = const { Cell::new(false) };
 }
 
+/// A transaction of this database begins on this thread.
 pub(super) fn on_transaction(replica: &Arc<Replica>) {
     HAS_FAILED.set(false);
     // This fails only while the thread ends.
     let _ = LAST_USED.try_with(|last| last.replace(Arc::downgrade(replica)));
 }
 
-/// `None` if no node of this process runs.
+/// Creates a temporary file. `None` if no node of this process runs.
 pub(crate) fn open() -> Option<Journal> {
     let last = LAST_USED.try_with(|last| last.borrow().upgrade()).ok().flatten();
     let last = last.filter(|replica| !replica.cluster().is_stopped());
@@ -37,6 +39,7 @@ pub(crate) fn take_failure() -> bool {
     HAS_FAILED.take()
 }
 
+/// Like [`take_failure`], but leaves the flag set.
 pub(crate) fn has_failed() -> bool {
     HAS_FAILED.get()
 }

@@ -1,75 +1,95 @@
 //! The writes and the commit of one SQLite connection.
 //!
-//! A commit may come *early*: before that of SQLite, where no error would reach the program. SQLite then writes the
-//! same pages again. Any difference becomes a second commit.
+//! Usually the writes stay private until SQLite commits, and [`Session::commit`] blocks until the log has decided.
+//!
+//! # Early commits
+//!
+//! In two cases, an error of SQLite's own commit would not reach the program: a write with `RETURNING` outside a
+//! transaction (`ffi/early_commit.rs`), and a transaction with attached files (`ffi/two_files.rs`). The session then
+//! commits *early*, before SQLite does. SQLite does not know that, and may write the same pages again. Equal pages are
+//! skipped. Any difference becomes a *second commit*.
+//!
+//! ```text
+//! Reading ─ reserve ─► Writing ─ commit_early ─► Committed ─ a page differs ─► Continuing
+//!                         └─ it fails ─► Failed ◄─ no lock ─┘
+//! ```
+//!
+//! SQLite's commit or rollback leads back to `Reading`. A commit in the state `Failed` returns that failure.
 
 use slimcluster_pages::Kind;
 
-use super::forecast::Sequel;
-use super::migrations::Step;
+use super::migrations::MigrationTransaction;
 use super::page_file::Header;
 use super::same_schema::SameSchema;
-use super::session::{Session, confirmed, without_lock};
-use super::statement::{Sort, Statement};
+use super::session::{Session, check_reads, without_lock};
+use super::statement::{Statement, StatementKind};
+use super::write_predictor::FollowUp;
 use crate::replica::block_on;
 use crate::{Cause, Failure};
 
-/// In all stages but the first, SQLite has a write transaction.
-pub(super) enum Stage {
+/// In all states but the first, SQLite has a write transaction.
+pub(super) enum WriteState {
     Reading,
     Writing(Kind),
-    Committed(Early),
-    /// The second commit is under way.
-    Continuing(Early),
-    /// The early commit or the second one has failed.
-    Failed(Option<Early>, Failure),
+    /// The early commit has succeeded, and SQLite has changed nothing since.
+    Committed(CommittedEarly),
+    /// The writes for a second commit are being collected.
+    Continuing(CommittedEarly),
+    /// The early commit has failed (`None`), or the second one could not get the write lock (`Some`).
+    Failed(Option<CommittedEarly>, Failure),
 }
 
+/// An early commit that has succeeded.
 #[derive(Clone, Copy)]
-pub(super) struct Early {
+pub(super) struct CommittedEarly {
     statement: Statement,
-    sequel: Sequel,
-    /// SQLite's own commit will move pages. No row depends on that.
+    /// Whether further writes have followed it.
+    follow_up: FollowUp,
+    /// With `auto_vacuum`, SQLite's own commit will move pages. A loss of that second commit loses no row.
     will_vacuum: bool,
 }
 
 impl Session {
     pub fn is_writing(&self) -> bool {
-        !matches!(self.stage, Stage::Reading)
+        !matches!(self.write_state, WriteState::Reading)
     }
 
     /// Whether the cache of SQLite may differ from the file after a rollback.
     pub fn has_tried_early_commit(&self) -> bool {
-        !matches!(self.stage, Stage::Reading | Stage::Writing(_))
+        !matches!(self.write_state, WriteState::Reading | WriteState::Writing(_))
     }
 
     /// Whether a failure can no longer lose a write of the program.
     pub fn has_committed_all(&mut self) -> bool {
-        self.early().is_some_and(|early| early.sequel == Sequel::Nothing)
+        self.early().is_some_and(|early| early.follow_up == FollowUp::Nothing)
     }
 
-    /// No failure after an early commit may claim that nothing is committed.
+    /// Turns a failure after an early commit into an unknown outcome. Any other cause would claim that nothing is
+    /// committed, and the program could repeat the write.
     pub fn explain(&mut self, failure: Failure) -> Failure {
         match self.early() {
-            Some(_) => {
-                Failure::new(Cause::Unknown, format!("the statement has committed, but later writes fail: {failure}"))
-            }
+            Some(_) => Failure::new(
+                Cause::Unknown,
+                format!(
+                    "the statement has committed, but the writes after it have failed, so check before you repeat it: {failure}"
+                ),
+            ),
             None => failure,
         }
     }
 
     /// The program begins a statement that writes, perhaps within a transaction or between the rows of another one.
     pub fn on_write_statement(&mut self, statement: impl FnOnce() -> Statement) -> Result<(), Failure> {
-        if let Some(step) = &mut self.migration {
-            step.is_progress |= statement().records_migration();
+        if let Some(migration) = &mut self.migration {
+            migration.is_progress |= statement().records_migration();
         }
         let Some(&mut before) = self.early() else { return Ok(()) };
-        self.replica.forecast.learn_sequel(before.statement, Sequel::Writes);
-        // SQLite asks for no lock, because it believes that it has one.
+        self.replica.predictor.learn_follow_up(before.statement, FollowUp::Writes);
+        // SQLite asks for no lock, because it believes that it has one. So the write lock is taken here.
         let admitted = self.needs_change(|_| false).map(drop);
         if let Some(early) = self.early() {
             // The program sees a refusal, so that write cannot be lost.
-            early.sequel = if admitted.is_ok() { Sequel::Writes } else { before.sequel };
+            early.follow_up = if admitted.is_ok() { FollowUp::Writes } else { before.follow_up };
         }
         admitted
     }
@@ -80,11 +100,12 @@ impl Session {
             return Ok(());
         }
         if self.file.changes_schema(offset, bytes) {
-            // Connections cache a schema by its cookie. If the commit were lost, the next schema would get the same.
-            if let Stage::Writing(kind @ Kind::Ordinary) = &mut self.stage {
+            // Connections cache a schema by its number, the *cookie*. If this commit were lost, the next schema would
+            // get the same number. So the commit is hidden: no other transaction sees it while it is pending.
+            if let WriteState::Writing(kind @ Kind::Ordinary) = &mut self.write_state {
                 *kind = Kind::Hidden;
             }
-            self.migration.iter_mut().for_each(|step| step.is_progress = true);
+            self.migration.iter_mut().for_each(|migration| migration.is_progress = true);
             self.same_schema.iter_mut().for_each(SameSchema::on_own_change);
         }
         self.file.write(offset, bytes)
@@ -97,46 +118,52 @@ impl Session {
         self.file.connection.resize(bytes).map_err(Failure::of)
     }
 
-    /// SQLite commits. A connection with an open query keeps the write lock, because it cannot take a newer version.
+    /// SQLite commits. This blocks until the log has decided. A connection with an open query keeps the write lock,
+    /// because it cannot move to a newer version. `is_error_ignored` says that the driver would miss an error.
     pub fn commit(&mut self, is_error_ignored: bool, has_open_query: bool) -> Result<(), Failure> {
         Failure::take_from_thread();
+        // Such a failure could only be reported by hanging, so the command is retried for minutes instead of seconds.
         let _long_retries = (is_error_ignored && !self.has_committed_all()).then(|| self.replica.retry_for_long());
-        match self.stage {
-            Stage::Reading => return Err(without_lock()),
-            Stage::Failed(_, ref failure) => return Err(failure.clone()),
-            Stage::Writing(kind) => self.commit_pages(kind, has_open_query)?,
-            Stage::Committed(_) => {}
-            Stage::Continuing(_) => self.commit_pages(Kind::Hidden, has_open_query)?,
+        match self.write_state {
+            WriteState::Reading => return Err(without_lock()),
+            WriteState::Failed(_, ref failure) => return Err(failure.clone()),
+            WriteState::Writing(kind) => self.commit_pages(kind, has_open_query)?,
+            WriteState::Committed(_) => {}
+            WriteState::Continuing(_) => self.commit_pages(Kind::Hidden, has_open_query)?,
         }
         self.file.connection.shorten_hold();
-        self.leave_stage();
+        self.leave_write_state();
         Ok(())
     }
 
-    /// The size of a page, if this statement may commit before its first row.
+    /// Returns the page size of the database if this statement may commit before its first row, and otherwise `None`.
     pub fn may_commit_early(&self, statement: Statement) -> Option<u64> {
-        // The writes between its rows belong into the same commit.
-        let is_alone = self.replica.forecast.sequel(statement) != Some(Sequel::Writes);
-        let is_allowed = matches!(self.stage, Stage::Writing(_)) && statement.sort == Sort::Change && is_alone;
-        Header::of(&self.file.connection).ok().filter(|it| is_allowed && it.is_plain()).map(|it| it.page_bytes())
+        // If the program has written between the rows of this statement before, those writes belong in the same commit.
+        let is_alone = self.replica.predictor.follow_up(statement) != Some(FollowUp::Writes);
+        let is_allowed =
+            matches!(self.write_state, WriteState::Writing(_)) && statement.kind == StatementKind::Change && is_alone;
+        let header = Header::of(&self.file.connection).ok()?;
+        if is_allowed && header.is_plain() { Some(header.page_bytes()) } else { None }
     }
 
     /// Commits the pages that are written so far.
     pub fn commit_early(&mut self, statement: Statement, has_open_query: bool) -> Result<(), Failure> {
-        let Stage::Writing(kind) = self.stage else { return Err(without_lock()) };
+        let WriteState::Writing(kind) = self.write_state else { return Err(without_lock()) };
         let mut commit = || {
             if self.file.connection.written() > 0 {
                 self.file.resize_as_in_header()?;
             }
-            // A second commit needs the version of the first.
-            let has_no_sequel = self.replica.forecast.sequel(statement) == Some(Sequel::Nothing);
+            // A second commit must build directly on this one. So the write lock is kept unless none is expected.
+            let has_no_follow_up = self.replica.predictor.follow_up(statement) == Some(FollowUp::Nothing);
             let will_vacuum = Header::of(&self.file.connection)?.will_vacuum();
-            self.commit_pages(kind, has_open_query || !has_no_sequel || will_vacuum).map(|()| will_vacuum)
+            self.commit_pages(kind, has_open_query || !has_no_follow_up || will_vacuum).map(|()| will_vacuum)
         };
         let committed = commit();
-        self.stage = match committed.clone() {
-            Ok(will_vacuum) => Stage::Committed(Early { statement, sequel: Sequel::Nothing, will_vacuum }),
-            Err(failure) => Stage::Failed(None, failure),
+        self.write_state = match committed.clone() {
+            Ok(will_vacuum) => {
+                WriteState::Committed(CommittedEarly { statement, follow_up: FollowUp::Nothing, will_vacuum })
+            }
+            Err(failure) => WriteState::Failed(None, failure),
         };
         committed.map(drop)
     }
@@ -145,47 +172,54 @@ impl Session {
     ///
     /// Fails if the transaction has read a commit that was then lost, or has committed early.
     pub fn stop_writing(&mut self) -> Result<(), Failure> {
-        match self.leave_stage() {
-            Stage::Reading => Ok(()),
-            Stage::Writing(_) => confirmed(block_on(self.file.connection.roll_back())),
-            Stage::Committed(_) | Stage::Continuing(_) | Stage::Failed(..) => {
+        match self.leave_write_state() {
+            WriteState::Reading => Ok(()),
+            WriteState::Writing(_) => check_reads(block_on(self.file.connection.roll_back())),
+            WriteState::Committed(_) | WriteState::Continuing(_) | WriteState::Failed(..) => {
                 self.file.is_cache_outdated = true;
                 block_on(self.file.connection.end());
-                Err(Failure::new(Cause::Unknown, "the statement has committed before its first row, and then failed"))
+                Err(Failure::new(
+                    Cause::Unknown,
+                    "the statement has failed, but may have committed before its first row: check before you repeat it",
+                ))
             }
         }
     }
 
-    /// Returns false if the early commit has made this change already.
+    /// Prepares a change of the file. Returns false if `is_made` finds that the early commit has made it already. The
+    /// first real change after an early commit takes the write lock again, for the second commit.
     fn needs_change(&mut self, is_made: impl FnOnce(&Self) -> bool) -> Result<bool, Failure> {
-        if let Stage::Committed(early) = self.stage {
+        if let WriteState::Committed(early) = self.write_state {
             if is_made(self) {
                 return Ok(false);
             }
-            let early = if early.will_vacuum { early } else { Early { sequel: Sequel::Writes, ..early } };
-            self.stage = match self.reserve(early.statement) {
-                Ok(()) => Stage::Continuing(early),
-                Err(failure) => Stage::Failed(Some(early), failure),
+            let early = if early.will_vacuum { early } else { CommittedEarly { follow_up: FollowUp::Writes, ..early } };
+            self.write_state = match self.reserve(early.statement) {
+                Ok(()) => WriteState::Continuing(early),
+                Err(failure) => WriteState::Failed(Some(early), failure),
             };
         }
-        if let Stage::Failed(_, failure) = &self.stage { Err(failure.clone()) } else { Ok(true) }
+        if let WriteState::Failed(_, failure) = &self.write_state { Err(failure.clone()) } else { Ok(true) }
     }
 
     fn commit_pages(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), Failure> {
-        self.migration.iter().try_for_each(Step::check_turn)?;
+        self.migration.iter().try_for_each(MigrationTransaction::check_lock)?;
         block_on(self.file.connection.commit_and(kind, keeps_lock)).map_err(Failure::of)
     }
 
-    fn leave_stage(&mut self) -> Stage {
-        if let Some(&mut Early { statement, sequel, .. }) = self.early() {
-            self.replica.forecast.learn_sequel(statement, sequel);
+    /// Returns to `Reading`, and tells the predictor what has followed an early commit. Returns the old state.
+    fn leave_write_state(&mut self) -> WriteState {
+        if let Some(&mut CommittedEarly { statement, follow_up, .. }) = self.early() {
+            self.replica.predictor.learn_follow_up(statement, follow_up);
         }
-        std::mem::replace(&mut self.stage, Stage::Reading)
+        std::mem::replace(&mut self.write_state, WriteState::Reading)
     }
 
-    fn early(&mut self) -> Option<&mut Early> {
-        match &mut self.stage {
-            Stage::Committed(early) | Stage::Continuing(early) | Stage::Failed(Some(early), _) => Some(early),
+    fn early(&mut self) -> Option<&mut CommittedEarly> {
+        match &mut self.write_state {
+            WriteState::Committed(early) | WriteState::Continuing(early) | WriteState::Failed(Some(early), _) => {
+                Some(early)
+            }
             _ => None,
         }
     }

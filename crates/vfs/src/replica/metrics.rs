@@ -1,4 +1,4 @@
-//! The row of a database in the metrics and on the page.
+//! The metrics of a database, which are also its row on the dashboard.
 
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +16,9 @@ use crate::Failure;
 use crate::direct::{DirectFile, VFS};
 use crate::ffi::Handle;
 
-/// Each look parses the schema.
+/// The interval between reads of the last migration's number. Each read parses the schema.
 const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
-/// The records of `Database`, sqlx, diesel, refinery, sea-orm and `rusqlite_migration`. The first one counts.
+/// The queries for `Database`, sqlx, diesel, refinery, sea-orm and `rusqlite_migration`. The first result counts.
 const LAST_MIGRATION: [&CStr; 6] = [
     c"SELECT max(number) FROM _slimcluster_migrations",
     c"SELECT max(version) FROM _sqlx_migrations",
@@ -31,6 +31,7 @@ const NO_TRANSACTION: u64 = u64::MAX;
 
 #[derive(Default)]
 pub(crate) struct Gauges {
+    /// The [`TransactionStart`] of each connection, in microseconds.
     connections: Mutex<Vec<Weak<AtomicU64>>>,
     last_migration: AtomicU64,
 }
