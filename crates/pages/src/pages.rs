@@ -226,7 +226,7 @@ impl Pages {
         self.writers_then(Host::wake_sender, change)
     }
 
-    /// Like [`Pages::writers`]. `send` is the way to wake the sender, if a command or a timeout is due.
+    /// Like `writers`. `send` is the way to wake the sender, if a command or a timeout is due.
     pub(crate) fn writers_then<R>(
         &self,
         send: fn(&(dyn Host + 'static)),

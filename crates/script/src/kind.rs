@@ -1,4 +1,5 @@
-//! Tells the statements that concern a connection or its transaction from all others.
+//! Classifies the statements of a script that need special handling: transaction control, pragmas, `VACUUM`, and the
+//! dot commands of the `sqlite3` program. All other SQL is [`Kind::Other`].
 
 use crate::text::{begins_with, is_among, is_command, words};
 
@@ -6,10 +7,10 @@ use crate::text::{begins_with, is_among, is_command, words};
 const TUNING: &str = "automatic_index busy_timeout cache_size cache_spill checkpoint_fullfsync fullfsync journal_mode \
                       journal_size_limit locking_mode mmap_size page_size synchronous temp_store threads \
                       wal_autocheckpoint wal_checkpoint";
-/// These commands of `sqlite3` change only what it prints, or how it reacts to trouble.
+/// These dot commands of `sqlite3` change only what it prints, or how it reacts to errors.
 const DISPLAY: &str = "bail changes crlf databases echo eqp fullschema header headers indexes indices mode nullvalue \
                        print schema separator show stats tables timeout timer width";
-/// A statement without its semicolon may run on for megabytes.
+/// Only this many words are examined, because a statement without its semicolon may run on for megabytes.
 const WORDS_MAX: usize = 16;
 
 /// Names and values are in lower case, and without quotes.
@@ -65,7 +66,8 @@ impl Kind {
     }
 }
 
-/// A pragma without its semicolon must not hide the next statement. So only whole forms count.
+/// Classifies the words after `PRAGMA`. Only complete forms count: if a missing semicolon has joined the next statement
+/// to a pragma that is skipped, that statement would be skipped too.
 fn of_pragma(words: &[&str]) -> Kind {
     let (name, value) = match *words {
         ["wal_checkpoint"] => return Kind::Tuning,
@@ -81,6 +83,7 @@ fn of_pragma(words: &[&str]) -> Kind {
     Kind::Pragma(Pragma { name: name.to_owned(), is_on })
 }
 
+/// A word in lower case, and without its quotes.
 pub(crate) fn plain(word: &str) -> String {
     word.trim_matches(['\'', '"', '`', '[', ']']).to_ascii_lowercase()
 }

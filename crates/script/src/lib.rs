@@ -1,7 +1,9 @@
-//! Scripts for SQLite, as `sqlite3`, Python and people write them. The shell uses this crate, and so do the imports,
-//! the migrations and the writes of a `Database`. Its interface may change in any release.
+//! Splits and runs SQL scripts for SQLite, as `sqlite3 .dump`, Python and people write them.
 //!
-//! Reading order: `text` (from bytes to statements), `kind` (their meaning), `script` (one transaction for all).
+//! `slimcluster sql` uses this crate, and so do the imports, the migrations and the writes of a `Database`. Its
+//! interface may change in any release.
+//!
+//! Reading order: `text` (from bytes to statements), `kind` (classifies them), `script` (one transaction for all).
 
 mod kind;
 mod script;

@@ -1,12 +1,15 @@
 //! Runs all statements of a script within one transaction, which the caller begins and ends.
 //!
-//! SQLite would refuse `BEGIN` and `VACUUM` there, and would ignore `PRAGMA foreign_keys`. So these get replacements.
+//! SQLite would refuse `BEGIN` and `VACUUM` there, and would ignore `PRAGMA foreign_keys`. So these are emulated: the
+//! script's own transactions are skipped or become savepoints, `VACUUM` is left to the caller, and foreign keys are
+//! switched through `sqlite3_db_config`.
 
 use std::fmt::Display;
 
 use crate::kind::{Kind, Pragma, plain};
 use crate::text::{begins_with, quoted, words};
 
+/// The SQLite connection on which a script runs.
 pub trait Connection {
     type Error: Display;
 
@@ -18,9 +21,10 @@ pub trait Connection {
 
     fn switch(&mut self, switch: Switch) -> Result<(), Self::Error>;
 
-    /// Now, or after the commit.
+    /// Runs `VACUUM`, now or after the commit.
     fn vacuum(&mut self) -> Result<(), Self::Error>;
 
+    /// Builds the caller's error for a script that this crate refuses.
     fn error(refusal: Refusal, reason: String) -> Self::Error;
 }
 
@@ -31,6 +35,7 @@ pub enum Switch {
     NotDefensive,
 }
 
+/// Why this crate refuses a script.
 #[derive(Clone, Copy)]
 pub enum Refusal {
     Invalid,
@@ -38,6 +43,7 @@ pub enum Refusal {
     Constraint,
 }
 
+/// Where a script comes from.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Origin {
     /// A `Database`. Its foreign keys must hold at the end, even if the script has switched them off.
@@ -49,15 +55,19 @@ pub enum Origin {
     Typed,
 }
 
+/// The state of one running script.
 #[derive(Default)]
 pub struct Script {
     origin: Origin,
     has_quit: bool,
+    /// The script has had a `BEGIN`, and no end of that transaction yet.
     lacks_commit: bool,
     /// The tables that the script has created since its `BEGIN`.
     new_tables: Vec<String>,
     are_keys_off: bool,
+    /// Rows may have been written without foreign keys, so `finish` must check them.
     has_unchecked_keys: bool,
+    /// The script has used `PRAGMA writable_schema`, so `finish` must check the database.
     has_unchecked_schema: bool,
 }
 
@@ -73,7 +83,7 @@ impl Script {
             Kind::Tuning | Kind::Display => {}
             Kind::Quit => self.has_quit = true,
             Kind::Command => {
-                let reason = format!("{sql:?} is no SQL: remove it, or give the script to `slimcluster sql`");
+                let reason = format!("{sql:?} is not SQL: remove it, or give the script to `slimcluster sql`");
                 return Err(C::error(Refusal::NotAllowed, reason));
             }
             Kind::Vacuum => connection.vacuum()?,
@@ -100,12 +110,13 @@ impl Script {
         Ok(())
     }
 
+    /// Fails if the script ends within its own transaction, as a truncated dump does.
     pub fn check_whole<C: Connection>(&self) -> Result<(), C::Error> {
         let reason = "the dump has BEGIN without COMMIT, so its end is missing: write it again";
         if self.lacks_commit { Err(C::error(Refusal::Invalid, reason.to_owned())) } else { Ok(()) }
     }
 
-    /// The caller may commit after this.
+    /// Runs the checks that were put off. The caller may commit after this.
     pub fn finish<C: Connection>(self, connection: &mut C) -> Result<(), C::Error> {
         if self.has_unchecked_schema {
             check_schema(connection)?;
@@ -116,6 +127,7 @@ impl Script {
         Ok(())
     }
 
+    /// Emulates the script's own `BEGIN`, `COMMIT` or `ROLLBACK`.
     fn control<C: Connection>(&mut self, connection: &mut C, kind: &Kind, sql: &str) -> Result<(), C::Error> {
         // Compiling the statement finds a missing semicolon.
         connection.own(&format!("EXPLAIN {sql}"))?;
@@ -134,8 +146,9 @@ impl Script {
         instead.iter().try_for_each(|verb| connection.execute(&format!("{verb} _slimcluster_script")))
     }
 
-    /// Python dumps the tables by name, so a row may precede its parent. It also lists the rows of a virtual table
-    /// that is not loaded yet; the shadow tables have them, too.
+    /// Recovers from two errors of an `INSERT` in a dump, and returns any other. Python dumps the tables by name, so a
+    /// row may precede its parent: it is inserted without foreign keys. Python also lists the rows of a virtual table
+    /// that is not loaded yet: they are skipped, because the shadow tables have them, too.
     fn add_early_row<C: Connection>(&mut self, connection: &mut C, sql: &str, error: C::Error) -> Result<(), C::Error> {
         if !self.lacks_commit || !begins_with(sql, &["insert", "into"]) {
             return Err(error);
@@ -159,7 +172,8 @@ impl Script {
     }
 }
 
-/// SQLite counts violations wrongly in a table that has some already. `ask` is like [`Connection::own`].
+/// Checks all foreign keys with a scan, because SQLite's own count is wrong in a table that already has violations.
+/// `ask` is like [`Connection::own`]. The inner error describes the first violation.
 pub fn check_keys<E>(ask: impl FnOnce(&str) -> Result<Option<String>, E>) -> Result<Result<(), String>, E> {
     let first =
         r#"SELECT printf('a row of "%w" has no parent in "%w"', "table", parent) FROM pragma_foreign_key_check"#;

@@ -1,4 +1,4 @@
-//! Cuts a file into statements, by the rules of `sqlite3_complete`.
+//! A tokenizer for SQL scripts: decodes a file, and splits it into statements by the rules of `sqlite3_complete`.
 
 /// One statement or dot command, without the comments before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     Ok(text)
 }
 
-/// The last statement needs no semicolon.
+/// Splits a script into its statements. The last one needs no semicolon.
 pub fn split(text: &str) -> impl Iterator<Item = Statement<'_>> {
     let (mut start, mut end, mut line) = (0, 0, 1);
     std::iter::from_fn(move || {
@@ -37,7 +37,7 @@ pub fn split(text: &str) -> impl Iterator<Item = Statement<'_>> {
     })
 }
 
-/// Whether a further line would begin a new statement.
+/// Whether `text` ends between two statements, so that a further line would begin a new one.
 pub fn is_complete(text: &str) -> bool {
     split(&format!("{text}\n.")).last().is_some_and(|last| last.sql == ".")
 }
@@ -73,23 +73,25 @@ pub fn token_length(sql: &str) -> usize {
     }
 }
 
-/// Each part of `pattern` lists the choices for one word, as for [`is_among`].
+/// Whether the first words of `sql` match `pattern`. Each of its parts lists the choices for one word, as for
+/// [`is_among`].
 pub fn begins_with(sql: &str, pattern: &[&str]) -> bool {
     let mut words = words(sql);
     pattern.iter().all(|choices| words.next().is_some_and(|word| is_among(word, choices)))
 }
 
-/// Spaces separate the `choices`. Case does not count.
+/// Whether `word` is one of the `choices`, which spaces separate. Case does not count.
 pub fn is_among(word: &str, choices: &str) -> bool {
     choices.split(' ').any(|choice| word.eq_ignore_ascii_case(choice))
 }
 
-/// A name takes `"`, and a text `'`.
+/// Quotes and escapes `text` for SQL. A name takes `"`, and a string `'`.
 pub fn quoted(text: &str, quote: char) -> String {
     format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")))
 }
 
-/// A command ends with its line. For `sqlite3`, a line with `#` is a comment.
+/// Whether `text` begins with a command of the `sqlite3` program, which ends with its line. A line with `#` is a
+/// comment there.
 pub(crate) fn is_command(text: &str) -> bool {
     text.starts_with(['.', '#']) || begins_with(text, &["exit quit"])
 }
@@ -102,6 +104,7 @@ fn statement_length(text: &str) -> usize {
     let is_trigger = ["create", "trigger"].iter().all(|wanted| head.next().is_some_and(|it| is_among(it, wanted)));
     let mut before = ["", ""];
     for word in words(text) {
+        // The body of a trigger has semicolons of its own, so a trigger ends only at `; END ;`.
         if word == ";" && (!is_trigger || before[0] == ";" && is_among(before[1], "end")) {
             return offset(text, word) + 1;
         }
@@ -110,6 +113,7 @@ fn statement_length(text: &str) -> usize {
     text.len()
 }
 
+/// The position of `part`, which must be a slice of `text`.
 fn offset(text: &str, part: &str) -> usize {
     part.as_ptr().addr() - text.as_ptr().addr()
 }

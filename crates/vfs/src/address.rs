@@ -1,4 +1,8 @@
-//! The paths by which SQLite finds the databases of this process.
+//! Addresses: the paths and URIs by which a driver opens a replicated database, and the registry behind them.
+//!
+//! An address looks like `file:/data/files/shop.slimcluster-db?vfs=slimcluster`. No such file exists. The VFS
+//! recognizes the folder and the extension, and looks the id `shop` up among the databases of this process. A *shared*
+//! database is a replicated one, unlike a *local* file that the same connection may attach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CStr, OsStr, OsString};
@@ -16,9 +20,11 @@ const EXTENSION: &str = ".slimcluster-db";
 /// No such directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
 pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
-/// An id is never used again, so that the pool of a stopped node cannot reach the database of another one.
+/// The databases by their ids. An id is never used again, so that the pool of a stopped node cannot reach the database
+/// of another one.
 static REPLICAS: Mutex<BTreeMap<String, Weak<Replica>>> = Mutex::new(BTreeMap::new());
-/// A file with the same name in any other folder is local, such as a backup. Each has its [`plain`] spelling.
+/// The folders that appear in addresses, in their [`plain`] spelling. A file with the same name in any other folder is
+/// local, such as a backup.
 static FOLDERS: Mutex<BTreeSet<OsString>> = Mutex::new(BTreeSet::new());
 
 /// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
@@ -27,7 +33,7 @@ pub(crate) enum Reads {
     Linearizable,
     Leased,
     Local,
-    /// Like `Linearizable`, but statements share the round of a running request.
+    /// Like `Linearizable`, but statements share the round trip with which a running request has caught up.
     PerRequest,
 }
 
@@ -124,6 +130,7 @@ pub(crate) fn unique(path: &str) -> Option<String> {
     Some(format!("{}/{spelling}{}", plain.parent()?.display(), plain.file_name()?.display()))
 }
 
+/// The database that a path or an id names.
 pub(crate) fn find(path: &str) -> Result<Arc<Replica>, Failure> {
     let id = split(path).and_then(|(main, _)| main.rsplit('/').next()?.strip_suffix(EXTENSION));
     let path = id.unwrap_or(path);

@@ -1,4 +1,4 @@
-//! A cache that the commits of all nodes empty.
+//! [`Cache`]: the program's cache for query results. Each commit of any node invalidates all its values.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -44,7 +44,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     /// The error of `load`, which is not kept. A node that cannot catch up always runs `load`.
     pub async fn get<E>(&self, key: K, load: impl Future<Output = Result<V, E>>) -> Result<V, E> {
         let DatabaseFile { replica, reads, .. } = &self.db;
-        // The watch of `commits` would not do: it may still be old when a commit returns.
+        // The version comes from the store. The watch channel of `commits` may still be old when a commit returns.
         let version = replica.catch_up_statement(*reads).await.and_then(|()| replica.pages.head());
         let Ok(version) = version else { return load.await };
         if let Some(value) = lock(&self.entries).at(version).get(&key) {
@@ -52,6 +52,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         }
         let value = load.await?;
         let mut entries = lock(&self.entries);
+        // Another caller may have moved the cache to another version during the load. This value could then be stale.
         if entries.version == version && self.entries_max > 0 {
             if entries.values.len() >= self.entries_max {
                 entries.values.clear();
@@ -63,6 +64,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
 }
 
 impl<K, V> Entries<K, V> {
+    /// The values for this version. Those of any other version are dropped.
     fn at(&mut self, version: CommitId) -> &HashMap<K, V> {
         if std::mem::replace(&mut self.version, version) != version {
             self.values.clear();

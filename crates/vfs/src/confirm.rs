@@ -1,8 +1,9 @@
-//! Holds an answer until the commits that it may rest on are decided.
+//! [`DatabaseFile::confirm`]: delays the answer to a request until all data that it has read is committed.
 //!
-//! A writer reads the commits of its node that are still on their way. If it commits too, the log checks that. If it
-//! rolls back, the program has its rows and its errors before anything can object. Letting each transaction wait
-//! would give each commit a round of its own, so the answer waits instead.
+//! A writing transaction also reads the *pending* commits of its node, which the log has not decided yet, and which a
+//! failover can lose. If the transaction commits, its own commit fails with them. If it rolls back, the program already
+//! has its rows and errors, such as a duplicate key of a row that will never exist. Making each transaction wait for
+//! the earlier commits would cost a round trip per commit. So only the answer waits.
 
 use crate::address::Reads;
 use crate::{DatabaseFile, Failure};
@@ -24,7 +25,10 @@ impl DatabaseFile {
     /// `work` has not run.
     pub async fn confirm<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let (answer, outage) = self.replica.run_request(self.reads, self.replica.watch_outages(work)).await?;
-        outage.filter(|_| self.checks_failures()).map_or(Ok(answer), Err)
+        match outage {
+            Some(failure) if self.checks_failures() => Err(failure),
+            _ => Ok(answer),
+        }
     }
 
     /// Returns a handle whose [`confirm`](DatabaseFile::confirm), and its layer, leave the errors of statements to the

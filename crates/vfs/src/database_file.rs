@@ -1,4 +1,4 @@
-//! The handle of a database.
+//! [`DatabaseFile`]: the program's handle of a replicated database, with its addresses, migrations, import and export.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -40,6 +40,7 @@ pub struct DatabaseFile {
     cluster: Cluster,
     pub(crate) replica: Arc<Replica>,
     pub(crate) reads: Reads,
+    /// Set by [`DatabaseFile::without_failure_check`].
     pub(crate) trusts_handlers: bool,
 }
 
@@ -147,7 +148,7 @@ impl DatabaseFile {
         Box::pin(async move {
             let replica = Arc::clone(&self.replica);
             let import = move || {
-                let before = source::Stamp::of(&file);
+                let before = source::FileStamp::of(&file);
                 let is_imported = transfer::import(&replica, &file)?;
                 source::watch(&replica, file, before.filter(|_| is_imported));
                 Ok(is_imported)

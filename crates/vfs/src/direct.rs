@@ -1,7 +1,11 @@
 //! The interface for `slimcluster-sqlite`, which requires the exact version of this crate. Any release may change it.
 //!
-//! The owner of a *direct* connection begins and commits the transactions of the pages itself. SQLite's own
-//! transactions only change private blocks, so many of them can share one commit.
+//! A driver's connection commits through the log whenever SQLite commits. The owner of a *direct* connection instead
+//! begins and commits the replicated transaction itself. SQLite's own transactions only change private blocks, so many
+//! of them can share one commit (group commit).
+//!
+//! SQLite's calls find their file through a thread-local value. So the owner *enters* a [`DirectFile`] on its thread
+//! before it runs SQL.
 
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -35,25 +39,25 @@ thread_local! {
 
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The caller's own kind of database, as far as the shell and the metrics must know it.
+/// The `Database` of `slimcluster-sqlite` around a replica, as far as the shell and the metrics must know it.
 pub trait Wrapper: Send + Sync {
-    /// Whether the pages are the whole database.
+    /// Whether the replicated file is the whole database. It is not while a database of release 0.1.2 is unconverted.
     fn has_pages(&self) -> bool;
 
     /// Fails unless a shell may use the pages now.
     fn prepare(&self, writes: bool) -> Boxed<'_, slimcluster::Result<()>>;
 
-    /// Adds the functions that the caller's own connections have.
+    /// Adds the SQL functions that the wrapper's own connections have.
     fn equip(&self, connection: RawConnection<'_>);
 
-    /// An error is its reason, and whether the import may have happened.
+    /// Imports a SQLite file. An error has its reason, and whether the import may have happened.
     fn import<'a>(&'a self, file: &'a Path) -> Boxed<'a, Result<(), (String, bool)>>;
 
     /// Answers `slimcluster convert`.
     fn convert(&self) -> Boxed<'_, slimcluster::Result<ActionAnswer>>;
 }
 
-/// The names of the node and of the database whose file this thread has entered.
+/// Lets SQLite use this file on this thread. SQL's date and time functions return `now`.
 pub fn entered_names() -> Option<(String, String)> {
     DirectFile::entered(|file, _| (file.cluster().node_name().to_owned(), file.replica().name().to_owned()))
 }
@@ -63,7 +67,7 @@ pub fn entered_names() -> Option<(String, String)> {
 pub struct Attached(Arc<Replica>);
 
 impl Attached {
-    /// The machine sets its flag if it finds pages in its files.
+    /// Attaches the state machine that `machine` builds. That must set the flag if it finds data in its files.
     pub async fn new<M: DiskStateMachine<Command: From<Command>>>(
         cluster: &Cluster,
         name: &str,
@@ -131,8 +135,9 @@ impl DirectFile {
         Entered(ENTERED.replace(Some((self.clone(), now))))
     }
 
-    /// Returns whether the file is as this connection has left it. A writer blocks for at most `wait`. It keeps the
-    /// write lock without a limit. A slow node may refuse a writer unless it `is_essential`.
+    /// Begins a replicated transaction. Returns whether the file is as this connection has left it. A writer blocks for
+    /// at most `wait`, and keeps the write lock without a limit. A slow node may refuse a writer unless it
+    /// `is_essential`.
     pub fn begin(&self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
         let since = self.0.replica.now();
         let times = LockTimes { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };
@@ -177,7 +182,8 @@ impl DirectFile {
         self.with(|it| it.resize(bytes)).map_err(Failure::of)
     }
 
-    /// Blocks until the log has decided. `submit` brings the command there; see [`Pages::on_failure`] for its errors.
+    /// Commits the transaction of `callers` callers, and blocks until the log has decided. `note` travels in its
+    /// command. `submit` brings the command to the log; see [`Pages::on_failure`] for its errors.
     pub fn commit<F: Future<Output = Result<(), PageError>> + Send + 'static>(
         &self,
         kind: Kind,

@@ -1,4 +1,6 @@
 //! Why a statement has failed. SQLite takes only a number from a VFS, so the cause travels in the extended error code.
+//!
+//! The details do not fit into that code. They stay in a thread-local [`Failure`], which the program can take.
 
 use std::cell::Cell;
 use std::ffi::c_int;
@@ -92,6 +94,7 @@ impl Failure {
         Failure { cause, reason: reason.to_string() }
     }
 
+    /// Stores the failure for [`Failure::take_from_thread`].
     pub(crate) fn leave_on_thread(self) {
         // This fails only while the thread ends.
         let _ = LAST.try_with(|last| last.set(Some(self)));

@@ -1,4 +1,7 @@
 //! Live feeds: queries that run again after the commits of all nodes.
+//!
+//! Each commit wakes all feeds of a database, and most of their queries find no new row. So a feed that was woken in
+//! vain reserves a time slot for its next query, in a rate limit that all feeds share.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,26 +15,28 @@ use crate::address::Reads;
 use crate::replica::{Replica, lock};
 use crate::{Commits, DatabaseFile};
 
-/// The time between the useless queries of all feeds together. A semaphore would not do: a feed with a slow client is
-/// not polled, and would keep its permit.
+/// The time between two slots. A semaphore would not do: a feed with a slow client is not polled, and would keep its
+/// permit.
 const SPACING: Duration = Duration::from_millis(3);
-/// With more feeds, the spacing shrinks, so that each has its turn within this time.
+/// With more feeds, the spacing shrinks, so that each has a slot within this time.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// After this much silence, a feed checks that its node still follows the cluster.
 const CHECK_AFTER: Duration = Duration::from_secs(3);
 
 /// The state that the feeds of one database share. Each has a clone.
 #[derive(Clone, Default)]
-pub(crate) struct Feeds(Arc<Mutex<Times>>);
+pub(crate) struct Feeds(Arc<Mutex<SharedTimes>>);
 
 #[derive(Default)]
-struct Times {
-    last_turn: Instant,
+struct SharedTimes {
+    /// The latest slot that a feed has reserved.
+    last_slot: Instant,
+    /// When a feed has last confirmed that this node follows the cluster.
     caught_up: Instant,
 }
 
-/// The waits of one feed.
-struct Waits {
+/// Lets one feed wait for the next commit.
+struct FeedWaiter {
     replica: Arc<Replica>,
     reads: Reads,
     commits: Commits,
@@ -62,17 +67,17 @@ impl DatabaseFile {
         F: Future<Output = Result<Vec<(i64, T)>, E>> + Send + 'static,
     {
         let replica = Arc::clone(&self.replica);
-        let waits = Waits { feeds: replica.feeds.clone(), replica, reads: self.reads, commits: self.commits() };
-        let batches = stream::try_unfold((waits, query, after), |(mut waits, mut query, after)| async move {
+        let waiter = FeedWaiter { feeds: replica.feeds.clone(), replica, reads: self.reads, commits: self.commits() };
+        let batches = stream::try_unfold((waiter, query, after), |(mut waiter, mut query, after)| async move {
             let mut was_woken = false;
             loop {
                 let mut rows = query(after).await?;
                 // A query that ignores its parameter must not repeat its rows endlessly.
                 rows.retain(|(id, _)| *id > after);
                 if let Some(last) = rows.iter().map(|(id, _)| *id).max() {
-                    return Ok(Some((stream::iter(rows).map(Ok), (waits, query, last))));
+                    return Ok(Some((stream::iter(rows).map(Ok), (waiter, query, last))));
                 }
-                if !waits.next_commit(was_woken).await {
+                if !waiter.next_commit(was_woken).await {
                     return Ok::<_, E>(None);
                 }
                 was_woken = true;
@@ -82,13 +87,13 @@ impl DatabaseFile {
     }
 }
 
-impl Waits {
+impl FeedWaiter {
     /// Returns false if the feed must end.
     fn next_commit(&mut self, was_woken_in_vain: bool) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             // The pause comes first, so that a commit after a quiet time is not delayed.
             if was_woken_in_vain {
-                self.sleep(self.take_turn()).await;
+                self.sleep(self.reserve_slot()).await;
             }
             loop {
                 let silence = self.sleep(CHECK_AFTER);
@@ -103,13 +108,13 @@ impl Waits {
         })
     }
 
-    /// Returns the time until that turn.
-    fn take_turn(&self) -> Duration {
+    /// Reserves the next free slot, and returns the time until then.
+    fn reserve_slot(&self) -> Duration {
         let now = self.replica.now();
         let spacing = SPACING.min(DELAY_MAX / Arc::strong_count(&self.feeds.0) as u32);
         let mut times = lock(&self.feeds.0);
-        times.last_turn = times.last_turn.clamp(now, now + DELAY_MAX) + spacing;
-        times.last_turn.since(now)
+        times.last_slot = times.last_slot.clamp(now, now + DELAY_MAX) + spacing;
+        times.last_slot.since(now)
     }
 
     /// A load balancer leaves open connections alone, so only the end of its feed moves a client to another node.

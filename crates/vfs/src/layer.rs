@@ -1,4 +1,7 @@
-//! The tower layer for the routes that use a database. The method of a request decides only where it runs.
+//! The tower layer for the routes that use a database. It runs each request within `DatabaseFile::confirm`.
+//!
+//! It can also forward writing requests to the leader, so that the write token stays on one node. The HTTP method
+//! decides only where a request runs: any request may read and write.
 
 use std::fmt;
 use std::pin::Pin;
@@ -20,7 +23,7 @@ use crate::{Cause, DatabaseFile, Failure};
 
 /// A node with this tag accepts forwarded writes. During the deployment that adds the layer, the leader may lack it.
 const TAG: (&str, &str) = ("slimcluster.sql", "layer");
-/// A handler had no limit before it was forwarded. This is that of usual proxies.
+/// How long a node waits for the leader's answer to a forwarded request. This is the timeout of usual proxies.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const GRPC: &str = "application/grpc";
 
@@ -33,7 +36,8 @@ pub struct Confirm {
     replica: Arc<Replica>,
     reads: Reads,
     checks_failures: bool,
-    /// The first service makes it, so that a layer without forwarding announces nothing.
+    /// `None` without forwarding. The first service initializes it, so that the node announces its tag only if a
+    /// forwarding layer is really in use.
     forwarding: Option<Arc<OnceLock<DelegateToLeader>>>,
 }
 
@@ -77,6 +81,7 @@ impl Confirm {
     }
 }
 
+/// Announces that this node accepts forwarded writes, and builds the layer that forwards its own.
 fn forwarding(replica: &Replica) -> DelegateToLeader {
     let cluster = replica.cluster().clone();
     if let Err(error) = cluster.tag(TAG.0, TAG.1) {
@@ -133,9 +138,13 @@ where
                 } else {
                     replica.run_request(reads, work).await
                 };
+                // A statement has failed in an outage, so an answer that reports no server error may be false.
                 let unless_hidden = |(answer, outage): (Result<Response, S::Error>, Option<Failure>)| {
                     let may_hide = checks_failures && answer.as_ref().is_ok_and(|answer| !admits_failure(answer));
-                    outage.filter(|_| may_hide).map_or(Ok(answer), Err)
+                    match outage {
+                        Some(failure) if may_hide => Err(failure),
+                        _ => Ok(answer),
+                    }
                 };
                 answer
                     .and_then(unless_hidden)
@@ -146,7 +155,8 @@ where
     }
 }
 
-/// gRPC has its own codes for a 5xx: unknown, deadline exceeded, internal and unavailable.
+/// Whether the response reports a server error. gRPC has its own codes for that: unknown, deadline exceeded, internal
+/// and unavailable.
 fn admits_failure(answer: &Response) -> bool {
     let grpc_code = answer.headers().get("grpc-status").map(|code| code.as_bytes());
     answer.status().is_server_error() || matches!(grpc_code, Some(b"2" | b"4" | b"13" | b"14"))

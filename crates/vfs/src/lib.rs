@@ -39,8 +39,9 @@ mod feeds {}
 mod differences {}
 
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
-// that safety rests on. `replica` connects that crate to the node, and `shell` answers `slimcluster sql`. `direct` has
-// everything that this crate shares with `slimcluster-sqlite`.
+// that safety rests on. `session/mod.rs` follows a commit along that path, also through a failover. `replica` connects
+// that crate to the node, and `shell` answers `slimcluster sql`. `direct` has everything that this crate shares with
+// `slimcluster-sqlite`.
 mod address;
 mod boxed;
 mod cache;

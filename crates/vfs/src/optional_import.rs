@@ -1,8 +1,9 @@
-//! An import that a fresh checkout may skip.
+//! [`DatabaseFile::import_if_exists`]: imports a SQLite file if any node has it, and otherwise starts empty.
 //!
-//! Often only one node has the file. If the others went on to their migrations, they would serve an empty database.
-//! So a node without the file goes on only when every other one has said that it lacks the file, too.
-//! A node with the file leaves its name in a key, because the cluster may replace it after a failed import.
+//! Often only one node has the file. If the others went on to their migrations, they would serve an empty database. So
+//! a node without the file asks all others, and goes on only when each has answered that it lacks the file, too. A node
+//! with the file also writes its name into the key-value store. So the others wait for it even if the cluster replaces
+//! it after a failed import.
 
 use std::future::ready;
 use std::io::ErrorKind;
@@ -35,7 +36,7 @@ impl DatabaseFile {
     fn import_if_exists_boxed<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let replica = &self.replica;
-            // A broken link or a closed folder is for the import to report.
+            // A broken link or an unreadable folder does not count as a missing file. The import reports those.
             let lacks_file = file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
             if lacks_file {
                 // A driver may block the program's runtime while the others still ask.
@@ -79,7 +80,7 @@ impl DatabaseFile {
     }
 }
 
-/// This also names the key.
+/// The topic of the question between the nodes. It is also the key under which an importing node leaves its name.
 fn topic(replica: &Replica) -> String {
     format!("slimcluster/import/{}", replica.name())
 }
@@ -90,14 +91,15 @@ async fn has_data(replica: &Replica) {
     }
 }
 
+/// Waits until all nodes have answered that they lack the file. A long wait is a health problem.
 async fn all_lack_file(replica: &Replica) {
     let cluster = replica.cluster();
     let began = replica.now();
     let mut shown = None;
-    while let Some(node) = first_silent(cluster, &topic(replica)).await {
+    while let Some(node) = first_unconfirmed_node(cluster, &topic(replica)).await {
         if replica.now().since(began) > WAIT_SHOWN_AFTER && shown.as_ref().is_none_or(|(last, _)| *last != node) {
             let text = format!("this node waits for {node}, which may have the file for {:?}", replica.name());
-            let remedy = "Start this build under that name, with the file or without it. Or give this node the file";
+            let remedy = "Start that node with this build, with or without the file. Or give this node the file";
             shown = Some((node, cluster.show_problem(Problem::custom("import_waits", text, remedy))));
         }
         sleep(ASK_EVERY).await;
@@ -105,7 +107,7 @@ async fn all_lack_file(replica: &Replica) {
 }
 
 /// The name of a node that has not said that it lacks the file.
-async fn first_silent(cluster: &Cluster, topic: &str) -> Option<String> {
+async fn first_unconfirmed_node(cluster: &Cluster, topic: &str) -> Option<String> {
     let status = cluster.status();
     let marked = match cluster.kv().get(topic).await {
         Ok(mark) if !status.voters.is_empty() => mark.map(|mark| String::from_utf8_lossy(&mark.value).into_owned()),

@@ -1,7 +1,9 @@
-//! An import remembers the contents of its file, so that a node notices a file with other contents.
+//! Warns if the source file of an import has changed since it was imported (the health problem `import_differs`).
 //!
-//! After a rehearsal, the old service works on. The real move would then ignore its newer rows. The cluster keeps a
-//! digest in a key, which earlier releases ignore. Their imports have none, and stay silent.
+//! A database is imported only once. If that was a test run and the old service has kept writing to the file, the real
+//! move to the cluster would silently ignore the newer rows. So the import stores a digest of the contents in the
+//! key-value store, and each node compares its file with that. Imports of earlier releases have no digest, and get no
+//! warning.
 
 use std::ffi::CString;
 use std::path::{Path, PathBuf};
@@ -25,17 +27,17 @@ const REMEDY: &str = "Do not delete the file before you have checked its rows. T
                       a new name, or empty the data directories of all nodes. To keep the cluster's rows, move the \
                       file away";
 
-/// The sizes and dates of a file and its `-wal`. Other contents come with another stamp.
+/// The sizes and modification times of a file and its `-wal`. The digest is computed again only when these change.
 #[derive(PartialEq)]
-pub(crate) struct Stamp([Option<(u64, SystemTime)>; 2]);
+pub(crate) struct FileStamp([Option<(u64, SystemTime)>; 2]);
 
-impl Stamp {
+impl FileStamp {
     /// `None` if the file does not exist.
-    pub fn of(file: &Path) -> Option<Stamp> {
+    pub fn of(file: &Path) -> Option<FileStamp> {
         let real = file.canonicalize().ok()?;
         // A reader may leave an empty `-wal` behind.
         let facts = |suffix| transfer::with_suffix(&real, suffix).metadata().ok().filter(|facts| facts.len() > 0);
-        Some(Stamp(["", "-wal"].map(|suffix| facts(suffix).and_then(|it| Some((it.len(), it.modified().ok()?))))))
+        Some(FileStamp(["", "-wal"].map(|suffix| facts(suffix).and_then(|it| Some((it.len(), it.modified().ok()?))))))
     }
 }
 
@@ -53,7 +55,7 @@ pub(crate) fn digest(file: &Handle) -> Result<String, SqliteError> {
     Ok(format!("{:032x}", all.digest128()))
 }
 
-/// The order of the rows does not count.
+/// Adds up the hashes of a query's rows, so that their order does not count.
 fn sum_of_rows(file: &Handle, query: &str) -> Result<[u8; 16], SqliteError> {
     let mut sum = 0_u128;
     let mut row = Xxh3::new();
@@ -68,7 +70,7 @@ fn sum_of_rows(file: &Handle, query: &str) -> Result<[u8; 16], SqliteError> {
     Ok(sum.to_le_bytes())
 }
 
-/// The values as quoted names.
+/// The second column of a query's rows, as quoted SQL names.
 fn second_column(file: &Handle, query: &str) -> Result<Vec<String>, SqliteError> {
     let mut names = Vec::new();
     file.for_each_row(&CString::new(query).unwrap_or_default(), |values| {
@@ -79,7 +81,8 @@ fn second_column(file: &Handle, query: &str) -> Result<Vec<String>, SqliteError>
 }
 
 /// Stores the digest of the file that this node imports. This blocks. A failure costs only the later comparison.
-/// Before its import has won, a node replaces no digest, because that may be the winner's.
+/// Several nodes may try to import. Until its own import has committed (`has_won`), a node replaces no digest, because
+/// that may be the winner's.
 pub(crate) fn remember(replica: &Replica, digest: &Result<String, SqliteError>, has_won: bool) {
     let stored = match digest {
         Ok(digest) => {
@@ -94,12 +97,18 @@ pub(crate) fn remember(replica: &Replica, digest: &Result<String, SqliteError>, 
     };
     if let Err(reason) = stored {
         let node = replica.cluster().node_name();
-        log!(WARN, node, "the import of {:?} may not notice a later change of its file: {reason}", replica.name());
+        log!(
+            WARN,
+            node,
+            "no digest of the file for {:?} was stored, so a change after its import may go unreported: {reason}",
+            replica.name()
+        );
     }
 }
 
-/// Compares the file with the imported one until it is gone. With the stamp `equal`, it is known to be the same.
-pub(crate) fn watch(replica: &Arc<Replica>, file: PathBuf, equal: Option<Stamp>) {
+/// Starts a task that compares the file with the imported one until the file is gone. While the file has the stamp
+/// `equal`, it is known to be the same.
+pub(crate) fn watch(replica: &Arc<Replica>, file: PathBuf, equal: Option<FileStamp>) {
     let own = Arc::clone(replica);
     let task = replica.background.runtime.spawn(async move {
         tokio::select! {
@@ -110,7 +119,7 @@ pub(crate) fn watch(replica: &Arc<Replica>, file: PathBuf, equal: Option<Stamp>)
     lock(&replica.source_watch).replace(task.abort_handle()).inspect(|earlier| earlier.abort());
 }
 
-async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<Stamp>) {
+async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<FileStamp>) {
     let cluster = replica.cluster();
     let node = cluster.node_name();
     // A file that differs once is not read again, because the old service may change it all the time.
@@ -132,7 +141,11 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<Stamp>) 
                     shown = Some(cluster.show_problem(Problem::custom("import_differs", text, REMEDY)));
                 }
                 Err(_) if stamp_of(replica, file).await.is_none() => return,
-                Err(error) => log!(WARN, node, "this file is ignored, and cannot be compared with the import: {error}"),
+                Err(error) => log!(
+                    WARN,
+                    node,
+                    "the import file is ignored, and cannot be compared with the imported data: {error}"
+                ),
             }
             equal = Some(stamp);
         }
@@ -141,9 +154,9 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<Stamp>) 
 }
 
 /// The file may lie on a mount that hangs, and the thread of this task also sends the commits of the database.
-async fn stamp_of(replica: &Replica, file: &Path) -> Option<Stamp> {
+async fn stamp_of(replica: &Replica, file: &Path) -> Option<FileStamp> {
     let file = file.to_owned();
-    replica.background.run_blocking(move || Stamp::of(&file)).await.ok().flatten()
+    replica.background.run_blocking(move || FileStamp::of(&file)).await.ok().flatten()
 }
 
 fn key(replica: &Replica) -> String {

@@ -1,4 +1,4 @@
-//! Attaches the databases that the cluster has, before the program knows their names.
+//! [`attach_stored`]: attaches each database that the cluster has, even before the program asks for its name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const DATABASES_ADVISED_MAX: usize = 128;
 
 /// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and that task may
 /// want the same name at the same time.
-static FOLLOWING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
+static AUTO_ATTACHING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 
 /// Attaches all databases that the cluster has, and each one that another node attaches later. Call it on every node,
 /// soon after the start, if the program attaches databases late, such as one for each tenant.
@@ -43,17 +43,17 @@ fn attach_stored_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<(), Error>
         let background = Background::start().await?;
         let cluster = cluster.unowned();
         let listed = cluster.clone();
-        background.run(async move { FOLLOWING.lock().await.push(listed) }).await?;
+        background.run(async move { AUTO_ATTACHING.lock().await.push(listed) }).await?;
         background.runtime.clone().spawn(async move {
-            follow(cluster).await;
-            FOLLOWING.lock().await.retain(|node| !node.is_stopped());
+            attach_new_databases(cluster).await;
+            AUTO_ATTACHING.lock().await.retain(|node| !node.is_stopped());
             drop(background);
         });
         Ok(())
     })
 }
 
-/// Attaches a database for the program, unless the node follows the stored ones and has it already.
+/// Attaches a database for the program, unless [`attach_stored`] is active and the node has it already.
 pub(crate) fn attach_or_find<'a>(
     cluster: &'a Cluster,
     name: &'a str,
@@ -64,7 +64,7 @@ pub(crate) fn attach_or_find<'a>(
         let name = name.to_owned();
         // A driver may block the caller's thread while this future holds the lock.
         let attached = async move {
-            let following = FOLLOWING.lock().await;
+            let following = AUTO_ATTACHING.lock().await;
             let may_repeat = following.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
             let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
             let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
@@ -77,12 +77,14 @@ pub(crate) fn attach_or_find<'a>(
     })
 }
 
-async fn follow(cluster: Cluster) {
+/// Attaches the cluster's databases after each change of the status, until the node stops.
+async fn attach_new_databases(cluster: Cluster) {
     let mut status = cluster.watch_status();
     let mut failed = BTreeSet::new();
     loop {
-        let alone = FOLLOWING.lock().await;
-        // In this order, no new `Database` can be in the first list alone.
+        let alone = AUTO_ATTACHING.lock().await;
+        // A `Database` appears in both lists, and must be skipped. In this order of reading, a new one cannot be in the
+        // first list alone.
         let names = cluster.machines_with(VARIANT);
         let mut known = BTreeSet::from_iter(cluster.machines_with(VARIANT_OF_DATABASE));
         known.extend(address::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
@@ -104,7 +106,11 @@ async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Re
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
     if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
         let remedy = "let tenants share a database, or use several clusters";
-        log!(WARN, node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");
+        log!(
+            WARN,
+            node = cluster.node_name(),
+            "more than {DATABASES_ADVISED_MAX} databases make a node slow: {remedy}"
+        );
     }
     Ok(replica)
 }

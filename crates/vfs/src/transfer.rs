@@ -1,4 +1,6 @@
-//! The way of an ordinary file into the cluster, and out of it. All functions block.
+//! Import and export: copies an ordinary SQLite file into an empty replicated database, or the database into a file.
+//!
+//! An import checks the file, and copies it with SQLite's backup API in one transaction. All functions block.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -28,6 +30,7 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 /// An export syncs after each part, so that a sync of the log never waits behind much data.
 const PART_BYTES: usize = 4 << 20;
 
+/// Returns false if any node has already imported a file.
 pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
     if !needs_import(replica)? {
         return Ok(false);
@@ -45,6 +48,7 @@ pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
             log!(INFO, node = replica.cluster().node_name(), "{} is imported: you may move it away", path.display());
             Ok(true)
         }
+        // The copy also fails if another node's import came first. That is no error.
         Err(error) => match needs_import(replica) {
             Ok(true) | Err(Error::Failed(_)) => Err(error),
             other => other,
@@ -56,7 +60,8 @@ fn import_lock(replica: &Replica) -> Lock {
     replica.cluster().lock(format!("slimcluster/import/{}", replica.name()))
 }
 
-/// Often only one node has the file. It needs the others for a majority, so they must not end with an error.
+/// Waits for the import of another node, and returns whether it has happened. Often only one node has the file. It
+/// needs the others for a majority, so they must not end with an error.
 fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
     let node = replica.cluster().node_name();
     log!(INFO, node, "{} does not exist here, so this node waits for the import of another one", path.display());
@@ -110,6 +115,8 @@ pub(crate) fn scratch_folder(cluster: &Cluster) -> Result<ScratchFolder, Error> 
     ScratchFolder::new(&data).map_err(at(&data))
 }
 
+/// Opens a file with `open`. Returns the connection, the path that it reads, and the temporary folder of that path if
+/// the file had to be copied.
 fn open_source(
     cluster: &Cluster,
     path: &Path,
@@ -197,6 +204,7 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     OsString::from_iter([path.as_os_str(), suffix.as_ref()]).into()
 }
 
+/// Turns a reason into an error that names the file.
 pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> Error {
     |reason| Error::File { path: path.to_owned(), reason: reason.to_string() }
 }

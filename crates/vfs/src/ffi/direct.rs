@@ -1,4 +1,6 @@
-//! The VFS of direct connections. It ignores all names, and takes its files from the [`DirectFile`] of the thread.
+//! The VFS of *direct* connections: those of `slimcluster-sqlite`, which commits by itself (see `vfs/src/direct.rs`).
+//!
+//! It ignores all paths, and takes its files and its clock from the [`DirectFile`] that the thread has entered.
 
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr;

@@ -12,7 +12,8 @@
 //! 4. `sqlite3_serialize` copies the first page, while the file claims to have no other.
 //! 5. The session commits. After a failure, the `veto` turns the row into an error.
 //!
-//! If a step before the last is not possible, SQLite commits as usual. `File::after_failure` has the price of that.
+//! If a step before the last is not possible, SQLite commits as usual. If that commit then fails, and the driver would
+//! ignore the error, the connection hangs: see `File::after_failure`.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_uint, c_void};
@@ -44,6 +45,7 @@ static NEW_FUNCTIONS: OnceLock<Option<NewFunctions>> = OnceLock::new();
 pub(super) struct EarlyCommit {
     /// The memory of the caches when they hold no page.
     empty_bytes: Cell<i64>,
+    /// While this is set, `PRAGMA page_count` answers 1, so that `sqlite3_serialize` copies only the first page.
     pub wants_first_page: Cell<bool>,
 }
 
@@ -64,6 +66,7 @@ pub(super) unsafe fn find_functions(routines: *const sqlite3_api_routines) {
 }
 
 impl Hooks {
+    /// Registers the virtual table for the statement that fails on purpose (step 1).
     pub(super) fn add_failing_table(self: &Arc<Self>) {
         // SAFETY: see `Hooks`. The module is static, and a new connection has no page.
         unsafe {
@@ -81,13 +84,14 @@ impl Hooks {
 
     /// The statement has its first row.
     pub(super) fn commit_early(&self, statement: *mut sqlite3_stmt) {
-        let Some(Some(functions)) = NEW_FUNCTIONS.get().filter(|_| self.nothing_else_decides(statement)) else {
+        let Some(Some(functions)) = NEW_FUNCTIONS.get() else { return };
+        if !self.nothing_else_decides(statement) {
             return;
-        };
+        }
         // SAFETY: the statement runs.
         let facts = unsafe { describe(statement) };
         let Some(Some(page_bytes)) = self.with_session(|session| session.may_commit_early(facts)) else { return };
-        let first_page = self.quietly(|| self.flush(functions, page_bytes));
+        let first_page = self.untraced(|| self.flush(functions, page_bytes));
         // A failure or an interrupt within those steps may have undone the statement.
         let is_intact = !self.is_write_lost() && self.with_session(|session| session.is_writing()) == Some(true);
         let commit = |file: &mut File| {
@@ -99,11 +103,12 @@ impl Hooks {
         };
         if !is_intact || self.with_file(commit) != Some(SQLITE_OK) {
             self.veto.watch(statement);
-            self.veto.cast();
+            self.veto.request();
         }
     }
 
-    /// A commit hook or a deferred foreign key may still refuse the commit, and another write would be a part of it.
+    /// Whether an early commit is safe. It is not if a commit hook or a deferred foreign key may still refuse the
+    /// commit, or if another running write would be a part of it.
     fn nothing_else_decides(&self, statement: *mut sqlite3_stmt) -> bool {
         // SAFETY: see `Hooks`.
         unsafe {
@@ -116,7 +121,7 @@ impl Hooks {
         }
     }
 
-    /// Returns the first page, if all other changes are written.
+    /// Steps 1 to 4. Returns the first page, if all other changes are written.
     fn flush(&self, functions: &NewFunctions, page_bytes: u64) -> Option<Vec<u8>> {
         let connection = self.connection;
         // SAFETY: see `Hooks`. SQLite allocates the copy, and tells its size.
@@ -146,7 +151,7 @@ impl Hooks {
         }
     }
 
-    /// Returns the bytes that remain.
+    /// Drops all pages that SQLite can spare. Returns the bytes that remain.
     fn shrink_caches(&self) -> i64 {
         // SAFETY: see `Hooks`.
         unsafe { sqlite3_db_release_memory(self.connection) };

@@ -1,4 +1,7 @@
-//! The methods of an open database or journal. SQLite never calls two of them on one file at the same time.
+//! SQLite's IO methods for an open database or journal: read, write, lock and file control.
+//!
+//! Each method passes its call to the safe code in `session`, and turns a failure or a panic into an error code. SQLite
+//! never calls two of them on one file at the same time. The commit is the file control `SQLITE_FCNTL_COMMIT_PHASETWO`.
 
 use std::ffi::{c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,7 +12,7 @@ use libsqlite3_sys::*;
 use slimcluster::log;
 
 use super::hooks::Hooks;
-use super::owner::{Asker, Owner};
+use super::owner::{LockRequester, Owner};
 use super::{pragmas, two_files};
 use crate::direct::DirectFile;
 use crate::replica::Replica;
@@ -37,11 +40,14 @@ pub(super) struct File {
 const _: () = assert!(align_of::<File>() <= 8);
 
 pub(super) enum Content {
+    /// The database of a driver's connection.
     Database(Box<Session>),
+    /// The database of a `Database` of `slimcluster-sqlite`.
     Direct(DirectFile),
     Journal(Journal),
     Temporary(Journal),
-    /// With the path of its main file.
+    /// SQLite's list of the journals of a transaction over several files, with the path of its main file. See
+    /// `ffi/two_files.rs`.
     SuperJournal(Arc<Replica>, String),
 }
 
@@ -101,7 +107,10 @@ impl File {
             Ok(Err(failure)) => failure,
             Err(_) => Failure::new(Cause::Unknown, "slimcluster-vfs has panicked: please report this"),
         };
-        let failure = self.session().into_iter().fold(failure, |failure, session| session.explain(failure));
+        let failure = match self.session() {
+            Some(session) => session.explain(failure),
+            None => failure,
+        };
         let replica = match &self.content {
             Content::Database(session) => &session.replica,
             Content::Direct(file) => file.replica(),
@@ -125,7 +134,8 @@ impl File {
         code
     }
 
-    /// Keeps the driver from missing the failure.
+    /// Keeps the driver from missing the failure. If the driver is known to ignore the error of this commit, the only
+    /// safe way is to never return: the thread hangs, and the node reports a health problem.
     fn after_failure(&mut self) {
         if let Some(hooks) = self.owner.hooks() {
             hooks.has_failed.set(true);
@@ -231,6 +241,7 @@ unsafe extern "C" fn file_size(file: *mut sqlite3_file, bytes: *mut i64) -> c_in
 unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
     // SAFETY: SQLite passes an open file.
     let file = unsafe { File::of(file) };
+    // This code makes SQLite begin the statement again, now with the progress handler that `ffi/veto.rs` needs.
     if file.session().is_some() && file.owner.hooks().is_some_and(|hooks| hooks.veto.take_restart()) {
         return SQLITE_SCHEMA;
     }
@@ -245,7 +256,7 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         if owner.hooks().is_some_and(|hooks| hooks.is_stand_in() || needs_lock && hooks.is_lost()) {
             return Err(Failure::new(Cause::Interrupted, ROLLED_BACK));
         }
-        let Asker { statement, may_read_pending } = owner.asker();
+        let LockRequester { statement, may_read_pending } = owner.requester();
         if !session.is_reading() {
             session.begin(statement, may_read_pending)?;
         }
@@ -273,9 +284,10 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
         // An error makes SQLite drop its cache, and end its open queries.
         let code = if session.has_tried_early_commit() && level != SQLITE_LOCK_NONE { SQLITE_IOERR } else { SQLITE_OK };
         let ended = if level == SQLITE_LOCK_NONE { session.end() } else { session.stop_writing() };
-        // SQLite ignores the errors of a rollback. A statement that has failed already keeps its cause.
+        // SQLite ignores the errors of a rollback, so the veto fails the statement instead. A statement that has failed
+        // already keeps its cause.
         if let Err(failure) = ended
-            && owner.hooks().is_some_and(|hooks| !hooks.has_failed.get() && hooks.can_veto() && hooks.veto.cast())
+            && owner.hooks().is_some_and(|hooks| !hooks.has_failed.get() && hooks.can_veto() && hooks.veto.request())
         {
             session.replica.record_statement_failure(&failure);
             failure.leave_on_thread();

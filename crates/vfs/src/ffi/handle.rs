@@ -1,4 +1,6 @@
-//! A connection of this crate's own.
+//! A small safe wrapper around a SQLite connection, for this crate's own SQL: imports, shells, metrics and probes.
+//!
+//! The crate cannot use a driver for that, because the program chooses the driver.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::os::unix::ffi::OsStrExt as _;
@@ -41,7 +43,9 @@ impl Handle {
     pub fn run(&self, sql: &CStr) -> Result<String, SqliteError> {
         let mut last = String::new();
         // SAFETY: the connection is open, and `last` outlives the call.
-        let code = unsafe { sqlite3_exec(self.0, sql.as_ptr(), Some(keep), (&raw mut last).cast(), ptr::null_mut()) };
+        let code = unsafe {
+            sqlite3_exec(self.0, sql.as_ptr(), Some(keep_first_column), (&raw mut last).cast(), ptr::null_mut())
+        };
         self.check(code).map(|()| last)
     }
 
@@ -119,7 +123,12 @@ unsafe extern "C" fn add_collation(_: *mut c_void, connection: *mut sqlite3, enc
     unsafe { sqlite3_create_collation_v2(connection, name, encoding, ptr::null_mut(), Some(is_equal), None) };
 }
 
-unsafe extern "C" fn keep(last: *mut c_void, _: c_int, values: *mut *mut c_char, _: *mut *mut c_char) -> c_int {
+unsafe extern "C" fn keep_first_column(
+    last: *mut c_void,
+    _: c_int,
+    values: *mut *mut c_char,
+    _: *mut *mut c_char,
+) -> c_int {
     // SAFETY: `run` passes a string. A row has at least one value, which is null or a C string.
     unsafe {
         if !(*values).is_null() {

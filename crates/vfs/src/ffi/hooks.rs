@@ -1,5 +1,11 @@
-//! The state of one connection to a shared database, and its trace hook. A program may replace that hook by its own,
-//! until a transaction fails.
+//! The state of one connection to a replicated database, and its trace hook.
+//!
+//! A VFS sees only files. SQLite's trace hook also tells when a statement begins, has a row, and ends. Three safeguards
+//! need that: `session/transaction_tracker.rs` (no half transactions), `ffi/early_commit.rs` (`RETURNING`), and
+//! `ffi/veto.rs` (turns a false result into an error).
+//!
+//! An auto-extension sets the hook on each new connection. A program may replace it by its own. This crate then takes
+//! it back when a transaction fails.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -40,19 +46,19 @@ pub(super) struct Hooks {
     path: Vec<u8>,
     pub veto: Veto,
     pub early: EarlyCommit,
-    /// The open transaction belongs to guessed migrations.
+    /// The open transaction is a migration under an inferred migration lock.
     pub is_migrating: Cell<bool>,
     /// A file has failed since the transaction began to write.
     pub has_failed_write: Cell<bool>,
     /// A file has failed the running statement.
     pub has_failed: Cell<bool>,
-    /// This crate runs statements of its own.
-    is_quiet: Cell<bool>,
+    /// This crate runs statements of its own, which the trace hook must ignore.
+    runs_own_sql: Cell<bool>,
     transaction_tracker: RefCell<TransactionTracker>,
     /// When the trace hook was last taken back from the program.
     adopted_at: Cell<Option<Instant>>,
     /// The writes whose rows the driver still reads, so that it will see the result of their commit.
-    followed: RefCell<Vec<*mut sqlite3_stmt>>,
+    stepped_writes: RefCell<Vec<*mut sqlite3_stmt>>,
 }
 
 // SAFETY: see above.
@@ -84,10 +90,10 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             is_migrating: Default::default(),
             has_failed_write: Default::default(),
             has_failed: Default::default(),
-            is_quiet: Default::default(),
+            runs_own_sql: Default::default(),
             transaction_tracker: Default::default(),
             adopted_at: Default::default(),
-            followed: Default::default(),
+            stepped_writes: Default::default(),
         });
         lock(&ALL).insert(hooks.path.clone(), Arc::downgrade(&hooks));
         // Callbacks have no destructor. So the main file, a module and a function each keep the hooks alive. A program
@@ -139,7 +145,7 @@ unsafe extern "C" fn trace(event: c_uint, hooks: *mut c_void, statement: *mut c_
     let _ = catch_unwind(AssertUnwindSafe(|| unsafe {
         let hooks = &*hooks.cast::<Hooks>();
         match event {
-            _ if hooks.is_quiet.get() => {}
+            _ if hooks.runs_own_sql.get() => {}
             BEGINS => hooks.on_begin(statement.cast(), sql.cast()),
             HAS_ROW => hooks.on_row(statement.cast()),
             _ => hooks.on_end(statement.cast()),
@@ -160,23 +166,26 @@ impl Hooks {
         Arc::into_raw(Arc::clone(self)).cast_mut().cast()
     }
 
+    /// Whether a failure has undone the writes of the open transaction.
     pub fn is_write_lost(&self) -> bool {
         self.has_failed_write.get() || temporary::has_failed()
     }
 
-    /// Whether the program has left both callbacks alone, also at the beginning of the running write.
+    /// Whether the veto works: the program has replaced neither the trace hook nor the progress handler, also at the
+    /// beginning of the running write.
     pub fn can_veto(&self) -> bool {
         self.has_trace() == Some(true) && self.veto.is_planned()
     }
 
-    /// `None` if this SQLite does not show its callbacks.
+    /// Whether the trace hook is still this crate's. `None` if the callbacks of this SQLite cannot be read.
     fn has_trace(&self) -> Option<bool> {
         // SAFETY: see `Hooks`.
         let hook = veto::callbacks().map(|callbacks| unsafe { callbacks.trace.read(self.connection) });
         hook.map(|hook| hook == trace as *const () as usize)
     }
 
-    /// A file has failed. Returns true if that was within a transaction, and the program had replaced the trace hook.
+    /// A file has failed. Restores this crate's trace hook if that was within a transaction, and the program had
+    /// replaced the hook. Returns whether it did.
     pub fn take_trace_back(&self) -> bool {
         let is_needed = self.has_trace() == Some(false) && (self.is_in_transaction() || self.is_lost());
         if is_needed {
@@ -193,15 +202,15 @@ impl Hooks {
         self.transaction_tracker.borrow().is_lost()
     }
 
-    pub fn is_followed(&self, statement: *mut sqlite3_stmt) -> bool {
-        self.followed.borrow().contains(&statement)
+    pub fn is_still_stepped(&self, statement: *mut sqlite3_stmt) -> bool {
+        self.stepped_writes.borrow().contains(&statement)
     }
 
     pub fn is_stand_in(&self) -> bool {
         self.transaction_tracker.borrow().is_stand_in() && self.is_in_transaction()
     }
 
-    /// No method of the main file may run, and `work` must not make SQLite call one.
+    /// Runs `work` on the main file. No method of that file may be running, and `work` must not make SQLite call one.
     pub fn with_file<T>(&self, work: impl FnOnce(&mut File) -> T) -> Option<T> {
         let mut file: *mut sqlite3_file = ptr::null_mut();
         // SAFETY: see `Hooks`, and above.
@@ -215,16 +224,16 @@ impl Hooks {
         self.with_file(|file| file.session().map(work))?
     }
 
-    pub fn quietly<T>(&self, work: impl FnOnce() -> T) -> T {
-        let before = self.is_quiet.replace(true);
+    pub fn untraced<T>(&self, work: impl FnOnce() -> T) -> T {
+        let before = self.runs_own_sql.replace(true);
         let result = work();
-        self.is_quiet.set(before);
+        self.runs_own_sql.set(before);
         result
     }
 
     pub fn run(&self, sql: &CStr) -> c_int {
         // SAFETY: see `Hooks`.
-        self.quietly(|| unsafe { sqlite3_exec(self.connection, sql.as_ptr(), None, ptr::null_mut(), ptr::null_mut()) })
+        self.untraced(|| unsafe { sqlite3_exec(self.connection, sql.as_ptr(), None, ptr::null_mut(), ptr::null_mut()) })
     }
 
     unsafe fn on_begin(&self, statement: *mut sqlite3_stmt, sql: *const c_char) {
@@ -239,7 +248,7 @@ impl Hooks {
             temporary::take_failure();
             // A blob or a compilation may have failed.
             if self.has_failed.get() {
-                self.follow_transaction();
+                self.track_transaction();
             }
             if self.is_lost() && self.adopted_at.get().is_some_and(|at| at.elapsed() >= LOST_FOR) {
                 self.transaction_tracker.take();
@@ -274,9 +283,9 @@ impl Hooks {
         unsafe {
             if sqlite3_stmt_readonly(statement) == 0
                 && sqlite3_column_count(statement) > 0
-                && !self.is_followed(statement)
+                && !self.is_still_stepped(statement)
             {
-                self.followed.borrow_mut().push(statement);
+                self.stepped_writes.borrow_mut().push(statement);
                 self.answer_like_wal(statement);
                 self.commit_early(statement);
             }
@@ -284,14 +293,14 @@ impl Hooks {
     }
 
     fn on_end(&self, statement: *mut sqlite3_stmt) {
-        self.followed.borrow_mut().retain(|followed| *followed != statement);
+        self.stepped_writes.borrow_mut().retain(|write| *write != statement);
         self.veto.on_end(statement);
         if temporary::take_failure() {
             self.has_failed.set(true);
             self.has_failed_write.set(true);
         }
         if !(self.has_failed.get() && self.is_inner(statement)) {
-            self.follow_transaction();
+            self.track_transaction();
         }
         self.maybe_note_pause(statement);
     }
@@ -310,13 +319,15 @@ impl Hooks {
         }
     }
 
+    /// Tells an inferred migration whether it runs a statement, or waits for the program.
     fn note_activity(&self, is_running: bool) {
         if self.is_migrating.get() {
             self.with_session(|session| session.on_migration_activity(is_running));
         }
     }
 
-    fn follow_transaction(&self) {
+    /// Updates the tracker after a statement, and opens a stand-in if a failure has ended the transaction.
+    fn track_transaction(&self) {
         let stand_in = self.transaction_tracker.borrow_mut().after(self.is_in_transaction(), self.has_failed.take());
         self.run_text(stand_in.as_deref());
     }

@@ -1,4 +1,7 @@
-//! Limits the memory that SQLite takes on one thread.
+//! Limits the memory that SQLite takes on one thread, so that one statement cannot exhaust the memory of the node.
+//!
+//! This wraps SQLite's allocator. Each allocation is charged to the budget of the thread, its *room*, and fails like a
+//! lack of memory if that is used up.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -19,7 +22,7 @@ static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
 
 thread_local! {
     /// The bytes that SQLite may still take on this thread. `None` within the program's own statements.
-    static ROOM: Cell<Option<i64>> = const { Cell::new(None) };
+    static BUDGET: Cell<Option<i64>> = const { Cell::new(None) };
 }
 
 /// Makes [`set_room`] work. Returns false if the program has used SQLite before the first call.
@@ -44,9 +47,9 @@ pub fn count_memory() -> bool {
     *IS_COUNTED.get_or_init(|| install() == Some(SQLITE_OK))
 }
 
-/// Returns the room that was left.
+/// Sets the budget of this thread in bytes, or lifts it with `None`. Returns the budget that was left.
 pub fn set_room(bytes: Option<i64>) -> Option<i64> {
-    ROOM.replace(bytes)
+    BUDGET.replace(bytes)
 }
 
 /// The memory of all connections of the process.
@@ -55,24 +58,25 @@ pub fn memory_used() -> i64 {
     unsafe { sqlite3_memory_used() }
 }
 
-fn take_room(bytes: c_int) -> bool {
-    let Some(room) = ROOM.get() else { return true };
+/// Takes `bytes` from the budget, and returns false if it is too small. A negative number gives memory back.
+fn charge(bytes: c_int) -> bool {
+    let Some(room) = BUDGET.get() else { return true };
     let fits = room >= i64::from(bytes);
     if fits {
-        ROOM.set(Some(room - i64::from(bytes)));
+        BUDGET.set(Some(room - i64::from(bytes)));
     }
     fits
 }
 
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     // SAFETY: The argument is SQLite's.
-    ALLOCATOR.get().filter(|_| take_room(bytes)).map_or(ptr::null_mut(), |own| unsafe { (own.allocate)(bytes) })
+    ALLOCATOR.get().filter(|_| charge(bytes)).map_or(ptr::null_mut(), |own| unsafe { (own.allocate)(bytes) })
 }
 
 unsafe extern "C" fn reallocate(block: *mut c_void, bytes: c_int) -> *mut c_void {
     // SAFETY: SQLite passes a block of its allocator.
     unsafe {
-        let own = ALLOCATOR.get().filter(|own| take_room(bytes - (own.size)(block)));
+        let own = ALLOCATOR.get().filter(|own| charge(bytes - (own.size)(block)));
         own.map_or(ptr::null_mut(), |own| (own.reallocate)(block, bytes))
     }
 }
@@ -81,7 +85,7 @@ unsafe extern "C" fn free(block: *mut c_void) {
     let Some(own) = ALLOCATOR.get() else { return };
     // SAFETY: SQLite passes a block of its allocator.
     unsafe {
-        take_room(-(own.size)(block));
+        charge(-(own.size)(block));
         (own.free)(block);
     }
 }

@@ -1,4 +1,7 @@
-//! The connection of a shell. It can reach no other file, and change no setting of the process.
+//! The restricted connection on which `slimcluster sql` runs the statements of an operator.
+//!
+//! SQLite's authorizer keeps the statements from reaching other files or changing settings of the process. Its progress
+//! handler cancels them.
 
 use std::cell::{self, RefCell};
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -13,19 +16,19 @@ use super::handle::{Handle, SqliteError};
 use super::hooks::Hooks;
 use crate::session::Purpose;
 
-const STEPS_PER_LOOK: c_int = 1_000;
+const STEPS_PER_CANCEL_CHECK: c_int = 1_000;
 /// With an argument, these pragmas only read, or change the database or this connection.
 const PRAGMAS: &str = "analysis_limit application_id auto_vacuum case_sensitive_like defer_foreign_keys \
                        foreign_key_check foreign_key_list foreign_keys ignore_check_constraints incremental_vacuum \
                        index_info index_list index_xinfo integrity_check legacy_alter_table optimize query_only \
                        quick_check recursive_triggers secure_delete table_info table_list table_xinfo user_version";
 
-/// The rules hold until this value is dropped.
+/// The restrictions hold until this value is dropped.
 pub(crate) struct OperatorConnection<'a>(&'a Handle, Rc<Callbacks<'a>>);
 
 struct Callbacks<'a> {
-    is_unwanted: &'a dyn Fn() -> bool,
-    has_no_rules: cell::Cell<bool>,
+    should_cancel: &'a dyn Fn() -> bool,
+    skips_authorizer: cell::Cell<bool>,
     dropped_table: RefCell<Option<String>>,
 }
 
@@ -37,6 +40,7 @@ pub(crate) struct Prepared<'a> {
     connection: &'a Handle,
 }
 
+/// One value of a row, or one parameter.
 pub(crate) enum Cell<'a> {
     Null,
     Integer(i64),
@@ -53,21 +57,23 @@ impl RawConnection<'_> {
 }
 
 impl<'a> OperatorConnection<'a> {
-    /// A statement ends as soon as `is_unwanted` returns true.
-    pub fn new(handle: &'a Handle, value_bytes_max: u64, is_unwanted: &'a dyn Fn() -> bool) -> Self {
-        let callbacks = Rc::new(Callbacks { is_unwanted, has_no_rules: false.into(), dropped_table: None.into() });
+    /// A statement ends as soon as `should_cancel` returns true.
+    pub fn new(handle: &'a Handle, value_bytes_max: u64, should_cancel: &'a dyn Fn() -> bool) -> Self {
+        let callbacks =
+            Rc::new(Callbacks { should_cancel, skips_authorizer: false.into(), dropped_table: None.into() });
         let state = Rc::as_ptr(&callbacks).cast_mut().cast();
         // SAFETY: the connection is open, and `drop` removes the callbacks.
         unsafe {
             sqlite3_limit(handle.0, SQLITE_LIMIT_LENGTH, value_bytes_max.try_into().unwrap_or(c_int::MAX));
             sqlite3_set_authorizer(handle.0, Some(authorize), state);
-            sqlite3_progress_handler(handle.0, STEPS_PER_LOOK, Some(look), state);
+            sqlite3_progress_handler(handle.0, STEPS_PER_CANCEL_CHECK, Some(on_progress), state);
         }
         OperatorConnection(handle, callbacks)
     }
 
-    /// From now on, each write waits for its turn. It may hold up others for `hold_max`, if that is more than usual.
-    pub fn take_turns(&self, hold_max: Duration) {
+    /// From now on, each write queues for the write lock before it reads. It may hold up other writers for `hold_max`,
+    /// if that is more than usual.
+    pub fn queue_writes(&self, hold_max: Duration) {
         // SAFETY: the connection is open, and no other thread uses it.
         let hooks = unsafe { text_of(sqlite3_db_filename(self.0.0, c"main".as_ptr())).and_then(|it| Hooks::of(it)) };
         hooks.and_then(|hooks| hooks.with_session(|session| session.purpose = Purpose::Operator { hold_max }));
@@ -96,9 +102,9 @@ impl<'a> OperatorConnection<'a> {
         now != 0
     }
 
-    /// Runs a statement of this crate, and returns the first column of up to `rows_max` rows.
+    /// Runs a statement of this crate, without the authorizer. Returns the first column of up to `rows_max` rows.
     pub fn own(&self, sql: &str, rows_max: usize) -> Result<Vec<String>, SqliteError> {
-        self.1.has_no_rules.set(true);
+        self.1.skips_authorizer.set(true);
         let texts = self.prepare(sql).and_then(|mut statement| {
             let mut texts = Vec::new();
             while texts.len() < rows_max && statement.step()? {
@@ -107,7 +113,7 @@ impl<'a> OperatorConnection<'a> {
             }
             Ok(texts)
         });
-        self.1.has_no_rules.set(false);
+        self.1.skips_authorizer.set(false);
         texts
     }
 
@@ -238,9 +244,9 @@ pub(crate) fn is_harmless_pragma(name: &str) -> bool {
     is_among(name, PRAGMAS)
 }
 
-unsafe extern "C" fn look(callbacks: *mut c_void) -> c_int {
+unsafe extern "C" fn on_progress(callbacks: *mut c_void) -> c_int {
     // SAFETY: see `OperatorConnection::new`.
-    unsafe { ((*callbacks.cast::<Callbacks<'_>>()).is_unwanted)().into() }
+    unsafe { ((*callbacks.cast::<Callbacks<'_>>()).should_cancel)().into() }
 }
 
 unsafe extern "C" fn authorize(
@@ -257,7 +263,7 @@ unsafe extern "C" fn authorize(
         callbacks.dropped_table.replace(Some(lossy(first)));
     }
     let is_allowed = match action {
-        _ if callbacks.has_no_rules.get() => true,
+        _ if callbacks.skips_authorizer.get() => true,
         // `VACUUM` attaches a temporary file, which has no name.
         SQLITE_ATTACH => first == Some(b""),
         SQLITE_PRAGMA => second.is_none() || is_harmless_pragma(&lossy(first)),

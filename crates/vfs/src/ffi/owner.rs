@@ -1,5 +1,7 @@
-//! The connection that a file belongs to. Its methods run within calls of that connection, so on the thread that has
-//! it.
+//! Leads from an open file to the SQLite connection that owns it, and to the statements that this connection runs.
+//!
+//! SQLite does not tell a VFS which statement asks for a lock or commits, so this file inspects the running statements.
+//! Its methods run within calls of that connection, so no other thread uses the connection meanwhile.
 
 use std::cell::OnceCell;
 use std::ffi::CStr;
@@ -20,9 +22,10 @@ pub(super) struct Owner {
 }
 
 /// The statement that asks for a lock.
-pub(super) struct Asker {
+pub(super) struct LockRequester {
     pub statement: Statement,
-    /// It is a part of a transaction, or the veto watches it.
+    /// Whether it may read commits that the log has not decided yet. That is safe if it is a part of a transaction, or
+    /// if the veto can still fail it.
     pub may_read_pending: bool,
 }
 
@@ -49,20 +52,21 @@ impl Owner {
         self.hooks.get().map(Arc::as_ref)
     }
 
-    /// A statement with a row only waits for the program. A write may run queries of its own, as with FTS.
-    pub fn asker(&self) -> Asker {
+    /// Finds the statement that asks for a lock. A statement with a row only waits for the program, so it is skipped. A
+    /// write is preferred, because it may run queries of its own, as with FTS.
+    pub fn requester(&self) -> LockRequester {
         // SAFETY: the statements live during this call. These functions only read fields.
         unsafe {
             let working = self.running().filter(|statement| sqlite3_data_count(*statement) == 0);
-            let Some(asker) = working.min_by_key(|statement| sqlite3_stmt_readonly(*statement)) else {
-                return Asker { statement: Statement::default(), may_read_pending: false };
+            let Some(requester) = working.min_by_key(|statement| sqlite3_stmt_readonly(*statement)) else {
+                return LockRequester { statement: Statement::default(), may_read_pending: false };
             };
-            let statement = describe(asker);
-            let is_single = sqlite3_stmt_readonly(asker) == 0 && !statement.is_of_transaction;
+            let statement = describe(requester);
+            let is_single = sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction;
             let watcher =
                 self.hooks().filter(|hooks| is_single && statement != Statement::default() && hooks.can_veto());
-            watcher.inspect(|hooks| hooks.veto.watch(asker));
-            Asker { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }
+            watcher.inspect(|hooks| hooks.veto.watch(requester));
+            LockRequester { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }
         }
     }
 
@@ -71,6 +75,7 @@ impl Owner {
         !self.connection.is_null() && self.shared_main_path().is_none()
     }
 
+    /// Whether the program is between two rows of a query.
     pub fn has_open_query(&self) -> bool {
         // SAFETY: the statement lives during this call. These functions only read fields.
         self.running().any(|it| unsafe { sqlite3_data_count(it) > 0 && sqlite3_stmt_readonly(it) != 0 })
@@ -83,7 +88,7 @@ impl Owner {
             sqlite3_data_count(statement) > 0
                 && sqlite3_stmt_readonly(statement) == 0
                 && sqlite3_get_autocommit(sqlite3_db_handle(statement)) != 0
-                && !self.hooks().is_some_and(|hooks| hooks.is_followed(statement))
+                && !self.hooks().is_some_and(|hooks| hooks.is_still_stepped(statement))
         })
     }
 
@@ -109,6 +114,8 @@ pub(super) unsafe fn statements(connection: *mut sqlite3) -> impl Iterator<Item 
     std::iter::successors(after(&ptr::null_mut()), after)
 }
 
+/// The statements that have begun, and have neither ended nor been reset.
+///
 /// # Safety
 /// Like [`statements`].
 pub(super) unsafe fn running(connection: *mut sqlite3) -> impl Iterator<Item = *mut sqlite3_stmt> {

@@ -1,4 +1,4 @@
-//! The pragmas that a shared database refuses or answers in its own way.
+//! The pragmas that a replicated database refuses or answers itself. SQLite offers each pragma to the VFS first.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use super::file::File;
 const EXCLUSIVE: &CStr =
     c"locking_mode=EXCLUSIVE cannot work, because other nodes use this database too: remove the pragma";
 
-/// SQLite compiles a pragma.
+/// Handles `SQLITE_FCNTL_PRAGMA`. With `SQLITE_NOTFOUND`, SQLite goes on to run the pragma itself.
 ///
 /// # Safety
 /// `name` is a C string, and `value` is null or one.
@@ -25,6 +25,7 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
     if is(*name, c"locking_mode") && is(*value, c"exclusive") {
         return give(SQLITE_ERROR, EXCLUSIVE);
     }
+    // An early commit makes `sqlite3_serialize` copy only the first page; see `ffi/early_commit.rs`.
     if is(*name, c"page_count") && file.owner.hooks().is_some_and(|hooks| hooks.early.wants_first_page.get()) {
         return give(SQLITE_OK, c"1");
     }
@@ -33,6 +34,7 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
     {
         return give(failure.code(SQLITE_CANTOPEN), &CString::new(failure.to_string()).unwrap_or_default());
     }
+    // The mode stays the same, but `ffi/wal_answers.rs` will report the one that the program has asked for.
     if is(*name, c"journal_mode") && !value.is_null() {
         file.session().inspect(|session| session.replica.wants_wal.store(is(*value, c"wal"), Ordering::Relaxed));
     }

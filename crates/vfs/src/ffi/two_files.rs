@@ -1,4 +1,4 @@
-//! A transaction that has locked a shared database and attached files, as `BEGIN IMMEDIATE` does.
+//! Commits a transaction that has locked both a replicated database and attached files, as `BEGIN IMMEDIATE` does.
 //!
 //! SQLite lists the journals of all these files in a *super-journal*. Deleting that is its commit, and it ignores all
 //! later errors. So the shared database commits at this moment. No commit can be atomic in both, so the transaction
@@ -23,7 +23,8 @@ pub(super) fn main_path(path: &str) -> Option<&str> {
     address::split(path).filter(|(_, suffix)| suffix.starts_with("-mj")).map(|(main, _)| main)
 }
 
-/// SQLite lists a journal. That of the main file comes first.
+/// SQLite writes the name of a journal into the super-journal, that of the main file first. Fails if the transaction
+/// has written any other file.
 pub(super) fn check(main: &str, offset: u64, journal: &[u8]) -> Result<(), Failure> {
     let journal = journal.strip_suffix(b"\0").unwrap_or(journal);
     let is_allowed = match offset {
@@ -48,6 +49,7 @@ pub(super) unsafe fn commit(main: &str) -> c_int {
     committed.unwrap_or(SQLITE_IOERR)
 }
 
+/// Whether the transaction has not written the file of this journal.
 fn is_unused(journal: &OsStr) -> bool {
     let mut header = Vec::new();
     match std::fs::File::open(journal).and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header)) {

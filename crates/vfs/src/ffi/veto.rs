@@ -1,12 +1,15 @@
-//! Turns the answer of a single statement into an error, after SQLite has computed it.
+//! The *veto*: turns the result of a single statement into an error, after SQLite has computed it.
 //!
-//! SQLite asks its progress handler once more before a step returns: after the trace of a row, and after the rollback
-//! of a failed statement. "Stop" then gives `SQLITE_INTERRUPT`. That rests on SQLite's source, so the first `attach`
-//! tries it.
+//! This is required if an early commit fails, or if the statement has read a pending commit that is then lost. At both
+//! moments, SQLite accepts no error from the VFS.
 //!
-//! SQLite plans its calls when a step begins, so the handler must be set by then, with an interval of one instruction.
-//! A program that removes its own handler leaves none. A write that needs the veto then gets `SQLITE_SCHEMA` for its
-//! lock, before it has changed anything, and SQLite begins its step again.
+//! SQLite calls its progress handler once more before a step returns: after the trace of a row, and after the rollback
+//! of a failed statement. If the handler says "stop" then, the step gives `SQLITE_INTERRUPT`. SQLite does not document
+//! that, so the first `attach` probes it.
+//!
+//! SQLite plans the calls of the handler when a step begins. So the handler must be *armed* by then: set, with an
+//! interval of one instruction. A program that removes its own handler leaves none. A write that needs the veto then
+//! gets `SQLITE_SCHEMA` for its lock, before it has changed anything, and SQLite begins its step again.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
@@ -20,23 +23,26 @@ use super::Handle;
 use super::owner::statements;
 use super::private_fields::Callbacks;
 
-/// The handler would slow a scan by up to a half. So it steps back after this many instructions without a row.
+/// The handler would slow a scan by up to a half. So it gets a long interval after this many instructions without a
+/// row.
 const CALLS_MAX: u32 = 2_000;
 
-/// Set only if the linked SQLite has passed the trial.
+/// Set only if the linked SQLite has passed the probe.
 static CALLBACKS: OnceLock<Callbacks> = OnceLock::new();
 
 pub(super) struct Veto {
     connection: *mut sqlite3,
     /// The write outside a transaction that runs now.
     watched: Cell<*mut sqlite3_stmt>,
-    is_cast: Cell<bool>,
+    /// The watched statement must fail at the next opportunity.
+    is_requested: Cell<bool>,
     /// The running write, if its step began without the handler.
     unplanned: Cell<*mut sqlite3_stmt>,
+    /// The next lock must answer `SQLITE_SCHEMA`, so that the step begins again with the handler.
     must_restart: Cell<bool>,
     /// SQLite has called the handler for the running write, and will call it again.
     was_called: Cell<bool>,
-    /// 0 while the handler does not count.
+    /// The calls until the handler gets a long interval. 0 while it does not count.
     calls_left: Cell<u32>,
     has_long_interval: Cell<bool>,
 }
@@ -45,8 +51,9 @@ pub(super) fn callbacks() -> Option<&'static Callbacks> {
     CALLBACKS.get()
 }
 
-pub(super) fn try_linked_sqlite() {
-    let trial = || {
+/// Tests on a database in memory that the veto works with the linked SQLite.
+pub(super) fn probe_linked_sqlite() {
+    let probe = || {
         let handle = Handle::open(":memory:".as_ref(), SQLITE_OPEN_READWRITE).ok()?;
         handle.run(c"CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)").ok()?;
         let veto = Veto::new(handle.0);
@@ -56,7 +63,7 @@ pub(super) fn try_linked_sqlite() {
             veto.set_interval(1);
             let is_vetoed = |sql: &CStr| {
                 sqlite3_prepare_v2(handle.0, sql.as_ptr(), -1, veto.watched.as_ptr(), ptr::null_mut());
-                veto.is_cast.set(true);
+                veto.is_requested.set(true);
                 let error = handle.check(sqlite3_step(veto.watched.get()));
                 sqlite3_finalize(veto.watched.get());
                 error.is_err_and(|error| error.code == SQLITE_INTERRUPT && error.message == "interrupted")
@@ -64,9 +71,13 @@ pub(super) fn try_linked_sqlite() {
             [c"SELECT a FROM t", c"INSERT INTO t VALUES (1)"].into_iter().all(is_vetoed).then_some(callbacks)
         }
     };
-    match trial() {
+    match probe() {
         Some(callbacks) => drop(CALLBACKS.set(callbacks)),
-        None => log!(WARN, "this SQLite cannot take an answer back, so writes outside a transaction are slower"),
+        None => log!(
+            WARN,
+            "this SQLite cannot turn a computed result into an error, so writes outside a transaction wait for \
+             earlier commits, and are slower"
+        ),
     }
 }
 
@@ -76,7 +87,7 @@ impl Veto {
         Veto {
             connection,
             watched: Cell::default(),
-            is_cast: false.into(),
+            is_requested: false.into(),
             unplanned: Cell::default(),
             must_restart: false.into(),
             was_called: false.into(),
@@ -92,7 +103,8 @@ impl Veto {
         }
     }
 
-    /// A lock comes before the first call of the handler, so only this forecast is possible there.
+    /// Whether SQLite should call the handler in the running step. A lock comes before the first call, so `was_called`
+    /// cannot tell that yet.
     pub fn is_planned(&self) -> bool {
         self.is_armed() && self.unplanned.get().is_null()
     }
@@ -118,14 +130,15 @@ impl Veto {
         self.handler() == Some(on_progress as *const () as usize) && !self.has_long_interval.get()
     }
 
+    /// Chooses the statement that a veto would fail.
     pub fn watch(&self, statement: *mut sqlite3_stmt) {
         self.watched.set(statement);
     }
 
     /// Makes the present step of the watched statement fail. Returns false if there is none.
-    pub fn cast(&self) -> bool {
-        self.is_cast.set(!self.watched.get().is_null());
-        self.is_cast.get()
+    pub fn request(&self) -> bool {
+        self.is_requested.set(!self.watched.get().is_null());
+        self.is_requested.get()
     }
 
     /// A statement begins, or has a row.
@@ -141,11 +154,12 @@ impl Veto {
         }
         if self.watched.get() == statement {
             self.watched.take();
-            self.is_cast.take();
+            self.is_requested.take();
         }
         self.arm();
     }
 
+    /// The address of the connection's progress handler, or 0. `None` if it cannot be read.
     fn handler(&self) -> Option<usize> {
         // SAFETY: see above.
         callbacks().map(|callbacks| unsafe { callbacks.progress.read(self.connection) })
@@ -158,22 +172,23 @@ impl Veto {
         unsafe { sqlite3_progress_handler(self.connection, instructions, Some(on_progress), this) };
     }
 
+    /// Returns true to interrupt, once the watched statement has its row or has halted.
     #[cold]
-    fn strike(&self) -> bool {
+    fn fire(&self) -> bool {
         let statement = self.watched.get();
         // SAFETY: the statement is in the list of the connection. SQLite has halted it before the reset.
         unsafe {
             if statements(self.connection).all(|known| known != statement) {
-                self.is_cast.take();
+                self.is_requested.take();
                 return false;
             }
             let has_halted = sqlite3_stmt_busy(statement) == 0;
             if !has_halted && sqlite3_data_count(statement) == 0 {
                 return false;
             }
-            self.is_cast.take();
+            self.is_requested.take();
             // Otherwise the message would stay, such as "UNIQUE constraint failed". SQLite's documents forbid this
-            // call here, but nothing else erases a message. The trial checks that it works.
+            // call here, but nothing else erases a message. The probe checks that it works.
             if has_halted {
                 sqlite3_reset(statement);
             }
@@ -186,8 +201,8 @@ impl Veto {
 unsafe extern "C" fn on_progress(veto: *mut c_void) -> c_int {
     // SAFETY: `set_interval` has passed this value.
     let veto = unsafe { &*veto.cast::<Veto>() };
-    if veto.is_cast.get() {
-        return veto.strike().into();
+    if veto.is_requested.get() {
+        return veto.fire().into();
     }
     let calls_left = veto.calls_left.replace(veto.calls_left.get().saturating_sub(1));
     veto.was_called.set(!veto.has_long_interval.get());

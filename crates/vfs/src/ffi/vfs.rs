@@ -1,4 +1,7 @@
-//! The VFS. It passes all other paths on to the system's: those of `ATTACH` and `VACUUM INTO`.
+//! Registers the virtual file system (VFS) with SQLite, and implements its calls on paths: open, delete, access.
+//!
+//! A path of a replicated database gets the files of `ffi/file.rs`. All other paths go to the system's VFS, such as
+//! those of `ATTACH` and `VACUUM INTO`.
 
 use std::ffi::{CStr, c_char, c_int};
 use std::panic::catch_unwind;
@@ -34,10 +37,14 @@ pub(crate) fn register() -> Result<(), Error> {
         if !hooks::install() {
             return Err(NO_EXTENSIONS);
         }
-        veto::try_linked_sqlite();
-        wal_answers::try_linked_sqlite();
+        veto::probe_linked_sqlite();
+        wal_answers::probe_linked_sqlite();
         let has_all = Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base)));
-        if has_all && register_one(direct::vfs) { Ok(()) } else { Err("SQLite lacks its VFS \"unix\", or threads") }
+        if has_all && register_one(direct::vfs) {
+            Ok(())
+        } else {
+            Err("this SQLite lacks the VFS \"unix\", or is not thread-safe: use a bundled SQLite")
+        }
     });
     registered.map_err(|reason| Error::System(reason.to_owned()))
 }
@@ -63,6 +70,8 @@ fn register_one(from_base: impl FnOnce(sqlite3_vfs) -> sqlite3_vfs) -> bool {
     }
 }
 
+/// Whether the path names a replicated database, or one of its journals.
+///
 /// # Safety
 /// `name` is null or a C string.
 pub(super) unsafe fn is_ours(name: *const c_char) -> bool {
@@ -140,6 +149,7 @@ fn open_journal(path: &str) -> Result<Content, Failure> {
     }
 }
 
+/// Logs why a file cannot be opened, and returns the code for SQLite.
 fn refuse(path: &str, failure: Failure) -> c_int {
     match address::find(path) {
         Ok(replica) => replica.record_failure(&failure),
@@ -199,6 +209,7 @@ pub(super) unsafe fn put_path(path: &[u8], room: c_int, full: *mut c_char) -> c_
     SQLITE_OK
 }
 
+/// The sleeps of SQLite's busy handler become waiting time for the write lock; see `session/busy_handler.rs`.
 extern "C" fn sleep(_: *mut sqlite3_vfs, micros: c_int) -> c_int {
     let time = Duration::from_micros(micros.max(0) as u64);
     if !defer_sleep(time) {

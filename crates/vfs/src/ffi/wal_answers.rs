@@ -4,7 +4,7 @@
 //! with a rollback journal. Many programs check the answer, and end if it is not `wal`.
 //!
 //! The documented way is `SQLITE_FCNTL_PRAGMA`. But it gives one column, named by its value, and programs read
-//! `journal_mode` by name. So this module changes the row of SQLite's own pragma, after a trial at the start.
+//! `journal_mode` by name. So this module changes the row of SQLite's own pragma, after a probe at the start.
 
 use std::ffi::{CStr, c_char};
 use std::ptr;
@@ -19,65 +19,69 @@ use super::hooks::Hooks;
 use super::private_fields::{replace_integer, replace_text};
 use crate::session::without_comments;
 
-static HAS_PASSED_TRIAL: AtomicBool = AtomicBool::new(false);
+static HAS_PASSED_PROBE: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Question {
+enum WalPragma {
     JournalMode,
     Checkpoint,
 }
 
-pub(super) fn try_linked_sqlite() {
+/// Tests on a database in memory that the rows of the linked SQLite can be changed.
+pub(super) fn probe_linked_sqlite() {
     let Ok(handle) = Handle::open(":memory:".as_ref(), SQLITE_OPEN_READWRITE) else { return };
     // SAFETY: the connection is this function's own.
     let passes = |sql: &CStr| unsafe {
         let mut statement = ptr::null_mut();
         sqlite3_prepare_v2(handle.0, sql.as_ptr(), -1, &mut statement, ptr::null_mut());
         let has_row = sqlite3_step(statement) == SQLITE_ROW;
-        let is_answered = has_row && Question::of(statement).is_some_and(|question| question.answer(statement));
+        let is_answered = has_row && WalPragma::of(statement).is_some_and(|wal_pragma| wal_pragma.answer(statement));
         sqlite3_finalize(statement) == SQLITE_OK && is_answered
     };
-    HAS_PASSED_TRIAL.store(passes(c"PRAGMA journal_mode") && passes(c"PRAGMA wal_checkpoint"), Ordering::Relaxed);
+    HAS_PASSED_PROBE.store(passes(c"PRAGMA journal_mode") && passes(c"PRAGMA wal_checkpoint"), Ordering::Relaxed);
 }
 
 impl Hooks {
+    /// Changes the row if the statement is one of the two pragmas.
+    ///
     /// # Safety
     /// The statement has its first row.
     pub(super) unsafe fn answer_like_wal(&self, statement: *mut sqlite3_stmt) {
         static WARNING: Once = Once::new();
         // SAFETY: see above.
-        let Some(question) = (unsafe { Question::of(statement) }) else { return };
+        let Some(wal_pragma) = (unsafe { WalPragma::of(statement) }) else { return };
         let Some(wants_wal) = self.with_session(|session| session.replica.wants_wal.load(Ordering::Relaxed)) else {
             return;
         };
         // A program may have chosen WAL only at its first start, so a checkpoint always gets the answer.
-        if question == Question::JournalMode && !wants_wal {
+        if wal_pragma == WalPragma::JournalMode && !wants_wal {
             return;
         }
         // SAFETY: see above.
-        if !(HAS_PASSED_TRIAL.load(Ordering::Relaxed) && unsafe { question.answer(statement) }) {
-            let text = "pragmas show no WAL mode, because the database uses UTF-16, or this SQLite is unknown";
+        if !(HAS_PASSED_PROBE.load(Ordering::Relaxed) && unsafe { wal_pragma.answer(statement) }) {
+            let text =
+                "pragmas cannot report WAL mode, because the database uses UTF-16, or this SQLite version is unknown";
             WARNING.call_once(|| log!(WARN, "{text}. Readers and writers still do not block each other"));
         }
     }
 }
 
 /// Both functions need a statement with its first row.
-impl Question {
+impl WalPragma {
     unsafe fn of(statement: *mut sqlite3_stmt) -> Option<Self> {
         // SAFETY: see above. Both texts are null or C strings.
         unsafe {
             let text = |text: *const c_char| text.as_ref().map(|_| CStr::from_ptr(text).to_bytes());
-            let (question, name) = match text(sqlite3_column_name(statement, 0))? {
-                b"journal_mode" => (Question::JournalMode, "journalmode"),
-                b"busy" => (Question::Checkpoint, "walcheckpoint"),
+            let (wal_pragma, name) = match text(sqlite3_column_name(statement, 0))? {
+                b"journal_mode" => (WalPragma::JournalMode, "journalmode"),
+                b"busy" => (WalPragma::Checkpoint, "walcheckpoint"),
                 _ => return None,
             };
             let sql = without_comments(text(sqlite3_sql(statement))?).to_ascii_lowercase();
             let letters: String =
                 sql.into_iter().map(char::from).filter(|it| it.is_alphanumeric() || *it == '.').collect();
             let pragma = letters.strip_prefix("pragma")?;
-            if pragma.strip_prefix("main.").unwrap_or(pragma).starts_with(name) { Some(question) } else { None }
+            if pragma.strip_prefix("main.").unwrap_or(pragma).starts_with(name) { Some(wal_pragma) } else { None }
         }
     }
 
@@ -85,9 +89,9 @@ impl Question {
         // SAFETY: see above.
         unsafe {
             match self {
-                Question::JournalMode => replace_text(statement, c"wal"),
+                WalPragma::JournalMode => replace_text(statement, c"wal"),
                 // The WAL has no frames, and none was moved. SQLite says -1 for a file without a WAL.
-                Question::Checkpoint => replace_integer(statement, 1, 0) && replace_integer(statement, 2, 0),
+                WalPragma::Checkpoint => replace_integer(statement, 1, 0) && replace_integer(statement, 2, 0),
             }
         }
     }

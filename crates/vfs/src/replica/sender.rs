@@ -2,10 +2,10 @@
 //!
 //! # Retries and unknown outcomes
 //!
-//! New attempts for a command begin for 3 s. One that was certainly not committed is submitted again. One with an
-//! unknown outcome is *resubmitted* under its old id, so that the log applies it at most once. If the time ends without
-//! a result, `Pages::on_failure` gets `Unavailable` in the first case, and `Unknown` in the second. `writers/mod.rs` in
-//! `slimcluster-pages` tells what follows from that.
+//! New attempts for a command begin for 3 s. A command that was certainly not committed is submitted again. A command
+//! with an unknown outcome is *resubmitted* under its old id, so that the log applies it at most once. If the time ends
+//! without a result, `Pages::on_failure` gets `Unavailable` in the first case, and `Unknown` in the second.
+//! `writers/mod.rs` in `slimcluster-pages` tells what follows from that.
 //!
 //! # The fast path
 //!

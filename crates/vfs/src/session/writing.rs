@@ -70,9 +70,7 @@ impl Session {
         match self.early() {
             Some(_) => Failure::new(
                 Cause::Unknown,
-                format!(
-                    "the statement has committed, but the writes after it have failed, so check before you repeat it: {failure}"
-                ),
+                format!("the statement has committed, but later writes failed (check before you repeat it): {failure}"),
             ),
             None => failure,
         }

@@ -1,4 +1,6 @@
-//! Opens the connections of shells, and keeps those of prompts between their requests.
+//! Opens the SQLite connections of `slimcluster sql`, and keeps those of interactive shells between their requests.
+//!
+//! So temporary tables and pragmas last from one input to the next. An open transaction does not.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -23,13 +25,15 @@ const KEPT_FOR: Duration = Duration::from_secs(12 * 3_600);
 pub(crate) struct Shells {
     pub(super) replica: Arc<Replica>,
     pub(super) running: Arc<Semaphore>,
-    kept: Mutex<VecDeque<Kept>>,
+    kept: Mutex<VecDeque<IdleConnection>>,
 }
 
-struct Kept {
+struct IdleConnection {
+    /// The shell has chosen this number, and resumes the connection by it.
     number: u64,
     only_reads: bool,
     handle: Handle,
+    /// Dropping this cancels the timer that would close the connection.
     _ends_timer: oneshot::Sender<()>,
 }
 
@@ -38,12 +42,14 @@ impl Shells {
         Arc::new(Shells { replica, running: Arc::new(Semaphore::new(RUNNING_MAX)), kept: Mutex::default() })
     }
 
+    /// Takes a kept connection out of the list.
     pub(super) fn resume(&self, number: u64, mode: Mode) -> Option<Handle> {
         let mut kept = lock(&self.kept);
         let at = kept.iter().position(|it| it.number == number && it.only_reads == (mode == Mode::Read))?;
         kept.remove(at).map(|it| it.handle)
     }
 
+    /// Rolls back, and keeps the connection for the next request of its shell.
     pub(super) fn keep(self: &Arc<Self>, number: u64, mode: Mode, handle: Handle) {
         let _ = handle.run(c"ROLLBACK");
         // `BEGIN` shows that no transaction is left.
@@ -59,7 +65,7 @@ impl Shells {
         });
         let mut kept = lock(&self.kept);
         kept.truncate(KEPT_MAX - 1);
-        kept.push_front(Kept { number, only_reads: mode == Mode::Read, handle, _ends_timer });
+        kept.push_front(IdleConnection { number, only_reads: mode == Mode::Read, handle, _ends_timer });
     }
 }
 

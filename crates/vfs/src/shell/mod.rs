@@ -1,4 +1,5 @@
-//! The server side of `slimcluster sql`, as actions on the row of a database.
+//! The server side of `slimcluster sql`. The CLI (the *shell*) sends each request as an *action*: an HTTP call on the
+//! database's row in the metrics.
 //!
 //! | Action | Body | Answer |
 //! |---|---|---|
@@ -7,24 +8,24 @@
 //! | `fill` | a SQLite file | no rows |
 //! | `table` | a line of `{"table": .., "into": ..}`, and a SQLite file | the number of rows that differ |
 //!
-//! The statements may follow a line `{"shell": ..}`, with the fields of `steps::Wishes`. The last line of an answer has
-//! those of `tally::Tally`, and perhaps `"error"` and `"unknown"`. A node of release 0.1.3 names no `"version"` there,
-//! and knows no wishes.
+//! The statements may follow a line `{"shell": ..}`, with the fields of `steps::RequestOptions`. The last line of an
+//! answer has those of `tally::Tally`, and perhaps `"error"` and `"unknown"`. A node of release 0.1.3 names no
+//! `"version"` there, and knows no options.
 //!
-//! A request runs only once its body is complete, and leaves no transaction open. So no person and no network holds
-//! the write lock.
+//! A request runs only once its body is complete, and leaves no transaction open. So the write lock is never held while
+//! a person types or an upload arrives.
 //!
-//! Reading order: `request`, `steps` (its lines), `connections` (between requests), `script` (all statements),
-//! `runner` (one of them), `tally`, `output`, `room` (memory), `stop` (errors), `table`.
+//! Reading order: `request`, `steps` (its lines), `connections` (between requests), `script` (all statements), `runner`
+//! (one of them), `tally` (counts rows), `output`, `memory_budget`, `error`, `table`.
 
 mod connections;
+mod error;
+mod memory_budget;
 mod output;
 mod request;
-mod room;
 mod runner;
 mod script;
 mod steps;
-mod stop;
 mod table;
 mod tally;
 

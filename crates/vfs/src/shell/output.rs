@@ -1,4 +1,6 @@
-//! Sends rows in small pieces, so that a large value has no copy outside SQLite.
+//! Streams the rows of a `slimcluster sql` request to the client, as one JSON array per line.
+//!
+//! The bytes go out in small pieces, so that a large value has no copy outside SQLite.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -20,9 +22,10 @@ pub(super) struct Output<'a> {
     unsent: Vec<u8>,
     /// How much longer a slow client may hold the request up.
     wait: Duration,
-    /// The shell takes a text that is no UTF-8 as bytes.
-    is_exact: bool,
-    pub is_cut: bool,
+    /// The shell can take a text that is not valid UTF-8 as bytes. Older shells get replacement characters.
+    sends_invalid_text_as_hex: bool,
+    /// The client has left, or has used up `wait`. Further rows are dropped.
+    pub has_lost_client: bool,
 }
 
 /// A channel that fills each pause between two lines with empty ones.
@@ -47,11 +50,17 @@ pub(super) fn channel(replica: &Replica) -> (Sender<Vec<u8>>, Receiver<Vec<u8>>)
 }
 
 impl<'a> Output<'a> {
-    pub fn new(replica: &'a Replica, pieces: Option<&'a Sender<Vec<u8>>>, wait: Duration, is_exact: bool) -> Self {
-        Output { replica, pieces, unsent: Vec::new(), wait, is_exact, is_cut: false }
+    pub fn new(
+        replica: &'a Replica,
+        pieces: Option<&'a Sender<Vec<u8>>>,
+        wait: Duration,
+        sends_invalid_text_as_hex: bool,
+    ) -> Self {
+        Output { replica, pieces, unsent: Vec::new(), wait, sends_invalid_text_as_hex, has_lost_client: false }
     }
 
-    /// This runs a write to its end or its error. One that is left earlier would still commit.
+    /// Runs a statement, and sends its rows. It runs to its end even without a client, because a write that is left
+    /// earlier would still commit.
     pub fn send_rows(&mut self, statement: &mut Prepared<'_>) -> Result<(), SqliteError> {
         let mut send = || {
             let mut has_row = statement.step()?;
@@ -78,7 +87,9 @@ impl<'a> Output<'a> {
                 Cell::Integer(number) => write!(self, "{number}")?,
                 // A real number travels as text, because parsers of JSON may round it.
                 Cell::Real(number) => write!(self, r#"{{"real":"{number:?}"}}"#)?,
-                Cell::Text(text) if self.is_exact && str::from_utf8(text).is_err() => self.write_hex("text", text)?,
+                Cell::Text(text) if self.sends_invalid_text_as_hex && str::from_utf8(text).is_err() => {
+                    self.write_hex("text", text)?
+                }
                 Cell::Text(text) => serde_json::to_writer(&mut *self, &format_args!("{}", Lossy(text)))?,
                 Cell::Blob(bytes) => self.write_hex("hex", bytes)?,
             }
@@ -97,9 +108,10 @@ impl<'a> Output<'a> {
 
     fn send(&mut self, bytes: usize) -> io::Result<()> {
         let piece = self.unsent.drain(..bytes).as_slice().to_vec();
-        let pieces = self.pieces.filter(|_| !self.is_cut).ok_or(io::ErrorKind::BrokenPipe)?;
+        let pieces = self.pieces.filter(|_| !self.has_lost_client).ok_or(io::ErrorKind::BrokenPipe)?;
         let began = Instant::now();
-        self.is_cut = bytes > 0 && self.replica.background.block_on(pieces.send_timeout(piece, self.wait)).is_err();
+        self.has_lost_client =
+            bytes > 0 && self.replica.background.block_on(pieces.send_timeout(piece, self.wait)).is_err();
         self.wait = self.wait.saturating_sub(began.elapsed());
         Ok(())
     }

@@ -1,4 +1,6 @@
-//! Receives one request of a shell, and runs it on a thread of its own.
+//! Receives one request of `slimcluster sql`, runs it on a thread of its own, and streams the answer.
+//!
+//! `shell/mod.rs` has the protocol. The whole body is stored first, so a slow upload holds no lock.
 
 use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,10 +14,10 @@ use slimcluster_pages::{ScratchFolder, ScratchWriter};
 use tokio::sync::{mpsc, oneshot};
 
 use super::connections::{self, RUNNING_MAX, Shells};
-use super::room::Room;
+use super::error::ShellError;
+use super::memory_budget::MemoryBudget;
 use super::script::{Mode, Request};
-use super::steps::{Steps, Wishes};
-use super::stop::Stop;
+use super::steps::{RequestOptions, Steps};
 use super::tally::Tally;
 use super::{output, table};
 use crate::address::Reads;
@@ -23,13 +25,14 @@ use crate::replica::Replica;
 use crate::session::Journal;
 use crate::{Cause, Error, transfer};
 
+/// The version of the protocol, in the last line of each answer.
 const VERSION: u32 = 2;
 /// SQLite compiles nested SQL recursively. Only the used part of a stack takes memory.
 const STACK_BYTES: usize = 256 << 20;
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 const UPLOAD: &str = "upload";
 
-/// It has a folder of its own, because SQLite puts further files beside one in WAL mode.
+/// An uploaded SQLite file. It has a folder of its own, because SQLite puts further files beside one in WAL mode.
 struct UploadedFile {
     path: PathBuf,
     writer: ScratchWriter,
@@ -102,21 +105,27 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
     Ok(ActionAnswer::Streamed(answer))
 }
 
-/// Returns false if the connection that the shell wants is not on this node. Nothing has run then.
-fn run(shells: &Arc<Shells>, upload: Upload, answer: &mpsc::Sender<Vec<u8>>, tally: &mut Tally) -> Result<bool, Stop> {
+/// Runs a complete upload. Returns false if the shell wants to resume a connection that this node does not have.
+/// Nothing has run then.
+fn run(
+    shells: &Arc<Shells>,
+    upload: Upload,
+    answer: &mpsc::Sender<Vec<u8>>,
+    tally: &mut Tally,
+) -> Result<bool, ShellError> {
     let replica = &shells.replica;
-    let room = &Room::take(replica.cluster());
-    let request = |mode, wishes, body| Request { replica, mode, wishes, body, room, answer, began: Instant::now() };
+    let budget = &MemoryBudget::take(replica.cluster());
+    let request = |mode, options, body| Request { replica, mode, options, body, budget, answer, began: Instant::now() };
     match &upload {
         Upload::Script(mode, body) => {
-            let wishes = Steps::new(body, room.step_bytes_max()).read()?.and_then(|first| first.shell);
-            let Wishes { resume, keep, .. } = wishes.clone().unwrap_or_default();
+            let options = Steps::new(body, budget.step_bytes_max()).read()?.and_then(|first| first.shell);
+            let RequestOptions { resume, keep, .. } = options.clone().unwrap_or_default();
             let handle = match resume.map(|number| shells.resume(number, *mode)) {
                 Some(Some(kept)) => kept,
                 Some(None) => return Ok(false),
                 None => connections::open(replica, *mode)?,
             };
-            let result = request(*mode, wishes, body).run(&handle, tally);
+            let result = request(*mode, options, body).run(&handle, tally);
             if let Some(number) = keep {
                 shells.keep(number, *mode, handle);
             }
@@ -125,7 +134,7 @@ fn run(shells: &Arc<Shells>, upload: Upload, answer: &mpsc::Sender<Vec<u8>>, tal
         Upload::Table(head, file) => {
             let (wanted, handle, body) = table::plan(replica, head, &file.path)?;
             let request = request(Mode::Write, wanted.shell.clone(), &body);
-            request.run(&handle, tally).map_err(|stop| wanted.with_remedy(stop))?;
+            request.run(&handle, tally).map_err(|error| wanted.with_remedy(error))?;
             tally.kept.direct = tally.kept.direct.saturating_sub(wanted.sequences);
         }
         Upload::File(file) => fill(replica, &file.path)?,
@@ -133,17 +142,18 @@ fn run(shells: &Arc<Shells>, upload: Upload, answer: &mpsc::Sender<Vec<u8>>, tal
     Ok(true)
 }
 
-fn last_line(outcome: Result<bool, Stop>, tally: &Tally) -> Value {
+fn last_line(outcome: Result<bool, ShellError>, tally: &Tally) -> Value {
     let mut line = json!(tally);
     line["version"] = VERSION.into();
     match outcome {
         Ok(true) => line["changes"] = tally.changes().into(),
         Ok(false) => line["lost"] = true.into(),
-        Err(Stop { reason, is_unknown }) => [line["error"], line["unknown"]] = [reason.into(), is_unknown.into()],
+        Err(ShellError { reason, is_unknown }) => [line["error"], line["unknown"]] = [reason.into(), is_unknown.into()],
     }
     line
 }
 
+/// Stores the body of the request.
 fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> Result<Upload, BoxError> {
     let mut upload = match mode {
         Some(mode) => Upload::Script(mode, Journal::new(Arc::clone(replica))),
@@ -172,7 +182,8 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
     Ok(upload)
 }
 
-fn fill(replica: &Replica, file: &Path) -> Result<(), Stop> {
+/// Imports an uploaded file into the empty database.
+fn fill(replica: &Replica, file: &Path) -> Result<(), ShellError> {
     let filled = match replica.wrapper() {
         Some(wrapper) => replica.background.block_on(wrapper.import(file)),
         None => match transfer::import(replica, file) {
@@ -182,5 +193,5 @@ fn fill(replica: &Replica, file: &Path) -> Result<(), Stop> {
         },
     };
     let path = file.to_string_lossy();
-    filled.map_err(|(reason, is_unknown)| Stop { reason: reason.replace(&*path, "the file"), is_unknown })
+    filled.map_err(|(reason, is_unknown)| ShellError { reason: reason.replace(&*path, "the file"), is_unknown })
 }

@@ -1,10 +1,13 @@
-//! Runs one statement after another, and refuses a `DROP TABLE` that would change the rows of other tables.
+//! Runs single statements of `slimcluster sql`: sends their rows, and counts their changes.
+//!
+//! It also refuses a `DROP TABLE` that would change the rows of other tables. With foreign keys on, SQLite deletes all
+//! rows of a table before it drops it. So the usual way to rebuild a table would silently empty its child tables.
 
 use libsqlite3_sys::SQLITE_CONSTRAINT;
 use slimcluster_script::{Connection, Kind, Refusal, Switch, begins_with, quoted};
 
+use super::error::ShellError;
 use super::output::Output;
-use super::stop::Stop;
 use super::tally::{Rows, Tally};
 use crate::ffi::{Cell, OperatorConnection, Prepared};
 
@@ -21,8 +24,14 @@ pub(super) struct Runner<'a> {
     pub wants_vacuum: bool,
     tally: &'a mut Tally,
     last: Option<Compiled<'a>>,
-    /// Each table that a drop has changed, with the dropped one. That does no harm if the next statements drop it, too.
-    harmed: Vec<[String; 2]>,
+    /// These do no harm if the next statements drop the child tables, too.
+    side_effects: Vec<DropSideEffect>,
+}
+
+/// Dropping the table `parent` changes rows of `child`, through foreign keys.
+struct DropSideEffect {
+    child: String,
+    parent: String,
 }
 
 struct Compiled<'a> {
@@ -33,11 +42,11 @@ struct Compiled<'a> {
 
 impl<'a> Runner<'a> {
     pub fn new(connection: &'a OperatorConnection<'a>, output: Output<'a>, tally: &'a mut Tally) -> Self {
-        Runner { connection, output, wants_vacuum: false, tally, last: None, harmed: Vec::new() }
+        Runner { connection, output, wants_vacuum: false, tally, last: None, side_effects: Vec::new() }
     }
 
     /// Without `sql`, it repeats the last statement.
-    pub fn run(&mut self, sql: Option<&str>, params: &[Cell<'_>]) -> Result<(), Stop> {
+    pub fn run(&mut self, sql: Option<&str>, params: &[Cell<'_>]) -> Result<(), ShellError> {
         if let Some(sql) = sql {
             let kind = Kind::of(sql);
             if kind == Kind::Tuning {
@@ -49,7 +58,7 @@ impl<'a> Runner<'a> {
             let changes_rows = begins_with(sql, &["insert update delete replace with"]);
             self.last = Some(Compiled { statement, kind, changes_rows });
         }
-        let last = self.last.as_mut().ok_or_else(|| Stop::new("the first line has no `sql`"))?;
+        let last = self.last.as_mut().ok_or_else(|| ShellError::new("the first line has no `sql`"))?;
         let was_in_transaction = self.connection.is_in_transaction();
         let (before, _) = self.connection.changes();
         let result = last.statement.bind(params).and_then(|()| self.output.send_rows(&mut last.statement));
@@ -64,38 +73,43 @@ impl<'a> Runner<'a> {
         Ok(result?)
     }
 
-    /// Within one transaction for all, the script's own `COMMIT` does not reach SQLite. Deferred keys still end there.
-    pub fn settle_keys(&mut self, kind: &Kind) -> Result<(), Stop> {
+    /// When a script runs as one transaction, its own `COMMIT` does not reach SQLite. Its deferred foreign keys must
+    /// still be checked at that point.
+    pub fn check_deferred_keys(&mut self, kind: &Kind) -> Result<(), ShellError> {
         match kind {
-            Kind::Commit if self.connection.has_open_violations() => Err(Stop::new("FOREIGN KEY constraint failed")),
+            Kind::Commit if self.connection.has_open_violations() => {
+                Err(ShellError::new("FOREIGN KEY constraint failed"))
+            }
             Kind::Commit | Kind::Rollback => self.own("PRAGMA defer_foreign_keys = OFF").map(drop),
             _ => Ok(()),
         }
     }
 
-    /// With foreign keys on, SQLite deletes all rows of a table before it drops it. So a rebuild empties its children.
-    fn guard_children(&mut self, sql: &str) -> Result<(), Stop> {
+    /// Fails if a `DROP TABLE` changes rows of other tables. Within a transaction, that is tolerated while further
+    /// drops follow, because those may remove the changed tables.
+    fn guard_children(&mut self, sql: &str) -> Result<(), ShellError> {
         if let Some(table) = self.connection.take_dropped_table() {
             let mut emptied = vec![table.clone()];
             let mut next = 0;
             while let Some(parent) = emptied.get(next).cloned() {
                 let changed = self.children(&parent, "('CASCADE', 'SET NULL', 'SET DEFAULT')")?;
-                self.harmed.extend(changed.into_iter().map(|child| [child, table.clone()]));
+                self.side_effects
+                    .extend(changed.into_iter().map(|child| DropSideEffect { child, parent: table.clone() }));
                 let mut further = self.children(&parent, "('CASCADE')")?;
                 further.retain(|child| !emptied.contains(child));
                 emptied.extend(further);
                 next += 1;
             }
-            self.harmed.retain(|[child, _]| *child != table);
+            self.side_effects.retain(|effect| effect.child != table);
         }
         let mut may_wait = begins_with(sql, &["drop"]) && self.connection.is_in_transaction();
-        for [child, _] in &self.harmed {
+        for DropSideEffect { child, .. } in &self.side_effects {
             // Its triggers could change further tables.
             let triggers = "SELECT name FROM sqlite_master WHERE type = 'trigger' AND tbl_name COLLATE NOCASE = ";
             may_wait &= self.connection.own(&(triggers.to_owned() + &quoted(child, '\'')), 1)?.is_empty();
         }
-        match self.harmed.first() {
-            Some([child, parent]) if !may_wait => Err(Stop::new(format!(
+        match self.side_effects.first() {
+            Some(DropSideEffect { child, parent }) if !may_wait => Err(ShellError::new(format!(
                 "DROP TABLE {parent:?} would delete or change rows of {child:?}, by a foreign key. To keep them, \
                      begin with `PRAGMA foreign_keys = OFF;`. Otherwise delete them first"
             ))),
@@ -103,7 +117,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn children(&self, table: &str, actions: &str) -> Result<Vec<String>, Stop> {
+    /// The tables with rows that refer to `table`, by a foreign key with one of these `ON DELETE` actions.
+    fn children(&self, table: &str, actions: &str) -> Result<Vec<String>, ShellError> {
         let sql = QUERIES_FOR_CHILDREN.replace("{table}", &quoted(table, '\'')) + actions;
         let queries = self.connection.own(&sql, usize::MAX)?;
         Ok(queries.iter().map(|query| self.connection.own(query, 1)).collect::<Result<Vec<_>, _>>()?.concat())
@@ -111,33 +126,33 @@ impl<'a> Runner<'a> {
 }
 
 impl Connection for Runner<'_> {
-    type Error = Stop;
+    type Error = ShellError;
 
-    fn execute(&mut self, sql: &str) -> Result<(), Stop> {
+    fn execute(&mut self, sql: &str) -> Result<(), ShellError> {
         // A trigger can roll everything back, with any message.
         if !self.connection.is_in_transaction() {
-            return Err(Stop::new("the statement has rolled the transaction back"));
+            return Err(ShellError::new("the statement has rolled the transaction back"));
         }
         self.run(Some(sql), &[])
     }
 
-    fn own(&mut self, sql: &str) -> Result<Option<String>, Stop> {
+    fn own(&mut self, sql: &str) -> Result<Option<String>, ShellError> {
         Ok(self.connection.own(sql, 1)?.pop())
     }
 
-    fn switch(&mut self, switch: Switch) -> Result<(), Stop> {
+    fn switch(&mut self, switch: Switch) -> Result<(), ShellError> {
         match switch {
             Switch::ForeignKeys(is_on) => Ok(self.connection.enforce_foreign_keys(is_on)?),
             Switch::NotDefensive => Ok(()),
         }
     }
 
-    fn vacuum(&mut self) -> Result<(), Stop> {
+    fn vacuum(&mut self) -> Result<(), ShellError> {
         self.wants_vacuum = true;
         Ok(())
     }
 
-    fn error(_: Refusal, reason: String) -> Stop {
-        Stop::new(reason)
+    fn error(_: Refusal, reason: String) -> ShellError {
+        ShellError::new(reason)
     }
 }

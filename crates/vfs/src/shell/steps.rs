@@ -1,38 +1,40 @@
-//! The lines of a request.
+//! Parses the body of a `slimcluster sql` request. Each line is one JSON object, a *step*: a statement with its
+//! parameters, or the options of the request.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use serde::Deserialize;
 
-use super::stop::Stop;
+use super::error::ShellError;
 use crate::ffi::Cell;
 use crate::session::Journal;
 
 #[derive(Clone, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Wishes {
+#[serde(default, rename = "Wishes")]
+pub(super) struct RequestOptions {
     /// Uses the connection that an earlier request has kept under this number.
     pub resume: Option<u64>,
     /// Keeps the connection under this number.
     pub keep: Option<u64>,
     /// All statements are one transaction.
     pub whole: bool,
-    /// That transaction is rolled back.
+    /// That transaction is rolled back at its end (a dry run).
     pub trial: bool,
     /// Other writers wait as long as it takes.
     pub hold_writers: bool,
+    /// Triggers do not fire.
     pub no_triggers: bool,
 }
 
 #[derive(Deserialize)]
 pub(super) struct Step {
-    pub shell: Option<Wishes>,
+    pub shell: Option<RequestOptions>,
     pub sql: Option<String>,
     #[serde(default)]
     params: Vec<Param>,
     /// The line in the user's file.
     pub line: Option<u64>,
-    /// The name of that file, if another one has asked for it.
+    /// The name of that file, if another script has included it.
     pub file: Option<String>,
 }
 
@@ -51,7 +53,7 @@ enum Param {
 #[serde(try_from = "String")]
 struct Hex(Vec<u8>);
 
-/// A large body lies on the disk of the database.
+/// Reads the steps one at a time, because a large body is in a temporary file.
 pub(super) struct Steps<'a> {
     body: BufReader<Body<'a>>,
     bytes_max: u64,
@@ -67,13 +69,13 @@ impl<'a> Steps<'a> {
         Steps { body: BufReader::new(Body { file, read: 0 }), bytes_max }
     }
 
-    pub fn read(&mut self) -> Result<Option<Step>, Stop> {
+    pub fn read(&mut self) -> Result<Option<Step>, ShellError> {
         let mut line = Vec::new();
-        let malformed = |error| Stop::new(format!("a line is malformed: {error}"));
-        match (&mut self.body).take(self.bytes_max).read_until(b'\n', &mut line).map_err(Stop::new)? as u64 {
+        let malformed = |error| ShellError::new(format!("a line is malformed: {error}"));
+        match (&mut self.body).take(self.bytes_max).read_until(b'\n', &mut line).map_err(ShellError::new)? as u64 {
             0 => Ok(None),
             bytes if bytes < self.bytes_max => serde_json::from_slice(&line).map(Some).map_err(malformed),
-            bytes => Err(Stop::new(format!("a statement has more than {} MiB: split it", bytes >> 20))),
+            bytes => Err(ShellError::new(format!("a statement has more than {} MiB: split it", bytes >> 20))),
         }
     }
 

@@ -1,4 +1,8 @@
-//! Brings the rows of tables back from a SQLite file, in one transaction. It never changes a present row.
+//! Restores tables or deleted rows from an uploaded SQLite file, such as an extracted backup, in one transaction.
+//!
+//! A table that is missing is created with all its rows. An existing table gets the rows whose primary key it lacks,
+//! and no present row is changed. With `--into`, the rows go to a new table instead. This file only writes the SQL for
+//! that, which then runs like any other script.
 
 use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt as _;
@@ -10,19 +14,20 @@ use serde_json::json;
 use slimcluster_script::{is_among, quoted, words};
 
 use super::connections;
+use super::error::ShellError;
 use super::script::Mode;
-use super::steps::Wishes;
-use super::stop::Stop;
+use super::steps::RequestOptions;
 use crate::ffi::Handle;
 use crate::replica::Replica;
 use crate::session::Journal;
 use crate::transfer;
 
-const ASIDE: &str = "--into NEW_TABLE copies the rows beside it, for your own SQL";
+const INTO_HINT: &str = "--into NEW_TABLE copies the rows into a new table, from which your own SQL can take them";
 
+/// The first line of the request: the tables to restore.
 #[derive(Deserialize)]
 pub(super) struct Wanted {
-    pub shell: Option<Wishes>,
+    pub shell: Option<RequestOptions>,
     table: Names,
     into: Option<String>,
     /// The plan changes this many rows of `sqlite_sequence`, which are no imported rows.
@@ -40,51 +45,53 @@ enum Names {
 /// The statements for all tables, in the order in which they run. So the tables may refer to each other.
 #[derive(Default)]
 struct Plan {
+    /// Creates tables and indexes.
     definitions: Vec<String>,
     /// The rows of dropped tables. They come before any trigger of a present table can look for them.
     whole: Vec<String>,
     /// The triggers of dropped tables have had their effects on those rows already.
     triggers: Vec<String>,
+    /// Inserts the missing rows of present tables.
     lost: Vec<String>,
-    /// Each pair changes exactly one row.
+    /// Raises the counters of `AUTOINCREMENT`. Each pair of an `UPDATE` and an `INSERT` changes exactly one row.
     sequences: Vec<[String; 2]>,
     /// Each one counts the present rows of a table that differ from the file. A trigger may just have added one.
     counts: Vec<String>,
 }
 
-/// A connection with the file as the schema `file`.
-struct Both(Handle);
+/// A connection to the replicated database, with the uploaded file attached as the schema `file`.
+struct SourceConnection(Handle);
 
 /// Returns a connection that has the file, and the steps for it.
-pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), Stop> {
+pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), ShellError> {
     let mut wanted: Wanted =
-        serde_json::from_slice(head).map_err(|it| Stop::new(format!("the first line is malformed: {it}")))?;
+        serde_json::from_slice(head).map_err(|it| ShellError::new(format!("the first line is malformed: {it}")))?;
     let checked = transfer::checked_source(replica.cluster(), path).map(drop);
-    checked.map_err(|error| Stop::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
+    checked.map_err(|error| ShellError::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
 
-    let both = Both(connections::open(replica, Mode::Write)?);
+    let source = SourceConnection(connections::open(replica, Mode::Write)?);
     let escaped: String = path.as_os_str().as_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
-    both.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs=unix' AS file"))?;
+    source.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs=unix' AS file"))?;
     let mut plan = Plan::default();
     match &wanted.table {
-        Names::One(table) => both.add(&mut plan, table, wanted.into.as_deref())?,
+        Names::One(table) => source.add(&mut plan, table, wanted.into.as_deref())?,
         Names::Several(tables) if tables.len() > 1 && wanted.into.is_some() => {
-            return Err(Stop::new("--into takes only one table"));
+            return Err(ShellError::new("--into takes only one table"));
         }
         Names::Several(tables) => {
-            tables.iter().try_for_each(|table| both.add(&mut plan, table, wanted.into.as_deref()))?
+            tables.iter().try_for_each(|table| source.add(&mut plan, table, wanted.into.as_deref()))?
         }
     }
     wanted.sequences = plan.sequences.len() as u64;
     let steps: String = plan.into_statements().iter().map(|sql| format!("{}\n", json!({ "sql": sql }))).collect();
     let mut body = Journal::new(Arc::clone(replica));
-    body.write(0, steps.as_bytes()).map_err(Stop::new)?;
-    Ok((wanted, both.0, body))
+    body.write(0, steps.as_bytes()).map_err(ShellError::new)?;
+    Ok((wanted, source.0, body))
 }
 
 impl Wanted {
-    pub fn with_remedy(&self, stop: Stop) -> Stop {
-        if self.into.is_none() { stop.with_effect(ASIDE) } else { stop }
+    pub fn with_remedy(&self, error: ShellError) -> ShellError {
+        if self.into.is_none() { error.with_effect(INTO_HINT) } else { error }
     }
 }
 
@@ -97,8 +104,9 @@ impl Plan {
     }
 }
 
-impl Both {
-    fn add(&self, plan: &mut Plan, table: &str, into: Option<&str>) -> Result<(), Stop> {
+impl SourceConnection {
+    /// Adds the statements for one table to the plan.
+    fn add(&self, plan: &mut Plan, table: &str, into: Option<&str>) -> Result<(), ShellError> {
         let (name, text) = (quoted(table, '"'), quoted(table, '\''));
         let schema = |of: &str, kinds: &str| {
             self.values(&format!(
@@ -113,7 +121,7 @@ impl Both {
         };
         let Some(definition) = schema("file", "'table'")?.pop() else {
             let known = self.values("SELECT name FROM file.sqlite_master WHERE type = 'table' ORDER BY name")?;
-            return Err(Stop::new(format!("it has no table {table:?}; it has these: {}", known.join(", "))));
+            return Err(ShellError::new(format!("it has no table {table:?}; it has these: {}", known.join(", "))));
         };
         let (all, keys) = (columns("1")?, columns("pk")?);
         let list = all.join(", ");
@@ -135,14 +143,16 @@ impl Both {
             plan.sequences.extend(self.sequence(table)?);
         }
         if definition.starts_with("CREATE VIRTUAL") {
-            return Err(Stop::new(format!("{table:?} is a virtual table. {ASIDE}")));
+            return Err(ShellError::new(format!("{table:?} is a virtual table. {INTO_HINT}")));
         } else if present_definition.is_none() {
             // A foreign key may need a unique index of its parent.
             plan.definitions.extend([vec![definition], schema("file", "'index'")?].concat());
             plan.whole.push(insert(&name, &with_rowid));
             plan.triggers.extend(schema("file", "'trigger'")?);
         } else if keys.is_empty() {
-            return Err(Stop::new(format!("{table:?} has no primary key, so its lost rows cannot be told. {ASIDE}")));
+            return Err(ShellError::new(format!(
+                "{table:?} has no primary key, so its missing rows cannot be identified. {INTO_HINT}"
+            )));
         } else {
             let present = |columns: &[String]| {
                 let [new, old] = ["new", "old"].map(|of| format!("{of}.{}", columns.join(&format!(", {of}."))));
@@ -164,7 +174,7 @@ impl Both {
     }
 
     /// A name for the rowid of a table, if it has one that is no column. A full-text index may refer to it.
-    fn hidden_rowid(&self, schema: &str, table: &str) -> Result<Option<&'static str>, Stop> {
+    fn hidden_rowid(&self, schema: &str, table: &str) -> Result<Option<&'static str>, ShellError> {
         let arguments = format!("({}, '{schema}')", quoted(table, '\''));
         let has = |rows: String| self.value(&format!("SELECT EXISTS (SELECT 1 FROM {rows})")).map(|found| found == "1");
         // A primary key without an index is the rowid.
@@ -184,7 +194,7 @@ impl Both {
     }
 
     /// Raises the counter of `AUTOINCREMENT` to that of the file, which also remembers the ids of deleted rows.
-    fn sequence(&self, table: &str) -> Result<Option<[String; 2]>, Stop> {
+    fn sequence(&self, table: &str) -> Result<Option<[String; 2]>, ShellError> {
         if self.value("SELECT name FROM file.sqlite_master WHERE name = 'sqlite_sequence'")?.is_empty() {
             return Ok(None);
         }
@@ -199,12 +209,12 @@ impl Both {
         ]))
     }
 
-    fn value(&self, sql: &str) -> Result<String, Stop> {
-        Ok(self.0.run(&CString::new(sql).map_err(|_| Stop::new("the name has a NUL character"))?)?)
+    fn value(&self, sql: &str) -> Result<String, ShellError> {
+        Ok(self.0.run(&CString::new(sql).map_err(|_| ShellError::new("the name has a NUL character"))?)?)
     }
 
     /// The only column of a query, up to its first empty value.
-    fn values(&self, sql: &str) -> Result<Vec<String>, Stop> {
+    fn values(&self, sql: &str) -> Result<Vec<String>, ShellError> {
         let all = (0..).map(|skipped| self.value(&format!("{sql} LIMIT 1 OFFSET {skipped}")));
         all.take_while(|value| !value.as_ref().is_ok_and(String::is_empty)).collect()
     }

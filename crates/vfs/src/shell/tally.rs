@@ -1,10 +1,13 @@
-//! Counts the changed rows through transactions and savepoints.
+//! Counts the rows that a `slimcluster sql` request has changed, for the last line of its answer.
+//!
+//! Rows count as kept only when their transaction commits, so this follows savepoints and rollbacks.
 
 use serde::Serialize;
 use slimcluster_script::Kind;
 
 #[derive(Clone, Copy, Default, Serialize)]
 pub(super) struct Rows {
+    /// Changed by the statements themselves.
     pub direct: u64,
     /// By triggers, foreign keys and virtual tables.
     pub indirect: u64,
@@ -12,11 +15,14 @@ pub(super) struct Rows {
 
 #[derive(Default, Serialize)]
 pub(super) struct Tally {
+    /// The rows of committed transactions.
     pub kept: Rows,
     /// The rows that a `ROLLBACK` of the user has restored.
     undone: Rows,
+    /// The rows of the open transaction.
     #[serde(skip)]
     open: Rows,
+    /// Each savepoint's name, with the value of `open` at its start.
     #[serde(skip)]
     savepoints: Vec<(String, Rows)>,
 }

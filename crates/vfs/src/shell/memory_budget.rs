@@ -1,4 +1,7 @@
-//! The memory that one request may take.
+//! The memory that SQLite may take for one request of `slimcluster sql`, so that an operator cannot exhaust the node.
+//!
+//! `ffi/memory.rs` enforces the budget for each allocation. That works only if the program has not used SQLite before
+//! this crate. Otherwise the request watches SQLite's total memory, and single values get a lower limit.
 
 use std::sync::Mutex;
 
@@ -13,19 +16,19 @@ const BYTES_MIN: u64 = 8 << 20;
 const BYTES_MAX: u64 = 512 << 20;
 const VALUE_BYTES_MAX: u64 = 64 << 20;
 
-/// The sum of all rooms in this process.
+/// The sum of all budgets in this process.
 static GRANTED: Mutex<u64> = Mutex::new(0);
 
-/// Holds for SQLite on this thread, until it is dropped.
-pub(super) struct Room {
+/// The budget applies to SQLite on this thread, until it is dropped.
+pub(super) struct MemoryBudget {
     bytes: u64,
     /// SQLite's memory at the beginning, if that of this thread cannot be counted.
     before: Option<i64>,
 }
 
-impl Room {
+impl MemoryBudget {
     /// Takes a third of the memory that neither the node nor another request has.
-    pub fn take(node: &Cluster) -> Room {
+    pub fn take(node: &Cluster) -> MemoryBudget {
         let metrics = node.metrics();
         let free = match ["limit", "used"].map(|name| metrics.value(&format!("slimcluster_memory_{name}_bytes"))) {
             [Some(Value::Gauge(limit)), Some(Value::Gauge(used))] => (limit - used) as u64,
@@ -35,10 +38,10 @@ impl Room {
         let bytes = (free.saturating_sub(*granted) / 3).clamp(BYTES_MIN, BYTES_MAX);
         *granted += bytes;
         set_room(Some(bytes.cast_signed()));
-        Room { bytes, before: (!count_memory()).then(memory_used) }
+        MemoryBudget { bytes, before: (!count_memory()).then(memory_used) }
     }
 
-    /// A statement has three copies outside SQLite.
+    /// The longest line of a request. A statement has three copies outside SQLite.
     pub fn step_bytes_max(&self) -> u64 {
         VALUE_BYTES_MAX.min(self.bytes / 4)
     }
@@ -52,7 +55,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for MemoryBudget {
     fn drop(&mut self) {
         set_room(None);
         *lock(&GRANTED) -= self.bytes;
