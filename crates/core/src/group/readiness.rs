@@ -94,8 +94,15 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
             other.address
         );
     }
+    // The votes may have moved while this node was down. The voters that it knows then wait for a former learner.
+    let absent = configuration.nodes().iter().filter(|node| node.id != own && !cx.is_in_contact(node.id));
+    let absent = absent.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
     if !configuration.contains(own) && !has_lost_the_majority(cx, state) {
-        return "waiting for the leader to add this node to the cluster".to_owned();
+        let waiting = "waiting for the leader to add this node to the cluster";
+        if absent.is_empty() {
+            return waiting.to_owned();
+        }
+        return format!("{waiting}. If there is no leader, start also {absent}");
     }
     let voters: Vec<_> = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id)).collect();
     let missing = voters.iter().filter(|node| node.id != own && !cx.is_in_contact(node.id));
@@ -107,9 +114,6 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
         })
         .collect();
     if missing.is_empty() {
-        // The votes may have moved while this node was down. The voters that it knows then wait for a former learner.
-        let absent = configuration.nodes().iter().filter(|node| node.id != own && !cx.is_in_contact(node.id));
-        let absent = absent.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
         if absent.is_empty() {
             return "an election is under way".to_owned();
         }

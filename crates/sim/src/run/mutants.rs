@@ -104,7 +104,6 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::LostClusterKept
         | Mutant::SilenceTakenForLoss
         | Mutant::NeededVoteKept
-        | Mutant::RollCallIgnored
         | Mutant::GrowthUnreported
         | Mutant::OldFilesNotVerified
         | Mutant::OldDamageFatal
@@ -112,6 +111,8 @@ pub fn home(mutant: Mutant) -> Home {
         | Mutant::WrongDateLeads
         | Mutant::WrongDateWritten
         | Mutant::LagIgnored => Home::Worlds(Profile::Mishaps),
+        // This mutant shows only if an operator removes a node just after another one has lost power.
+        Mutant::RollCallIgnored => Home::Test("cargo test -p slimcluster-sim --features mutants --lib -- mutant"),
         Mutant::VotesNeverReturn | Mutant::ZonesIgnored => Home::Worlds(Profile::Operator),
         Mutant::StoppedVotersCounted
         | Mutant::PartialAnswerBelieved

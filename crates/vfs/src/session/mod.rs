@@ -50,7 +50,7 @@
 //! `vfs/src/confirm.rs` covers the remaining case: a transaction that has read a pending commit, and then rolls back.
 //!
 //! Reading order: `session`, `writing`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
-//! `migrations`, `same_schema`, `page_file`, `zero_copy`, `journal`, `temporary`.
+//! `migrations`, `same_schema`, `schema_watch`, `page_file`, `zero_copy`, `journal`, `temporary`.
 
 mod busy_handler;
 mod journal;

@@ -4,7 +4,7 @@ use slimcluster_core::io::{Change, Input, RequestId};
 
 use super::actions::Operator;
 use super::*;
-use crate::checkers::Verdict;
+use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{FOREVER, MILLISECOND, SECOND};
 use crate::special::fleet::Fleet;
 use crate::{Plan, RunOptions};
@@ -86,11 +86,15 @@ impl Operator<'_> {
     /// Each running node serves a write within 5 s.
     #[track_caller]
     fn assert_writes(&mut self) {
+        self.writes_go_on().unwrap();
+    }
+
+    fn writes_go_on(&mut self) -> Verdict {
         let (running, before) = (self.running(), self.fleet.stats.operations);
         running.iter().for_each(|&place| self.fleet.append(place));
         let idle =
             |fleet: &Fleet| running.iter().find(|it| fleet.served(**it) <= before).map(|it| format!("n{}", it + 1));
-        self.fleet.wait("writes go on", 5 * SECOND, idle).unwrap();
+        self.fleet.wait("writes go on", 5 * SECOND, idle)
     }
 }
 
@@ -129,6 +133,18 @@ fn two_votes_return_within_ten_seconds() {
 
 #[test]
 fn no_change_counts_on_a_node_that_has_just_lost_power() {
+    assert_eq!(running_after_a_removal_beside_a_lost_node().unwrap(), 2);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_mutant_without_the_roll_call_counts_on_a_lost_node() {
+    use slimcluster_core::mutants::{Mutant, plant};
+    let _planted = plant(Some(Mutant::RollCallIgnored));
+    assert!(running_after_a_removal_beside_a_lost_node().is_err());
+}
+
+fn running_after_a_removal_beside_a_lost_node() -> Result<usize, Violation> {
     let mut fleet = fleet(1, "", "");
     let mut operator = Operator::found(&mut fleet, 1).unwrap();
     let [leader, lost, removed] = operator.fleet.leader_first(&[0, 1, 2])[..] else { unreachable!() };
@@ -140,8 +156,8 @@ fn no_change_counts_on_a_node_that_has_just_lost_power() {
     operator.fleet.tell(leader, Input::Change { request: RequestId(0), change: change.clone() });
     operator.fleet.tell(removed, Input::Change { request: RequestId(0), change });
     operator.play("wait 1");
-    operator.assert_writes();
-    assert_eq!(operator.running().len(), 2);
+    operator.writes_go_on()?;
+    Ok(operator.running().len())
 }
 
 #[test]
