@@ -409,9 +409,10 @@ impl ClusterBuilder {
             None => environment::memory_limit()?,
         };
         settings.sql_cache = match settings.sql_cache {
-            Some(bytes) => {
-                Some(values::enough(bytes).map_err(|problem| StartError::option("sql_cache", bytes, problem))?)
-            }
+            Some(bytes) => Some(
+                values::checked_memory_limit(bytes)
+                    .map_err(|problem| StartError::option("sql_cache", bytes, problem))?,
+            ),
             None => environment::sql_cache()?,
         };
         settings.meta.consensus = settings.has_consensus();
