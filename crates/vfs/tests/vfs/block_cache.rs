@@ -1,4 +1,4 @@
-//! SQLite holds blocks of the shared cache while checkpoints overwrite them.
+//! The shared cache: its size, and the blocks that SQLite holds while checkpoints overwrite them.
 
 use super::*;
 
@@ -28,4 +28,55 @@ async fn an_open_query_keeps_its_rows_while_their_cached_blocks_are_replaced() {
     assert_eq!(rows.filter(|row| *row.as_ref().unwrap() == old).count(), 1_499);
     assert_eq!(one::<String>(&reader, "SELECT group_concat(DISTINCT a) FROM t"), new);
     assert_sound(&reader);
+}
+
+fn counter(node: &Cluster, column: &str) -> u64 {
+    let prefix = format!("slimcluster_database_{column}_total{{database=\"shop\"}} ");
+    node.metrics().to_string().lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).unwrap()
+}
+
+/// The program takes more and more memory. The node must give up the cache first, and take it again afterwards.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[tokio::test]
+async fn the_cache_shrinks_before_the_node_refuses_data() {
+    let variables = [("SLIMCLUSTER_SQL_CACHE", "1GiB"), ("SLIMCLUSTER_MEMORY_LIMIT", "400MiB")];
+    if slimcluster_harness::ran_with_variables(&variables) {
+        return;
+    }
+    let data = tempfile::tempdir().unwrap();
+    let (file, folder) = (data.path().join("plain.db"), data.path().join("0"));
+    run(&Connection::open(&file).unwrap(), &fill(80_000));
+    let settings = move |_, node: ClusterBuilder| node.storage(Wal::at(&folder));
+    let copies = copies_with(1, Options::default(), settings).await;
+    copies[0].import(&file).await.unwrap();
+    std::fs::remove_file(&file).unwrap();
+    let (node, db) = (copies.node(0), connect(&copies[0]));
+    // A commit also drops the layer that a checkpoint has copied. Only the blocks of the main file are cached.
+    let hits_and_misses_of_a_scan = || {
+        run(&db, "REPLACE INTO t (rowid, a) VALUES (1, random())");
+        let before = ["cache_hits", "cache_misses"].map(|column| counter(node, column));
+        one::<i64>(&db, "SELECT sum(length(a)) FROM t");
+        (counter(node, "cache_hits") - before[0], counter(node, "cache_misses") - before[1])
+    };
+    let is_cached = || matches!(hits_and_misses_of_a_scan(), (19_000.., ..100));
+    wait_until(is_cached);
+
+    let mut ballast = Vec::new();
+    while hits_and_misses_of_a_scan().1 < 10_000 {
+        assert!(node.check_memory().is_ok() && ballast.len() < 20, "{} MiB of ballast", 16 * ballast.len());
+        ballast.push(vec![1_u8; 16 << 20]);
+        // The node measures in the background. This waits until it has seen the ballast.
+        let used = || {
+            node.metrics()
+                .to_string()
+                .lines()
+                .find(|line| line.starts_with("slimcluster_memory_used"))
+                .map(str::to_owned)
+        };
+        let before = used();
+        wait_until(|| used() != before);
+    }
+    assert!(node.check_memory().is_ok());
+    drop(ballast);
+    wait_until(is_cached);
 }

@@ -22,6 +22,7 @@ mod replicas;
 mod returning;
 mod starting;
 mod transactions;
+mod tuning;
 mod using;
 
 use std::fmt::Debug;
