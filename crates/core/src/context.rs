@@ -3,6 +3,10 @@
 //!
 //! The group gets a [`Context`] as an argument, so it can send messages and emit outputs without a reference to the
 //! node.
+//!
+//! A *link* is a stream connection to a peer, and the *greeting* (`Hello`) is its handshake. The *host* is the driver
+//! or the simulator, which carries out the outputs. Many methods here only pass a call on to a part, together with the
+//! other parts that it needs.
 
 use std::net::SocketAddr;
 
@@ -34,14 +38,17 @@ pub(crate) struct Context {
     activity: Activity,
     /// Also knows which peers want to join. `None` if consensus is off or has stopped.
     bootstrap: Option<Bootstrap>,
-    /// While a restored node must not name its cluster, its greetings have this bootstrap state.
+    /// `Some` while a restored node must not name its cluster, because that would stop the nodes of the original
+    /// cluster (`node/restore_check.rs`). Its greetings then have this bootstrap state.
     anonymous_hello: Option<bootstrap::Hello>,
     links: Links,
+    /// The peers that may run a release with which this one cannot share a cluster.
     older_peers: OlderPeers,
     members: Members,
     outbox: Outbox,
 }
 
+/// How far a graceful shutdown has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
     Running,
@@ -106,17 +113,19 @@ impl Context {
     }
 
     /// The first number for requests to peers. Earlier processes used lower numbers, so answers to them match nothing.
-    pub(crate) fn first_number(&self) -> u64 {
+    pub(crate) fn first_request_number(&self) -> u64 {
         let generation = if mutant!(NumbersBeginAgain) { 0 } else { self.identity.generation.0 };
-        // 2^48 numbers last nine years at a million per second. The numbers repeat after 65,536 process starts, but no
-        // answer is that late.
+        // The generation counts the process starts. 2^48 numbers last nine years at a million per second. The numbers
+        // repeat after 65,536 starts, but no answer is that late.
         (generation << 48) + 1
     }
 
+    /// Whether this node takes part in consensus without a data directory.
     pub(crate) fn is_in_memory(&self) -> bool {
         self.options.consensus.as_ref().is_some_and(|consensus| consensus.bootstrap.is_ephemeral())
     }
 
+    /// Whether discovery is known to list every running node.
     pub(crate) fn is_discovery_complete(&self) -> bool {
         self.options.consensus.as_ref().is_some_and(|consensus| consensus.bootstrap.is_discovery_complete)
     }
@@ -131,22 +140,24 @@ impl Context {
     }
 
     /// Whether this node can send to `node` now.
-    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+    pub(crate) fn can_send_to(&self, node: NodeId) -> bool {
         node == self.id() || self.links.is_up(node)
     }
 
-    /// Asks SWIM too, because a paused process keeps its links for a while.
+    /// Whether `peer` has a link and seems alive. Asks SWIM too, because a paused process keeps its links for a while.
     pub(crate) fn is_in_contact(&self, peer: NodeId) -> bool {
         self.links.is_up(peer) && self.members.gossiped(peer).is_none_or(|member| member.state == MemberState::Alive)
     }
 
-    pub(crate) fn is_too_old(&self, peer: NodeId) -> bool {
-        self.older_peers.is_too_old(peer)
+    pub(crate) fn has_incompatible_release(&self, peer: NodeId) -> bool {
+        self.older_peers.has_incompatible_release(peer)
     }
 }
 
 /// Messages for peers, and outputs for the host.
 impl Context {
+    /// Returns false if there is no link to the peer, or if its release does not know the message. The `lane` is one of
+    /// the link's send queues.
     pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: &PeerMessage) -> bool {
         self.links.send(to, lane, message)
     }
@@ -163,6 +174,7 @@ impl Context {
         self.outbox.extend(outputs);
     }
 
+    /// The keepalive pings, which also measure round trips and compare clocks.
     pub(crate) fn echoes_mut(&mut self) -> &mut Echoes {
         &mut self.links.echoes
     }
@@ -175,6 +187,7 @@ impl Context {
         self.outbox.event(event);
     }
 
+    /// Counts an ignored input for the metrics.
     pub(crate) fn count_drop(&mut self, reason: impl Into<String>) {
         self.outbox.count_drop(reason);
     }
@@ -235,9 +248,9 @@ impl Context {
         self.bootstrap = Some(Bootstrap::new(options, self.identity.clone(), rng_seed, self.now));
     }
 
-    /// Later greetings name no cluster, and have this claim. `None` ends that.
-    pub(crate) fn greet_as(&mut self, claim: Option<bootstrap::Hello>) {
-        self.anonymous_hello = claim;
+    /// Later greetings name no cluster, and have this bootstrap state. `None` ends that.
+    pub(crate) fn set_anonymous_hello(&mut self, hello: Option<bootstrap::Hello>) {
+        self.anonymous_hello = hello;
     }
 
     pub(crate) fn end_bootstrap(&mut self) {
@@ -270,7 +283,8 @@ impl Context {
         self.links.handle_connected(link, own);
     }
 
-    /// Returns the message that this frame completes.
+    /// Returns the message that this frame completes. A greeting is refused if its sender cannot read the version
+    /// `format_needed`, or if `outdated_proof` shows that it runs on an old copy of its data directory.
     pub(crate) fn on_frame(
         &mut self,
         link: LinkId,
@@ -283,6 +297,7 @@ impl Context {
         let received = self.links.handle_frame(self.now, link, bytes, own, format_needed, outdated_proof);
         if let Some((sender, _)) = &received {
             self.members.on_peer_message(self.now, sender.id);
+            // A peer of this cluster may have a link although gossip misses it, for example because UDP is blocked.
             if sender.uuid.is_some() && sender.uuid == self.uuid() {
                 self.members.maybe_look_for(self.now, sender.id, &mut self.links, &mut self.outbox);
             }
@@ -328,6 +343,7 @@ impl Context {
         self.members.add_addresses(self.now, addresses, &mut self.links);
     }
 
+    /// Sends a gossip message, padded to `bytes_min`.
     pub(crate) fn send_datagram(&mut self, to: SocketAddr, message: &swim::Message, bytes_min: usize) {
         self.output(self.members.datagram(self.options.codec, &self.identity, to, message, bytes_min));
     }
@@ -338,12 +354,14 @@ impl Context {
         }
     }
 
+    /// Takes a datagram from the multicast group.
     pub(crate) fn on_announcement(&mut self, from: SocketAddr, bytes: &Bytes) {
         if let Err(reason) = self.members.on_announcement(self.now, &self.identity, from, bytes, &mut self.links) {
             self.count_drop(reason);
         }
     }
 
+    /// `is_foreign`: the peer belongs to a separately bootstrapped cluster with the same cluster id.
     pub(crate) fn on_greeting(&mut self, hello: &Hello, is_foreign: bool) {
         self.members.on_greeting(self.now, hello, is_foreign, &self.links);
     }
@@ -356,6 +374,7 @@ impl Context {
         self.members.newly_removed(raft, &self.options, &self.identity, self.now)
     }
 
+    /// Publishes new metadata of this node to the other members.
     pub(crate) fn advertise(&mut self, meta: Meta) {
         self.options.meta = meta;
         self.members.advertise(self.now, &self.options.meta, &mut self.links);

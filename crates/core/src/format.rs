@@ -13,8 +13,9 @@
 //! | 8 | 0.1.6 and later, in the same way, for a `HUMAN_READABLE` machine | as before; codec 7 is for that machine |
 //!
 //! Some terms: a *fenced* command carries the fencing token of a hold. The effect of an *engine-free* command does not
-//! depend on the engine of its on-disk state machine. A *machine entry* is a log entry in which a node announces what
-//! its build can read.
+//! depend on the software that stores its on-disk state machine, such as the version of SQLite. A *machine entry* is a
+//! log entry in which a node announces what its build can read. A *codec* is the number in a log entry that says how
+//! its commands are encoded, and a *run* is consecutive entries of one term.
 //!
 //! No file says which kind of version 1 it holds, but the log does: a machine entry of 0.1.0 names no node. The
 //! *conversion* rewrites nothing. It is the first machine entry that asks for version 2. So it is atomic, and it has
@@ -47,12 +48,12 @@ pub const FORMAT_HUMAN_READABLE: u32 = 8;
 /// This build reads all versions up to this one.
 pub const FORMAT_MAX: u32 = FORMAT_HUMAN_READABLE;
 
-/// The facts that only a log of version 6 or later has.
+/// The facts that only a log of version 6 or later has: its requested version, and the offset of its last recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Era {
     /// The highest of these versions that a machine entry has asked for, or 0.
     pub raised_to: u32,
-    /// The offset of ids and fencing tokens after a recovery. See [`crate::recovery`].
+    /// The offset that keeps new ids and fencing tokens above those that a recovery has lost. See [`crate::recovery`].
     pub base: u64,
 }
 
@@ -103,8 +104,9 @@ pub fn raised_by(run: &Run) -> Option<u32> {
     match run.kind() {
         RunKind::Machine => MachineEntry::decode(&run.payload()).ok()?.format,
         RunKind::Command if run.header().codec == CODEC_FENCED => {
-            let within = run.entries().filter_map(|entry| needed_on_disk(unwrap_fenced(entry.payload)?.1));
-            Some(within.max().unwrap_or(FORMAT_FENCED))
+            // A fenced command wraps another one, which may need a higher version.
+            let wrapped_needs = run.entries().filter_map(|entry| needed_on_disk(unwrap_fenced(entry.payload)?.1));
+            Some(wrapped_needs.max().unwrap_or(FORMAT_FENCED))
         }
         RunKind::Command if run.header().codec == CODEC_DISK => {
             run.entries().filter_map(|entry| needed_on_disk(Command { codec: CODEC_DISK, bytes: entry.payload })).max()
@@ -115,8 +117,11 @@ pub fn raised_by(run: &Run) -> Option<u32> {
 
 /// The version that `command` needs. Returns `None` if it is not for a machine on disk.
 fn needed_on_disk(command: Command<'_>) -> Option<u32> {
+    if command.codec != CODEC_DISK {
+        return None;
+    }
     // In MessagePack, 0x81 begins an enum variant with data. A bare string may be the input of a user, which must not
     // raise the format and so prevent a downgrade.
-    let is_new = command.bytes.starts_with(b"\x81") && is_engine_free(command.codec, command.bytes);
-    (command.codec == CODEC_DISK).then_some(if is_new { FORMAT_ENGINE_FREE } else { FORMAT_DISK })
+    let needs_engine_free = command.bytes.starts_with(b"\x81") && is_engine_free(command.codec, command.bytes);
+    Some(if needs_engine_free { FORMAT_ENGINE_FREE } else { FORMAT_DISK })
 }

@@ -3,6 +3,11 @@
 //! The *host* is the code that runs the node and does its I/O: the driver or the simulator. A *link* is a stream
 //! connection to a peer, a *run* is consecutive log entries of one term, and a *baseline* is the log position of a
 //! snapshot.
+//!
+//! A *turn* is one iteration of the host's event loop. The *state machine host* applies committed commands, usually on
+//! a thread of its own. A snapshot is first *taken* (written), and then *kept* (made permanent by the storage). It
+//! travels in *pieces* of 256 KiB. *Leader tasks* are application code that must run on one node at a time, during the
+//! leader's [`Tenure`]. A *store* is a node's identity, vote, log and snapshots on disk.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,7 +81,9 @@ pub enum Input {
     StorageFull(Option<String>),
     /// The verification of old files has found this damage, or all damage is gone.
     Verified(Option<LatentDamage>),
+    /// Answers [`Output::Fetch`].
     Fetched(Fetched),
+    /// Answers [`Output::Apply`].
     Applied(Applied),
     /// The state machine host has written a snapshot, or the reason why it could not.
     SnapshotTaken(Result<Baseline, String>),
@@ -107,6 +114,7 @@ pub enum Input {
         request: RequestId,
         id: CommandId,
     },
+    /// Asks for the index of a linearizable read; answered by [`Output::ReadReady`].
     Read {
         request: RequestId,
         /// The leader may answer by its lease. The request must have arrived before the time of this turn.
@@ -117,10 +125,12 @@ pub enum Input {
         request: RequestId,
         change: Change,
     },
+    /// Publishes new metadata of this node to the other members.
     Advertise(Meta),
     /// A message of the application for other members.
     Message(topics::Input),
-    /// The application wants a lock. The host numbers the waiters, and never uses a number again.
+    /// The application wants a lock. A *waiter* is one such request. The host numbers the waiters, and never uses a
+    /// number again.
     Acquire {
         waiter: u64,
         request: LockRequest,
@@ -132,20 +142,22 @@ pub enum Input {
     /// The replicated state of the locks has changed for this process. The host passes this in before the
     /// [`Input::Applied`] of the same step.
     OwnLocks(OwnLocks),
-    /// A test lets time pass: a leader continues the log at this time, unless it is there already. Locks can end early.
+    /// For tests: a leader moves the log time forward to this value, unless it is there already. Locks can end early.
     SkipTo(LogTime),
     /// The application has tasks that the leader must run. From now on, a leader has a [`Tenure`].
     LeaderTasks,
     /// All leader tasks have ended, after a [`Tenure`] that is ending.
     TasksEnded,
-    /// The host got [`Output::Tenure`] after the end of the present tenure, which is final.
+    /// An extension of the tenure reached the host after the old end had passed. Tasks may have seen that end, so the
+    /// tenure is over.
     TenureLost,
     /// Gives the leadership to another node, once the leader tasks have ended. From then on, this node leads only if no
     /// other one does. Answered by [`Output::Changed`].
     HandOver {
         request: RequestId,
     },
-    /// Asks the leader once for this format, if all nodes read it. The builds of [`Input::Applied`] show the result.
+    /// Asks the leader once to raise the log to this format version, if all nodes read it. A later [`Input::Applied`]
+    /// shows the result in its `builds`.
     RaiseFormat(u32),
     /// Stops the node. The last output is [`Output::Stopped`]. A voter may first give its vote away (rule 30).
     Shutdown,
@@ -221,7 +233,8 @@ pub enum Output {
     KeepSnapshot(Baseline),
     /// Free the log up to this baseline.
     FreeLog(Baseline),
-    /// The damaged stores are no longer needed; answer with [`Input::DamagedGivenUp`].
+    /// The cluster no longer needs the damaged stores of this node, so set them aside; answer with
+    /// [`Input::DamagedGivenUp`].
     GiveUpDamaged,
     /// Read a piece of a kept snapshot for a peer; answer with [`Input::PieceRead`].
     ReadPiece {
@@ -289,25 +302,25 @@ pub enum Unchanged {
     Unknown(String),
 }
 
-/// The time in which this leader may run leader tasks.
+/// A leader's lease for running leader tasks, so that no two nodes run them at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "lease")]
 pub struct Tenure {
     pub term: Term,
-    /// The fencing token: the index of the first entry of this leader, plus the base of [`crate::recovery`]. Later
-    /// tenures have higher tokens.
+    /// The fencing token: the index of the first entry of this leader, plus the offset of the last recovery
+    /// ([`crate::recovery`]). Later tenures have higher tokens.
     pub token: Index,
-    /// The tenure ends at this time, unless the node moves it.
+    /// The tenure ends at this time, unless the node extends it.
     pub until: Instant,
     /// The node is stopping. Tasks must end soon.
     pub is_ending: bool,
 }
 
-/// Each link has three lanes, so that a heartbeat never waits for data.
+/// A send queue of a link. Each link has three, so that a heartbeat never waits for data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "priority")]
 pub enum Lane {
-    /// Votes, heartbeats, answers.
+    /// Votes, heartbeats and responses.
     Control,
     /// Runs, resignations, forwarded commands and pieces of snapshots.
     Log,
@@ -352,9 +365,11 @@ pub enum Event {
     Reconnected,
     /// The leader that this node knows, if any.
     LeaderChanged(Option<LeaderInfo>),
+    /// This node has formed or joined the cluster.
     Formed(crate::ClusterUuid),
     Warning(String),
     ConsensusStopped(String),
+    /// The storage has found corruption. The text says what the node does about it.
     Damaged(String),
     Repaired(String),
     /// Another process runs on a copy of a data directory. This node keeps its id.
@@ -414,9 +429,11 @@ pub struct Status {
     pub configured_at: LogId,
     /// The next change of the configuration, or what the leader waits for. Only the leader knows.
     pub outlook: Option<Arc<str>>,
+    /// The snapshot that this node is getting from the leader.
     pub receiving: Option<Receiving>,
     /// The latest report about damage in this process.
     pub damage: Option<Arc<str>>,
+    /// The causes of trouble on this node, which decide whether it leads, is ready and takes work.
     pub condition: Condition,
     /// The problems beside the one that `stage` may state.
     pub problems: Arc<[Problem]>,

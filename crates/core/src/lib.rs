@@ -7,7 +7,7 @@
 //! always give the same outputs. Time, random seeds and all input are arguments. Everything to send or to write is
 //! returned as plain data. The driver of the `slimcluster` crate and the simulator run this same code.
 //!
-//! `docs/extend/rules.md` has the safety rules.
+//! `docs/extend/rules.md` has the safety rules, which comments cite by number.
 //!
 //! Reading order, from the bottom to the top:
 //!
@@ -17,6 +17,17 @@
 //!    `members`, [`bootstrap`]. `context` holds them.
 //! 4. [`health`], `group` (one Raft log), [`node`] (the process that hosts it), [`write_queue`] (writes to the
 //!    storage).
+//! 5. For tests: [`mod@mutants`] (`mutant!` marks a deliberate bug, and is false in a normal build) and
+//!    [`mod@situations`] (`sometimes` counts a rare case for the simulator).
+//!
+//! Terms that many files use:
+//!
+//! * The *host* runs a node and does its I/O: the driver or the simulator. One iteration of its event loop is a *turn*.
+//! * The *state machine host* is the part that applies committed commands, and writes snapshots.
+//! * A *machine* is a state machine, and a *machine on disk* is one that keeps its state in files.
+//! * A *run* is consecutive log entries of one term, encoded once.
+//! * A *link* is a stream connection to a peer. It begins with a handshake, the *greeting*.
+//! * The *configuration* is the list of voters and learners.
 
 pub mod bootstrap;
 mod context;

@@ -1,6 +1,22 @@
 //! Deliberate bugs, called mutants. Each one removes a safeguard, and the simulator or a test must notice that.
 //!
 //! Mutants exist only with the cargo feature `mutants`. Without this feature, `mutant!` is the constant `false`.
+//!
+//! Each description begins with its subsystem, and states the bug, not the correct behaviour. "Paper" and "thesis" are
+//! those of Raft. `docs/extend/glossary.md` has all terms; these are the frequent ones:
+//!
+//! * *Tenure*: a leader's lease for running the application's leader tasks.
+//! * *Presence*: the lease of a process, on which all its locks depend.
+//! * *Round*: one numbered heartbeat of the leader. A *question* is a follower's ReadIndex request. A *roll call* is
+//!   the round before a change of the voters.
+//! * *Promise*: under "Lease", a voter's word not to elect another leader for a while. Under "Bootstrap", a node's
+//!   durable choice of the first voters.
+//! * *Bookmark*: the last command that an on-disk state machine has applied. An *image* is its whole state as one file.
+//! * *Pages*: the replicated SQLite file. Its *ledger* decides which commits count, and its *holder* has the write
+//!   token.
+//! * *Clones*: processes on a copied data directory. A *generation* counts the starts of a node.
+//! * *Namesakes*: separate clusters with the same cluster id.
+//! * *Memory*: a cluster without data directories.
 
 /// Declares the mutants. Each has a description of the bug, a variant, and a name for the command line.
 #[cfg(feature = "mutants")]

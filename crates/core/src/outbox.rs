@@ -1,4 +1,5 @@
-//! The queue of a node's outputs for its host. It also limits the rate of warnings, and counts dropped inputs.
+//! The queue of a node's outputs for its host (the driver or the simulator). It also limits the rate of warnings, and
+//! counts dropped inputs.
 //!
 //! All disk writes, of the identity and of Raft, share one numbered stream. An acknowledgement covers all earlier
 //! writes.
@@ -18,12 +19,14 @@ pub(crate) struct Outbox {
     /// The writes that are not durable yet.
     writes: VecDeque<(WriteSeq, Writer)>,
     warnings: Warnings,
+    /// How many inputs were ignored, by reason.
     drops: VecMap<String, u64>,
 }
 
 /// The part that asked for a write.
 #[derive(Clone, Copy)]
 enum Writer {
+    /// The write replaces the identity file, which has the node's id and its cluster.
     Bootstrap,
     /// With the number that Raft gave the write.
     Raft(WriteSeq),
@@ -70,7 +73,8 @@ impl Outbox {
         self.event(Event::Warning(text));
     }
 
-    /// Warns about something that other nodes did or said, unless the same text was logged recently.
+    /// Warns about something that other nodes did or said, unless the same text was logged recently. A warning about
+    /// two processes with one identity has its own kind of event.
     pub(crate) fn warn_of(&mut self, now: Instant, subject: Subject, text: String) {
         if self.warnings.admit(now, subject, &text) {
             self.event(if subject == Subject::Identity { Event::IdentityClash(text) } else { Event::Warning(text) });
@@ -104,6 +108,7 @@ impl Outbox {
         self.push(Output::Write(Write { seq, ..write }));
     }
 
+    /// All writes up to `seq` are durable. Returns the parts that must learn of that.
     pub(crate) fn on_written(&mut self, seq: WriteSeq) -> Written {
         let mut written = Written::default();
         while let Some(&(_, writer)) = self.writes.front().filter(|(pending, _)| *pending <= seq) {

@@ -17,6 +17,7 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The properties that all commands of a run share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandKind {
+    /// The state machine that applies the commands.
     pub machine: MachineId,
     /// The id of the codec that encoded the commands.
     pub codec: u8,
@@ -60,7 +61,8 @@ impl Commands {
         Commands { kind: self.kind, lengths, data: self.data.split_off(lengths_in(&self.lengths).sum()) }
     }
 
-    /// These commands as a run, without a copy. `block` must count exactly them.
+    /// These commands as a run, without a copy. `block` gives them their session and their numbers in it, and must
+    /// count exactly them.
     pub(crate) fn to_run(&self, header: RunHeader, block: Block) -> Run {
         Run::assemble(header, vec![block], self.lengths.clone(), self.data.clone())
     }
@@ -77,6 +79,7 @@ pub struct CommandBuffer {
 impl CommandBuffer {
     /// Begins a batch that may grow to about `bytes_expected` without moving.
     pub fn new(kind: CommandKind, first: &[u8], bytes_expected: usize) -> Self {
+        // The 4 extra bytes are for the length of a single command, which `freeze` appends.
         let mut data = Vec::with_capacity(bytes_expected.min(BATCH_BYTES_MAX).max(first.len() + 4));
         data.extend_from_slice(first);
         CommandBuffer::with_first(kind, data)
@@ -107,9 +110,11 @@ impl CommandBuffer {
         self.data.len()
     }
 
+    /// Ends the construction.
     pub fn freeze(self) -> Commands {
         let CommandBuffer { kind, lengths, mut data } = self;
-        // One allocation holds both. The log keeps it, and counts only its length.
+        // One allocation holds both the commands and their lengths. It has no spare capacity, because the log keeps it
+        // in memory, and counts only its length toward the limit.
         let bytes = data.len();
         data.reserve_exact(lengths.len());
         data.extend_from_slice(&lengths);
@@ -118,6 +123,7 @@ impl CommandBuffer {
     }
 }
 
+/// The result of a submitted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The command was applied exactly once.
@@ -134,7 +140,8 @@ pub enum Outcome {
         /// A resubmit with this id asks again.
         id: CommandId,
     },
-    /// Like `Unknown`, but asking again does not help. Only a resubmit has this outcome.
+    /// Like `Unknown`, but this node no longer tracks the command, so asking again does not help. Only a resubmit has
+    /// this outcome.
     Forgotten { id: CommandId },
 }
 

@@ -14,9 +14,11 @@ impl Random {
         Random(Xoshiro256PlusPlus::seed_from_u64(rng_seed))
     }
 
-    /// Returns a separate generator for one concern. Numbers drawn from it do not change the sequence of `self`.
+    /// Returns a separate generator for one part of the node. Later draws from it do not change the sequence of `self`.
+    /// `concern` is any number that tells the parts apart.
     #[must_use]
     pub fn fork(&mut self, concern: u64) -> Self {
+        // The factor, 2^64 divided by the golden ratio, spreads small numbers over all bits.
         Random::new(self.next() ^ concern.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 

@@ -9,34 +9,36 @@
 
 use crate::{ClusterUuid, HardState, NodeId, WallTime};
 
-/// All ids and tokens stay below this number. A client in Lua would print larger ones with an exponent, and so round
-/// them.
+/// All ids and fencing tokens stay below this number. A client in Lua would print larger ones with an exponent, and so
+/// round them.
 pub const NUMBERS_END: u64 = 100_000_000_000_000;
 
-/// The start of 2026.
+/// The start of 2026. The base counts from this date.
 const FIRST_DATE: WallTime = WallTime(1_767_225_600_000_000);
 /// Each second between two recoveries leaves room for 50,000 numbers.
 const MICROS_PER_NUMBER: u64 = 20;
-/// The date reaches this base in 2083.
+/// A clock that gives a higher base counts as wrong. The true date reaches this in 2083.
 const BASE_END: u64 = NUMBERS_END / 10 * 9;
 /// The base rises by this much if the clock gives no usable value.
 const STEP_WITH_A_WRONG_DATE: u64 = 1_000_000_000;
 
-/// The base after a recovery at `now`.
+/// The base after a recovery at `now`. It is always above the base `before`.
 pub fn next_base(before: u64, now: WallTime) -> u64 {
     let by_date = now.0.saturating_sub(FIRST_DATE.0) / MICROS_PER_NUMBER;
     if before < by_date && by_date < BASE_END { by_date } else { before.saturating_add(STEP_WITH_A_WRONG_DATE) }
 }
 
-/// The vote that marks a store whose node must first ask whether the cluster `original` has a leader (rule 46).
+/// The value that a restore writes in the place of the node's Raft vote. This *mark* tells the node to ask first
+/// whether the cluster `original`, which made the backup, still has a leader (rule 46).
 ///
-/// The term of a restore has no election, so its stored vote is unused and can hold the mark. The node's first election
-/// ends the mark, and earlier releases treat it as an ordinary vote.
+/// The term of a restore has no election, so its stored vote is unused, and the mark needs no new file format. The
+/// node's first election overwrites the mark, and earlier releases treat it as an ordinary vote.
 pub fn mark_of(original: ClusterUuid) -> NodeId {
     NodeId(original.0)
 }
 
-/// Reads [`mark_of`] in a store of the cluster `own`. No random id shares 64 bits with that uuid.
+/// The original cluster, if the stored vote is a [`mark_of`] it. A restored cluster `own` keeps 64 bits of the original
+/// uuid. The random id in a real vote does not have them, so it cannot pass for a mark.
 pub(crate) fn original_in(hard_state: HardState, own: ClusterUuid) -> Option<ClusterUuid> {
     hard_state.vote.map(|vote| ClusterUuid(vote.0)).filter(|original| own.succeeds(*original))
 }

@@ -12,6 +12,9 @@
 //! count    x { length u32 }
 //! data
 //! ```
+//!
+//! A *block* gives consecutive commands their session and their numbers in it, by which the replicas detect retries.
+//! `chain` is a running hash of the whole log before the run, by which nodes detect that their logs differ.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -26,7 +29,8 @@ const HEADER_BYTES: usize = 76;
 const BLOCK_BYTES: usize = 28;
 /// Runs are joined only up to this size. Beyond it, the copy costs more than another run does.
 pub const JOINED_BYTES_MAX: usize = 32 << 10;
-/// A longer run has arrived in several frames, so it shares its memory with nothing but its message.
+/// The size of one network frame. A longer run was assembled from several frames, so it does not share the receive
+/// buffer of its connection.
 const SHARED_BYTES_MAX: usize = 64 << 10;
 
 /// Reads the lengths of the entries of a run.
@@ -43,7 +47,7 @@ pub enum RunKind {
     /// A configuration (`raft::Configuration`), which is in force as soon as it is appended.
     Configuration = 2,
     /// Changes nothing. A leader opens its term with such an entry, whose payload is an [`Opening`]. Later ones are
-    /// empty, or state a longer tenure.
+    /// empty, or have another [`Opening`].
     Noop = 3,
     /// Opens or closes a session, which tracks the commands of one process (`machine::SessionEntry`).
     Session = 4,
@@ -103,6 +107,7 @@ pub struct Block {
 }
 
 impl Block {
+    /// Whether `next` has the following commands of the same session, so that both blocks can be merged.
     fn continues_in(&self, next: &Block) -> bool {
         self.session == next.session
             && self.acked_below == next.acked_below
@@ -214,7 +219,7 @@ impl Run {
         }
         let count = lengths.len() / 4;
         if count == 0 || blocks.iter().map(|b| b.count as usize).sum::<usize>() != count {
-            return Err(RunError::Contradiction("blocks and commands differ in number"));
+            return Err(RunError::Contradiction("it has no commands, or its sessions count another number"));
         }
         Ok(Run::assemble(header, blocks, lengths.freeze(), commands.concat().into()))
     }
@@ -350,7 +355,7 @@ impl Run {
         let mut start = 0;
         let mut end = 0;
         let mut blocks: Vec<Block> = Vec::new();
-        let mut block_at = usize::MAX;
+        let mut current_block = usize::MAX;
         let mut taken = 0usize;
         for entry in self.entries().take(skip + count) {
             let at = entry.index.0 - self.first().0;
@@ -363,12 +368,12 @@ impl Run {
             end = entry.offset + entry.payload.len();
             taken += 1;
             if let Some(position) = entry.block {
-                if position == block_at {
+                if position == current_block {
                     if let Some(current) = blocks.last_mut() {
                         current.count += 1;
                     }
                 } else {
-                    block_at = position;
+                    current_block = position;
                     let first_number = entry.command.map_or(0, |command| command.number);
                     blocks.push(Block { first_number, count: 1, ..self.blocks[position] });
                 }
@@ -510,13 +515,13 @@ impl Run {
         }
         let contradiction = |what| Err(RunError::Contradiction(what));
         if count == 0 {
-            return contradiction("no entries");
+            return contradiction("it has no entries");
         }
         if header.first.0 == 0 || header.first.0.checked_add(u64::from(count)).is_none() {
-            return contradiction("index out of range");
+            return contradiction("its log index is out of range");
         }
         if kind != RunKind::Command && (count != 1 || block_count != 0) {
-            return contradiction("several entries of a kind that stands alone");
+            return contradiction("only commands may have a session, or share a batch");
         }
         let mut rest = bytes.split_to(total as usize);
         rest.advance(HEADER_BYTES);
@@ -530,18 +535,18 @@ impl Run {
                 acked_below: rest.get_u64_le(),
             };
             if block.count == 0 || block.first_number.checked_add(u64::from(block.count)).is_none() {
-                return contradiction("a block out of range");
+                return contradiction("the command numbers of a session are out of range");
             }
             commands += u64::from(block.count);
             blocks.push(block);
         }
         if kind == RunKind::Command && commands != u64::from(count) {
-            return contradiction("blocks and commands differ in number");
+            return contradiction("its sessions count another number of commands than it has");
         }
         let lengths = rest.split_to(lengths_len as usize);
         let sum: u64 = lengths_in(&lengths).map(|length| length as u64).sum();
         if sum != u64::from(data_len) {
-            return contradiction("lengths and data differ");
+            return contradiction("the lengths of its entries do not add up to its size");
         }
         Ok(Run::assemble(header, blocks, lengths, rest))
     }
@@ -559,6 +564,7 @@ impl std::fmt::Debug for Run {
     }
 }
 
+/// One entry of a run.
 #[derive(Clone, Debug)]
 pub struct EntryRef<'a> {
     pub index: Index,
@@ -568,6 +574,7 @@ pub struct EntryRef<'a> {
     pub acked_below: u64,
     /// The bytes of the command, or the payload of an entry of another kind.
     pub payload: &'a [u8],
+    /// Where the payload begins in the data of the run.
     offset: usize,
     /// The position of the entry's block in the run; `None` for entries that are not commands.
     pub(crate) block: Option<usize>,
@@ -601,8 +608,11 @@ impl EntryRef<'_> {
 /// A position between two entries of one run, from which an iteration can continue. The default is the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
+    /// How many entries come before this position.
     next: usize,
+    /// The bytes of their payloads.
     offset: usize,
+    /// The block of the next entry, and how many commands of that block come before it.
     block: usize,
     in_block: u32,
 }

@@ -5,6 +5,21 @@
 //!
 //! A cargo feature would save that test. But cargo unites features, so it would compile this crate and all above it a
 //! second time for the simulator, and would put the counting into each program that is built beside it.
+//!
+//! `docs/extend/glossary.md` has the terms of the descriptions. The frequent ones are:
+//!
+//! * *Tail*: the last entries of a log. It is *torn* if a crash has interrupted its write.
+//! * *Window*: the entries that a leader has sent to a peer, and that are not acknowledged.
+//! * *Forward*: the message that takes commands to the leader.
+//! * *Presence*: the lease of a process, on which all its locks depend. *Tenure*: a leader's lease for running leader
+//!   tasks.
+//! * *Promise*: a new node's durable choice of the *set* of first voters.
+//! * *Link*: a connection to a peer. It is *unproven* until its handshake. A *stranger* is a node outside the
+//!   configuration, or of another cluster.
+//! * *Image*: the whole state of an on-disk state machine as one file.
+//! * *Ledger*: the replicated state that decides which commits of a database count. *Staged blocks* are the parts of a
+//!   large transaction, sent before its commit.
+//! * *Store*: a node's identity, vote, log and snapshots on disk.
 
 use std::cell::Cell;
 
@@ -299,9 +314,9 @@ pub fn counted<T>(work: impl FnOnce() -> T) -> (T, Counts) {
     (with_counting(true, work), take())
 }
 
-/// Runs `look` without counting the situations that it reaches.
-pub fn uncounted<T>(look: impl FnOnce() -> T) -> T {
-    with_counting(false, look)
+/// Runs `work` without counting the situations that it reaches.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    with_counting(false, work)
 }
 
 fn with_counting<T>(is_counting: bool, work: impl FnOnce() -> T) -> T {

@@ -1,5 +1,8 @@
 //! The snapshots of a storage. A snapshot is a stream of bytes. The storage keeps it in pieces, so that the whole
 //! snapshot never has to be in memory.
+//!
+//! A snapshot is named by the `index` of its last log entry. It is *unfinished* until the storage is told to *keep* it,
+//! which makes it permanent.
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -14,10 +17,10 @@ use crate::storage::{StorageError, StoredSnapshot};
 
 /// The size of a piece. Only the last piece of a snapshot is shorter. It may be empty.
 pub const PIECE_BYTES: usize = 256 << 10;
-/// A log may have this many times the size of its largest snapshot, if that is more than its usual limit. A node keeps
-/// the log after the older of two snapshots, which is two or three times the size of one.
+/// The size limit of a log grows to this many times the size of its largest snapshot. A node keeps the log after the
+/// older of two snapshots, and that part of the log has two or three times the size of a snapshot.
 pub const LOG_PER_SNAPSHOT: u64 = 4;
-/// Each piece begins with the hash of the piece before it. So pieces of two snapshots never pass for one.
+/// Each piece begins with its *link*: the hash of the piece before it. So pieces of two snapshots never pass for one.
 pub(crate) const LINK_BYTES: usize = 8;
 const DATA_BYTES: u64 = (PIECE_BYTES - LINK_BYTES) as u64;
 
@@ -76,9 +79,9 @@ pub trait Snapshot: Send + Sync {
 pub struct Received {
     pub pieces: u64,
     pub is_complete: bool,
-    /// The snapshot is complete, but a machine on disk still fetches its state.
+    /// The snapshot is complete, but an on-disk state machine still copies its files from a peer.
     pub awaits_disk: bool,
-    /// The hash of the last piece.
+    /// The hash of the last piece, with which the next one must begin.
     link: u64,
 }
 
@@ -88,8 +91,10 @@ impl Received {
         let mut received = Received::default();
         let snapshot = match store.open_unfinished(index) {
             Ok(snapshot) => snapshot,
-            // It may exist, and this node may open it later.
+            // `Full` stands for a temporary lack of resources. The snapshot may exist, so the caller must try again
+            // instead of starting over.
             Err(full @ StorageError::Full(_)) => return Err(full),
+            // There is no usable snapshot, so the transfer begins with the first piece.
             Err(StorageError::Failed(_)) => return Ok(received),
         };
         while !received.is_complete
@@ -242,7 +247,8 @@ impl SnapshotStore for MemorySnapshots {
     fn write(&self, index: Index, piece: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let InMemory { snapshots, kept, is_closed } = &mut *self.lock();
         if piece == 0 {
-            // A later one comes from another node, which may still send the rest.
+            // Drop older unfinished snapshots. One with a higher index comes from another node, which may still send
+            // the rest.
             snapshots.retain(|at, _| at <= kept || *at > index);
             snapshots.insert(index, Vec::new());
         }
@@ -260,7 +266,7 @@ impl SnapshotStore for MemorySnapshots {
     fn open(&self, index: Index) -> Result<Arc<dyn Snapshot>, StorageError> {
         match self.lock().snapshots.get(&index) {
             Some(pieces) => Ok(Arc::new(Pieces(pieces.clone()))),
-            None => Err(StorageError::Failed(format!("there is no snapshot at {index}"))),
+            None => Err(StorageError::Failed(format!("there is no snapshot at log index {index}"))),
         }
     }
 

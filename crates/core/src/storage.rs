@@ -1,6 +1,11 @@
 //! The data that a node keeps across a restart, and the two traits of a storage for this data.
 //!
 //! All writes of a node form one ordered stream.
+//!
+//! A *run* is consecutive log entries of one term. A *group* is one Raft log, and a node has only the default one. The
+//! *configuration* is the list of voters and learners. A *store* is one identity with its vote, log and snapshots. A
+//! storage has more than one only after corruption: it then begins a new store, and keeps the damaged one until the
+//! cluster no longer needs it.
 
 use std::net::SocketAddr;
 
@@ -90,7 +95,7 @@ pub struct KnownPeer {
     pub address: SocketAddr,
     /// The number of the peer's last known process start.
     pub generation: Generation,
-    /// The nonce of this process start, or 0 if unknown.
+    /// The random number that identifies this process of the peer, or 0 if unknown.
     pub nonce: Nonce,
 }
 
@@ -152,7 +157,8 @@ impl LatentDamage {
     }
 }
 
-/// Everything that a node must know to continue after the entry `last` without the entries before it.
+/// The metadata of a snapshot: everything that a node must know to continue after the entry `last` without the entries
+/// before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(alias = "SnapshotMeta")]
 pub struct Baseline {
@@ -182,16 +188,19 @@ impl Baseline {
     /// Decodes the form that `encode` returns. Returns `None` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let record = BaselineRecord::decode(bytes).ok()?;
-        let is_bounded = record.term.max(record.index) <= COUNTER_MAX;
+        if record.term.max(record.index) > COUNTER_MAX {
+            return None;
+        }
         Some(Baseline {
-            last: is_bounded.then_some(LogId::new(Term(record.term), Index(record.index)))?,
+            last: LogId::new(Term(record.term), Index(record.index)),
             chain: record.chain,
             log_time: LogTime(record.log_time),
             configuration: Configuration::decode(&record.configuration).ok()?,
         })
     }
 
-    /// Moves the baseline to the end of `run`, which is committed. Any configuration before `run` was seen.
+    /// Moves the baseline to the end of `run`, which is committed. The caller may skip runs, but none that has a
+    /// configuration.
     pub fn advance(&mut self, run: &Run) -> Result<(), SpliceError> {
         if run.kind() == RunKind::Configuration {
             self.configuration =
@@ -230,7 +239,8 @@ pub struct LogSummary {
     chain: u64,
     log_time: LogTime,
     configurations: Vec<(Index, Configuration)>,
-    /// The first machine entry of release 0.1.0.
+    /// The first entry in which release 0.1.0 registered a state machine. It shows that the commands are encoded with
+    /// Postcard instead of MessagePack (`format.rs`).
     postcard_from: Option<Index>,
 }
 
@@ -241,6 +251,7 @@ pub struct TermStart {
     pub first: Index,
 }
 
+/// Why a run does not fit into the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpliceError {
     /// The run would leave a gap, or would replace entries before the start of the log.
@@ -251,13 +262,13 @@ pub enum SpliceError {
         base: Index,
         last: Index,
     },
-    #[error("term {term} at {first} is below the term of the entry before it")]
+    #[error("the log entry at index {first} has term {term}, which is below the term of the entry before it")]
     TermDecreases {
         first: Index,
         /// The term of the run.
         term: Term,
     },
-    #[error("the configuration at {0} cannot be read")]
+    #[error("the list of voters and learners at log index {0} cannot be decoded")]
     Configuration(Index),
 }
 
@@ -305,6 +316,7 @@ impl LogSummary {
         }
         let is_postcard =
             run.kind() == RunKind::Machine && MachineEntry::name_of_postcard_machine(&run.payload()).is_some();
+        // The run may have replaced the entry that `postcard_from` names.
         self.postcard_from = self.postcard_from.filter(|index| *index < first).or(is_postcard.then_some(first));
         self.last = run.last_id();
         self.chain = run.chain_end();
@@ -480,8 +492,9 @@ pub trait StorageWriter: Send {
         false
     }
 
-    /// Finishes the log, for example with an empty last batch. The caller does this if [`StorageWriter::needs_idle`] is
-    /// true and nothing was written for 100 ms (1 s if the storage is full).
+    /// Marks the end of the log, for example with an empty last batch, so that later damage to the last entries does
+    /// not look like an interrupted write. The caller does this if [`StorageWriter::needs_idle`] is true and nothing
+    /// was written for 100 ms (1 s if the storage is full).
     ///
     /// # Errors
     /// As [`StorageWriter::write`].

@@ -93,10 +93,11 @@ impl WallTime {
     }
 }
 
-/// The earliest of some deadlines. `None` stands for no deadline, and so does the end of time.
+/// The earliest of some deadlines. `None` stands for no deadline, and so does the highest possible instant.
 #[inline(always)]
 pub(crate) fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
-    // Every turn asks for the deadline. In this form, it takes no branch and no copy of the array.
+    // Each iteration of the event loop calls this. Unlike `flatten().min()`, this loop needs no branch and no copy of
+    // the array.
     let mut first = u64::MAX;
     for deadline in &deadlines {
         first = first.min(deadline.map_or(u64::MAX, Instant::as_micros));

@@ -6,6 +6,9 @@
 //!
 //! No other code multiplies a delay, or decides whether a peer answers. No safety depends on these values (rule 58): a
 //! wrong one costs a needless election, or a late one.
+//!
+//! A *round* is one numbered heartbeat of the leader to its peers. *Leader tasks* are application code that must run on
+//! one node at a time. A *link* is a connection to a peer.
 
 use std::time::Duration;
 
@@ -55,7 +58,7 @@ impl Timeouts {
         now.since(contact) < self.election_max + 2 * self.delays.round_trip
     }
 
-    /// A quorum cannot answer a message earlier, so its silence counts only from then on.
+    /// The time until a quorum can have answered a message. Its silence counts only after that.
     pub(crate) fn first_answer(&self) -> Duration {
         self.delays.round_trip
     }
@@ -65,8 +68,8 @@ impl Timeouts {
         self.delays.farthest
     }
 
-    /// Unanswered entries count as lost after this time. Sending a whole window again is expensive, so the leader
-    /// waits for several heartbeats, and for its farthest peer.
+    /// Unanswered entries count as lost after this time. Sending all of them again is expensive, so the leader waits
+    /// for several heartbeats, and for its farthest peer.
     pub(crate) fn resend(&self) -> Duration {
         self.election_min.max(4 * self.heartbeat) + self.delays.farthest
     }
@@ -80,8 +83,8 @@ impl Timeouts {
         (self.election_min + self.delays.round_trip, self.election_max + 3 * self.delays.round_trip)
     }
 
-    /// The longest random delay after a hint that the leader is gone. All followers get the hint at the same time, and
-    /// the first candidate needs two round trips for its pre-vote and its vote.
+    /// The longest random delay after a hint that the leader is gone, such as a closed connection. All followers get
+    /// the hint at the same time, and the first candidate needs two round trips for its pre-vote and its vote.
     pub(crate) fn election_after_hint(&self) -> Duration {
         self.heartbeat + 2 * self.delays.round_trip
     }
@@ -92,9 +95,9 @@ impl Timeouts {
         self.delays.write
     }
 
-    /// How long leader tasks may run after an answered round. The answers to one heartbeat must extend a tenure until
-    /// those to the next one arrive. Our round trip is a median, and single ones of busy nodes are several times
-    /// longer.
+    /// The length of the leader's lease for its tasks, counted from the last round that a quorum answered. The answers
+    /// to one heartbeat must extend it until those to the next one arrive. It spans four round trips, because ours is a
+    /// median, and single ones of busy nodes are several times longer.
     pub(crate) fn tenure(&self) -> Duration {
         self.election_max.max(4 * self.delays.round_trip + 2 * self.heartbeat)
     }
@@ -107,8 +110,8 @@ impl Timeouts {
         usual + 2 * self.delays.commit()
     }
 
-    /// A sound peer answers and stores the whole log within this time. A leader waits that long for its successor, and
-    /// before its first report about the others.
+    /// A healthy peer answers and stores the whole log within this time. A leader waits that long for its successor in
+    /// a leadership transfer, and before it first reports on the health of the others.
     pub(crate) fn catch_up(&self) -> Duration {
         self.with_commit(self.election_max)
     }
@@ -156,29 +159,30 @@ impl Timeouts {
     }
 }
 
-/// How long the locks of a process last without a renewal, if a command takes `commit`. They must last until the next
-/// renewal has its outcome, and the holder gives them up a third of the time before the log does.
+/// The lease of a process, on which all its locks depend, if a command takes `commit`. It must last until the next
+/// renewal has its outcome, although the holder gives its locks up after two thirds of it.
 pub(crate) fn presence(usual: Duration, commit: Duration) -> Duration {
     usual.max(3 * commit + usual / 4)
 }
 
-/// How long a node waits for the silent holder of a database's write token, if its own last command took `commit`. The
-/// holder must first apply that command, and then commit its answer.
+/// How long a node waits before it takes a database's write token from a silent holder, if its own request took
+/// `commit`. The holder must first apply that request, and then commit its answer.
 pub fn last_chance(usual: Duration, commit: Duration) -> Duration {
     usual + 2 * commit
 }
 
-/// A link is silent if an echo (a ping) gets no answer within this time. A new link that falls silent again may only
-/// have very little bandwidth, so each such relapse doubles the wait.
+/// A link counts as silent, and may be replaced, if an echo (a ping) gets no answer within this time. A new link that
+/// falls silent again may only have very little bandwidth, so each such *relapse* doubles the wait.
 pub(crate) fn echo(election_max: Duration, relapses: u32, round_trip: Duration) -> Duration {
     election_max * (1 << relapses) + round_trip.min(ECHO_ROUND_TRIP_MAX)
 }
 
 /// The time between two heartbeats for an idle learner. It is no option, because both sides must agree on it.
 pub(crate) const LEARNER_REST: Duration = Duration::from_secs(1);
-/// Twice the longest round trip that needs no tuning.
+/// Timeouts adapt to round trips up to this. It is twice the longest one that we support without tuning.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// An echo on a link with little bandwidth waits behind data, so it may take much longer.
 const ECHO_ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
-/// A disk that takes this long hangs. The longest fsync that needs no tuning is 2 s, and a write may wait for three.
+/// A disk that takes this long counts as hung. We support fsyncs of 2 s without tuning, and a write may wait for three
+/// of them.
 pub(crate) const WRITE_MAX: Duration = Duration::from_secs(6);

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The highest term, index, generation or incarnation that a message may contain: 2^48. Higher values are malformed, so
-/// no single packet can exhaust a counter.
+/// The highest term, index, generation or SWIM incarnation that a message may contain: 2^48. Higher values are
+/// malformed, so no single packet can exhaust a counter.
 pub const COUNTER_MAX: u64 = 1 << 48;
 
 macro_rules! number {
@@ -135,10 +135,14 @@ number! {
 impl ClusterUuid {
     const TIME_BITS: u32 = 40;
 
-    /// The uuid of a cluster that takes the place of this one. `founding` is the first uuid of their line.
+    /// The uuid of a cluster that takes the place of this one. `founding` is the uuid that the cluster had at its
+    /// bootstrap, before any recovery.
     #[must_use]
     pub fn recovered(self, founding: ClusterUuid, unix_seconds: u64, random: u32) -> ClusterUuid {
+        // The time must rise with each recovery, even if the clock is wrong.
         let seconds = unix_seconds.max(self.seconds_after(founding) + 1);
+        // The time is stored as an offset from the hash bits of `founding`. So any two uuids of one cluster can be
+        // compared without knowing `founding`.
         let time = ((founding.0 >> 64) + u128::from(seconds)) % (1 << Self::TIME_BITS);
         ClusterUuid(((u128::from(random) << Self::TIME_BITS | time) << 64) | u128::from(self.0 as u64))
     }
@@ -147,6 +151,7 @@ impl ClusterUuid {
     /// recovered in the same second, the one with the higher random number wins.
     pub fn succeeds(self, other: ClusterUuid) -> bool {
         let seconds = self.seconds_after(other);
+        // The time bits wrap around. As with TCP's sequence numbers, less than half of their range ahead means later.
         let is_later = if seconds == 0 { self > other } else { seconds < 1 << (Self::TIME_BITS - 1) };
         is_later && !self.is_foreign_to(other)
     }
@@ -156,6 +161,7 @@ impl ClusterUuid {
         self.0 as u64 != other.0 as u64
     }
 
+    /// How much later this cluster was recovered than `other`, modulo the range of the time bits.
     pub(crate) fn seconds_after(self, other: ClusterUuid) -> u64 {
         (self.0 >> 64).wrapping_sub(other.0 >> 64) as u64 % (1 << Self::TIME_BITS)
     }

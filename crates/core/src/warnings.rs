@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub(crate) enum Subject {
     /// A node with another cluster id.
     OtherCluster,
-    /// Another cluster with the same cluster id.
+    /// Another cluster with the same cluster id: a separately bootstrapped one, or this one before its recovery.
     Namesake,
     /// Two processes have the same identity.
     Identity,
@@ -35,6 +35,7 @@ pub(crate) enum Subject {
 
 #[derive(Debug, Default)]
 pub(crate) struct Warnings {
+    /// When each text was last logged.
     logged: VecMap<Subject, VecMap<String, Instant>>,
 }
 

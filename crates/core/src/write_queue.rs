@@ -3,6 +3,10 @@
 //! All writes that arrive during a call become the next batch (group commit), unless they are very long. The simulator
 //! and the driver's log thread both use a [`WriteQueue`]: they push the work, and call [`WriteQueue::step`] when
 //! [`WriteQueue::poll_timeout`] says so. Each step makes at most one blocking call of the [`StorageWriter`].
+//!
+//! Between batches, the queue does the housekeeping: it makes snapshots permanent, compacts the log, saves the
+//! addresses of the peers, and verifies old files. A storage that reports `Full` has not failed, so the same call is
+//! repeated later.
 
 use std::time::Duration;
 
@@ -29,8 +33,11 @@ pub struct WriteQueue {
     // This queue is limited, because the core limits its uncommitted bytes.
     queued: Vec<Write>,
     peers: Option<Vec<KnownPeer>>,
+    /// The snapshot that must be made permanent.
     snapshot: Option<Baseline>,
+    /// The log must be compacted up to this snapshot.
     free_until: Option<Baseline>,
+    /// The cluster no longer needs this node's corrupt data, so the storage must set it aside.
     must_give_up_damaged: bool,
     /// [`StorageWriter::prepare`] is due, after an acknowledged batch or to look for space.
     needs_prepare: bool,
@@ -43,7 +50,7 @@ pub struct WriteQueue {
     housekeeping_at: Instant,
     /// When the log counts as idle, or a full storage is checked for space again.
     idle_at: Instant,
-    /// `None` for a storage without a device.
+    /// When to check the next part of the old files for corruption. `None` for a storage in memory, and after `close`.
     verify_at: Option<Instant>,
     /// The core was told of this damage.
     damage: Option<LatentDamage>,
@@ -128,7 +135,8 @@ impl WriteQueue {
         })
     }
 
-    /// Like [`WriteQueue::finish`], for a node that stops. Also writes the empty last batch.
+    /// Like [`WriteQueue::finish`], for a node that stops. A second pass, at the time when the log counts as idle, lets
+    /// the storage mark its end.
     pub fn close(&mut self, now: Instant) -> Vec<Input> {
         self.verify_at = None;
         [self.finish(now), self.finish(now + IDLE)].concat()
@@ -149,7 +157,7 @@ impl WriteQueue {
         // Do other work after a batch, or when there is nothing to write. So neither waits long. If the storage is
         // full, this work may make room for the batch.
         let is_between_batches = self.needs_prepare || !writes || self.is_full;
-        // A batch that waits for space may have changed the files half way.
+        // A batch that waits for space may be partly written, which would look like corruption.
         let verifies = self.verify_at.is_some() && self.batch.is_empty();
         let tasks = [
             (self.snapshot.is_some() && is_between_batches, self.housekeeping_at, Task::KeepSnapshot),
@@ -168,7 +176,8 @@ impl WriteQueue {
     fn perform(&mut self, task: Task, now: Instant) -> Result<Option<Input>, StorageError> {
         match task {
             Task::Write => {
-                // A new beginning of the log may free the space that the batch waits for. So write both together.
+                // After a snapshot from the leader, a write discards the whole old log. That may free the space that
+                // the batch waits for, so write both together.
                 if self.queued.iter().any(|write| write.begins_after.is_some()) {
                     self.batch.append(&mut self.queued);
                 }
@@ -216,7 +225,8 @@ impl WriteQueue {
                     result => {
                         result?;
                         if self.damage.is_some() {
-                            // The damaged file is probably gone. A leader that hears this soon need not hand over.
+                            // The damaged file is probably deleted now. A leader that learns this soon need not
+                            // transfer its leadership.
                             self.verify_at = Some(now);
                         }
                     }
@@ -295,13 +305,13 @@ impl WriteQueue {
     }
 }
 
-// A storage may have a copy of the whole batch in memory.
+// The most bytes of one batch, because a storage may have a copy of the whole batch in memory.
 const BATCH_BYTES_MAX: usize = 2 << 20;
 // After this time an idle log gets an empty batch. Without it, damage to the last data looks like a torn write.
 const IDLE: Duration = Duration::from_millis(100);
 // Between two deletions of old segments, commits continue.
 const FREE_PAUSE: Duration = Duration::from_millis(20);
-// With the steps of our own log, a GiB takes about an hour. That is far more often than disks fail.
+// Our own WAL verifies so much per call that a GiB takes about an hour. That is far more often than disks fail.
 const VERIFY_EVERY: Duration = Duration::from_secs(1);
 const FULL_RETRY: Duration = Duration::from_secs(1);
 

@@ -1,6 +1,9 @@
 //! The state machine by which new nodes agree on the first voters of their cluster, or join one that exists. A *set* is
 //! the nodes that form the cluster together. A node *promises* a set by writing to disk that it will form no other one.
 //! The parent module explains when a node promises a set, and when a set is dead.
+//!
+//! Each node states its phase to its peers as a `Claim`. After each input, `review` takes the next step of the phase.
+//! An `Err` there is a problem that an operator must solve, and becomes a warning.
 
 use std::collections::VecDeque;
 
@@ -51,6 +54,7 @@ pub struct Bootstrap {
     agreed_before: Option<Configuration>,
     /// In `JoinOnly` with state in memory: since when no node of the cluster answers.
     alone_since: Option<Instant>,
+    /// That silence has lasted for `options.release`, so this node is ready to forget the cluster.
     is_alone: bool,
     /// In `Formed`: a majority has formed the set, so this node ignores claims that the set was given up.
     majority_formed: bool,
@@ -61,6 +65,7 @@ pub struct Bootstrap {
     /// Until this time, the node promises nothing, so that a running cluster can find it.
     listens_until: Option<Instant>,
     resend_at: Instant,
+    /// Rises with each change of this node's claim, so that peers can ignore outdated messages.
     revision: u64,
     is_leaving: bool,
     /// This process has said that it leaves. It may have taken that back.
@@ -137,19 +142,22 @@ impl Bootstrap {
         {
             return None;
         }
-        let idle = self.writing.is_none();
-        let proposed_set = self.proposed_set.as_ref().filter(|(set, _)| idle && self.all_propose(set));
-        let settle = proposed_set.map(|(_, since)| self.promise_at(*since));
-        let release = self.missing.values().min().filter(|_| idle).map(|since| *since + self.options.release);
-        let alone = self.alone_since.filter(|_| !self.is_alone).map(|since| since + self.options.release);
-        let resend = (self.repeats_state() && !self.peers.is_empty()).then_some(self.resend_at);
-        let listened = self.proposed_set.as_ref().and(self.listens_until);
-        earliest([settle, listened, release, alone, resend])
+        let may_write = self.writing.is_none();
+        let agreed_set = self.proposed_set.as_ref().filter(|(set, _)| may_write && self.all_propose(set));
+        let promise_at = agreed_set.map(|(_, since)| self.promise_at(*since));
+        let missing_since = if may_write { self.missing.values().min() } else { None };
+        let give_up_at = missing_since.map(|since| *since + self.options.release);
+        let alone_at = if self.is_alone { None } else { self.alone_since.map(|since| since + self.options.release) };
+        let resend_at = if self.repeats_state() && !self.peers.is_empty() { Some(self.resend_at) } else { None };
+        let report_set_at = self.proposed_set.as_ref().and(self.listens_until);
+        earliest([promise_at, report_set_at, give_up_at, alone_at, resend_at])
     }
 
+    /// This node's description of itself, for its peers.
     pub fn hello(&self) -> Hello {
         let claim = match &self.identity.phase {
-            // A peer would promise the set seconds before this node can, and a replacement in between would block both.
+            // This node reports no set while it must not promise one. A peer would promise the set seconds earlier, and
+            // if a node were replaced in between, both would be stuck until they give it up.
             Phase::Fresh if self.listens_until.is_some() => Claim::Fresh { sees: None },
             Phase::Fresh => Claim::Fresh { sees: self.proposed_set.as_ref().map(|(set, _)| self.uuid_of(set)) },
             Phase::Promised(set) => Claim::Promised { uuid: self.uuid_of(set) },
@@ -186,8 +194,8 @@ impl Bootstrap {
         self.has_leader = has_leader;
     }
 
-    /// Takes a new id and stays in the cluster. Unlike `abandon_id`, this tells no other node that a promise was given
-    /// up. Returns `None` while another write is under way.
+    /// Takes a new id and stays in the cluster, because the data directory was an old copy. Unlike `abandon_id`, this
+    /// tells no other node that a promise was given up. Returns `None` while another write is under way.
     pub fn take_new_id(&mut self) -> Option<NodeId> {
         if self.writing.is_some() {
             return None;
@@ -244,6 +252,7 @@ impl Bootstrap {
         if id == self.identity.node {
             return;
         }
+        // One uuid *succeeds* another if its cluster was recovered or restored from that one.
         if let (Some(ours), Claim::Formed { uuid, .. }) = (self.uuid(), &hello.claim)
             && *uuid != ours
             && !uuid.succeeds(ours)
@@ -357,6 +366,7 @@ impl Bootstrap {
     }
 
     fn on_timeout(&mut self) {
+        // The initial wait for a running cluster is over, so this node now reports its set.
         if self.listens_until.take_if(|until| *until <= self.now).is_some() && self.proposed_set.is_some() {
             self.revision += 1;
             self.broadcast();
@@ -427,6 +437,7 @@ impl Bootstrap {
         result
     }
 
+    /// Joins a cluster that exists, or else sets `proposed_set` if enough nodes are there. `before` is its last value.
     fn look_for_set(&mut self, before: &Option<(Configuration, Instant)>) -> Result<(), String> {
         if !self.formed_peers().is_empty() {
             let Some((uuid, LinkedCluster { founders, linked })) = self.cluster_to_join()? else { return Ok(()) };

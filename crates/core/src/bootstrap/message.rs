@@ -31,7 +31,7 @@ pub struct Hello {
 pub struct Placement {
     /// The nodes of one zone may fail together. The name satisfies [`is_zone`].
     pub zone: Option<String>,
-    /// The node comes back with its data after a stop.
+    /// The node comes back with its data after a stop, because its disk persists.
     pub returns: bool,
 }
 

@@ -52,6 +52,9 @@
 //! empty log. The leader sees it among its links, and adds it to the configuration.
 //!
 //! Deliberately absent: addresses, links and handshakes, which belong to the node, and any use of gossip.
+//!
+//! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
+//! build. `sometimes` only counts a rare case for the simulator.
 
 #[expect(
     clippy::module_inception,

@@ -22,7 +22,7 @@ pub struct BootstrapOptions {
     pub name: String,
     /// The durability of all nodes.
     pub durability: Durability,
-    /// The node sets this from its own options.
+    /// The node's zone, and whether its disk persists. The node sets this from its own options.
     pub placement: Option<Placement>,
     /// Whether this node can find others: by seeds, multicast, or a static list.
     pub has_discovery: bool,

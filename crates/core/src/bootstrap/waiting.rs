@@ -24,7 +24,7 @@ impl Bootstrap {
             Phase::Promised(set) => self.waiting_promised(set),
             Phase::Formed { .. } => String::new(),
             Phase::JoinOnly { uuid } => {
-                let text = joins(*uuid);
+                let text = joining_text(*uuid);
                 if self.options.is_ephemeral() {
                     return text;
                 }
@@ -35,7 +35,7 @@ impl Bootstrap {
 
     fn waiting_fresh(&self) -> String {
         if let Ok(Some((uuid, _))) = self.cluster_to_join() {
-            return joins(uuid);
+            return joining_text(uuid);
         }
         if let Some(uuid) = self.formed_peers().into_keys().next() {
             return format!(
@@ -69,12 +69,13 @@ impl Bootstrap {
                 }
                 None => format!("waiting for {missing} of {node_count}; here: {}", here.join(", ")),
             };
-            let bound = self.peers.values().filter(|peer| matches!(peer.claim, Claim::JoinOnly { .. }));
-            let bound: Vec<&str> = bound.map(|peer| peer.name.as_str()).collect();
-            return if bound.is_empty() {
+            // These peers run, but cannot help to form a cluster, because they wait to join another one.
+            let join_only = self.peers.values().filter(|peer| matches!(peer.claim, Claim::JoinOnly { .. }));
+            let join_only: Vec<&str> = join_only.map(|peer| peer.name.as_str()).collect();
+            return if join_only.is_empty() {
                 text
             } else {
-                format!("{text}; {} may only join a cluster met earlier", bound.join(", "))
+                format!("{text}; {} may only join a cluster met earlier", join_only.join(", "))
             };
         }
         if let Some(promise) = self.unresolved_promise() {
@@ -107,6 +108,6 @@ impl Bootstrap {
     }
 }
 
-fn joins(uuid: ClusterUuid) -> String {
+fn joining_text(uuid: ClusterUuid) -> String {
     format!("joining cluster {uuid}: waiting until one of its nodes reports a leader")
 }

@@ -30,18 +30,25 @@ use crate::{CommandId, GroupId, Index, Instant, NodeId, Run, RunHeader, RunKind,
 /// One node's part in one Raft log. The group exists before its cluster has formed, so that requests can wait in it.
 pub(crate) struct Group {
     pub(super) state: State,
+    /// The commands of this process that have no outcome yet.
     pub(super) proposals: Proposals,
+    /// Commands that wait until the other nodes have attached their state machine.
     pub(super) first_commands: FirstCommands,
+    /// Opens the session of this process, and announces which commands its build can read.
     pub(super) registration: Registration,
     pub(super) incompatible_nodes: IncompatibleNodes,
+    /// As leader: the answers to commands from peers, so that a repeated message is not appended twice.
     pub(super) received: ReceivedForwards,
     pub(super) locks: Client,
     pub(super) reads: Reads,
     pub(super) snapshots: KeptSnapshots,
+    /// Replaces corrupt files by a new snapshot.
     pub(super) healing: DamageHealer,
     pub(super) sender: SnapshotSender,
     pub(super) receiver: SnapshotReceiver,
+    /// Changes of the voters and learners.
     pub(super) changes: Changes,
+    /// Decides when this node may run leader tasks.
     pub(super) tenures: Tenures,
     pub(super) transfers: LeadershipTransfers,
     pub(super) step_down: StepDownPolicy,
@@ -65,13 +72,13 @@ impl Group {
         let election_timeout = consensus.map(|consensus| consensus.raft.election_timeout_max).unwrap_or_default();
         Group {
             state: State::new(id),
-            proposals: Proposals::new(proposals, id, cx.first_number()),
+            proposals: Proposals::new(proposals, id, cx.first_request_number()),
             first_commands: FirstCommands::default(),
             registration: Registration::default(),
             incompatible_nodes: IncompatibleNodes::default(),
             received: ReceivedForwards::default(),
             locks: Client::new(cx.owner(), election_timeout),
-            reads: Reads::new(proposals.leader_wait, cx.first_number()),
+            reads: Reads::new(proposals.leader_wait, cx.first_request_number()),
             snapshots: KeptSnapshots::new(snapshots),
             healing: DamageHealer::default(),
             sender: SnapshotSender::new(id),
@@ -98,6 +105,7 @@ impl Group {
         mutant!(PromiseForgottenAtStart skips self.state.feed(now, raft::Input::Restarted));
     }
 
+    /// Continues with the same log under a new node id.
     pub(crate) fn rename(&mut self, now: Instant, id: NodeId) {
         self.state.feed(now, raft::Input::Renamed(id));
     }
@@ -137,9 +145,10 @@ impl Group {
             raft.on_own_command(cx.now());
         }
         // A command through a hold carries a fencing token, which older releases cannot decode.
-        let older = &self.state.builds.without_fences;
-        let is_too_new = commands.kind().codec == CODEC_FENCED && !older.is_empty();
-        match readiness::refusal(cx, &self.state).or_else(|| is_too_new.then(|| Refused::Unreadable(older.clone()))) {
+        let older_nodes = &self.state.builds.without_fences;
+        let is_too_new = commands.kind().codec == CODEC_FENCED && !older_nodes.is_empty();
+        let unreadable = || if is_too_new { Some(Refused::Unreadable(older_nodes.clone())) } else { None };
+        match readiness::refusal(cx, &self.state).or_else(unreadable) {
             Some(refused) => self.proposals.refuse(origin, &commands, refused),
             None => self.first_commands.submit(cx, &mut self.proposals, origin, commands),
         }
@@ -169,6 +178,7 @@ impl Group {
         }
     }
 
+    /// The facts by which the driver can serve reads without the event loop. A node that refuses reads offers no lease.
     pub(crate) fn read_mark(&self, cx: &Context) -> ReadMark {
         let mut mark = self.raft().map(Raft::read_mark).unwrap_or_default();
         if mark.leased_until > cx.now() && self.refusal_unless_full(cx).is_some() {
@@ -177,6 +187,7 @@ impl Group {
         mark
     }
 
+    /// Asks for a lock. `waiter` identifies this request.
     pub(crate) fn acquire(&mut self, cx: &mut Context, waiter: u64, request: LockRequest) {
         let refusal = if cx.is_stopping() { Some(Refused::ShuttingDown) } else { readiness::refusal(cx, &self.state) };
         match refusal {
@@ -252,7 +263,8 @@ impl Group {
         self.snapshots.newest()
     }
 
-    /// The version that a peer must read to follow the log of this node.
+    /// The format version that a peer must read to follow the log of this node. Entries of release 0.1.0 (Postcard)
+    /// will be converted, so they already need the later version.
     pub(crate) fn format_needed(&self) -> u32 {
         if self.raft().is_some_and(Raft::has_postcard_entries) { FORMAT_CONVERTED } else { self.state.format.version() }
     }

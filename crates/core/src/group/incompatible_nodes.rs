@@ -13,17 +13,19 @@ use crate::machine::{Builds, MachineEntry};
 use crate::mutants::mutant;
 use crate::{Instant, Run, RunHeader, RunKind};
 
-/// A new node has this time to attach a machine. The commands would be refused after twice as long.
+/// A new node has this time to attach a state machine. After twice as long, it would announce that it lacks it, and the
+/// cluster would refuse the commands. The leader also repeats a correction after this time.
 const ATTACH_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct IncompatibleNodes {
-    /// The entries that the log lacks, and when each is due.
+    /// The stand-ins that the log lacks, or entries that end one, and when each is due.
     corrections: Vec<(MachineEntry, Instant)>,
     pub(super) problems: Vec<Problem>,
 }
 
 impl IncompatibleNodes {
+    /// `builds` has the announcements of all nodes, as far as this node has applied the log.
     pub(super) fn on_builds(&mut self, now: Instant, builds: &Builds) {
         let with_time = |entry: MachineEntry| {
             let known =
@@ -46,6 +48,7 @@ impl IncompatibleNodes {
     pub(super) fn correct_log(&mut self, now: Instant, state: &mut State) {
         mutant!(OddNodeAwaited => return);
         for (entry, due) in self.corrections.iter_mut().filter(|(_, due)| *due <= now) {
+            // A leader that has not applied the whole log may judge by outdated announcements.
             let knows_builds = state.leads() && state.caught_up.is_some() && state.waiting.is_none();
             if !knows_builds {
                 return;

@@ -62,6 +62,7 @@ impl Group {
     pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId, protocol: u32) {
         self.health.poll_soon();
         self.state.feed(now, raft::Input::PeerConnected(peer));
+        // From this version on, an idle learner needs only one heartbeat per second.
         if protocol >= PROTOCOL_OF_LEARNERS {
             self.state.feed(now, raft::Input::PeerMayRest(peer));
         }
@@ -93,6 +94,7 @@ impl Group {
     pub(super) fn on_forward_response(&mut self, now: Instant, response: &ForwardResponse) {
         match response.kind {
             RunKind::Command => self.proposals.answered(now, response.number, response.outcome),
+            // All other forwards open a session, or announce a build.
             _ => self.registration.on_answer(response.number, response.outcome),
         }
     }
@@ -109,6 +111,7 @@ impl Group {
         self.state.feed(now, raft::Input::Fetched(fetched));
     }
 
+    /// The result of the storage's background check of its old files.
     pub(crate) fn on_verified(&mut self, damage: Option<LatentDamage>) {
         self.healing.found = damage;
         self.health.poll_soon();
@@ -129,19 +132,22 @@ impl Group {
         state.waiting = applied.waiting;
         state.has_disk_trouble = applied.has_disk_trouble;
         if let Some(builds) = applied.builds {
-            // A machine that has just been registered knows nothing yet.
+            // An on-disk state machine may just have been attached, so the durable index must be reported again.
             state.reported_durable = builds.has_disks.then_some(Index(0));
-            state.awaits_base = builds.is_empty && cx.was_recovered();
+            // The first announcement after a recovery chooses the offset of new ids and fencing tokens (rule 50).
+            state.awaits_recovery_base = builds.is_empty && cx.was_recovered();
             self.first_commands.on_builds(cx.id(), &builds);
             self.incompatible_nodes.on_builds(cx.now(), &builds);
             state.builds = builds;
         }
         state.feed(cx.now(), raft::Input::Applied(applied.through));
+        // `opened` says how long the tenure of an earlier leader may still last.
         self.tenures.on_applied(applied.opened);
         self.locks.on_machines(&applied.machines);
         if let Some(entries) = applied.unannounced {
             self.registration.on_unannounced(entries);
         }
+        // A snapshot has replaced the entries in which the session of this process was closed.
         if applied.has_lost_session {
             self.proposals.lose_session();
         }

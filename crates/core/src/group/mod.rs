@@ -16,6 +16,15 @@
 //!
 //! Deliberately absent: a map of groups. The formats name the group, but a node hosts only one.
 //!
+//! # Terms
+//!
+//! * A *turn* is one iteration of the node's event loop, which the *host* (the driver or the simulator) runs.
+//! * The *state machine host* applies committed commands, and writes snapshots. A *baseline* is a snapshot's metadata.
+//! * A *forward* is the message that takes commands to the leader.
+//! * An *announcement*, or *machine entry*, is a log entry in which a node says which commands its build can read.
+//! * A *tenure* is the leader's lease for running *leader tasks*: application code that must run on one node at a time.
+//! * The *configuration* is the list of voters and learners. A *link* is a connection to a peer.
+//!
 //! # The path of a command
 //!
 //! The path begins and ends in the crate `slimcluster`, which also does all I/O on the way.
@@ -48,6 +57,10 @@
 //!    lease is valid.
 //! 4. The asking node waits until it has applied that index. The caller's closure then reads the local state. Nothing
 //!    is written to the log.
+//!
+//! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
+//! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
+//! the options, the links to peers, and the queue of outputs.
 
 mod commands;
 mod configuration;

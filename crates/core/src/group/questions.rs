@@ -20,6 +20,7 @@ const REPEAT_AFTER: Duration = Duration::from_millis(300);
 const QUESTIONS_PER_ROUND: u32 = 8;
 /// With a shorter interval, a second question costs more processor time than it saves.
 const INTERVAL_MIN: Duration = Duration::from_micros(500);
+/// The most unanswered questions: those of two round trips.
 const OPEN_MAX: usize = 2 * QUESTIONS_PER_ROUND as usize;
 
 /// The part that waits for a read index.
@@ -55,6 +56,7 @@ impl Questions {
         self.waiting.len()
     }
 
+    /// Shortens the deadlines of all waiting reads.
     pub(super) fn end_by(&mut self, deadline: Instant) {
         self.waiting.iter_mut().for_each(|waiting| waiting.deadline = waiting.deadline.min(deadline));
     }
@@ -111,7 +113,8 @@ impl Questions {
         self.take_while(|_| true)
     }
 
-    /// Leaves no timeout in the past, even if no leader can be asked now.
+    /// Notes that the minimum interval has passed, and forgets lost questions. So `poll_timeout` returns no time in the
+    /// past, even if no leader can be asked now.
     fn advance(&mut self, now: Instant) {
         let Some(&(_, asked)) = self.open.back() else { return };
         self.has_interval_passed |= now >= asked + self.interval();
@@ -120,6 +123,7 @@ impl Questions {
         }
     }
 
+    /// Whether a read has arrived since the last question, and there is room for another one.
     fn wants_another(&self) -> bool {
         self.open.len() < OPEN_MAX && self.waiting.back().is_some_and(|waiting| waiting.first_question.is_none())
     }

@@ -13,7 +13,7 @@ use crate::peers::releases::UPGRADE_REMEDY;
 use crate::raft::{self, ConfiguredNode, Raft, Standing};
 use crate::{Instant, NodeId};
 
-/// A node that has run for this time knows which members are alive.
+/// A node that has run for this time knows which members are alive. Instants count from the start of the node.
 const MEMBERS_KNOWN: Instant = Instant::from_micros(10_000_000);
 
 /// Why this node takes no commands of its application now.
@@ -49,11 +49,14 @@ fn awaits_its_vote(cx: &Context, state: &State) -> bool {
     let may_vote = cx.options().consensus.as_ref().is_some_and(|ConsensusOptions { bootstrap, .. }| {
         bootstrap.may_vote && voters().next().is_some_and(|voter| voter.durability == bootstrap.durability)
     });
+    // A voter with this node's name is its former self, which it will replace.
     let is_missing =
         voters().count() < configuration.voters_wanted() || voters().any(|voter| voter.name == cx.options().name);
+    // With `voters_wanted` at 0, the leader never changes the voters by itself.
     may_vote && is_missing && configuration.voters_wanted() > 0
 }
 
+/// The summary of the node's state that its status shows.
 pub(super) fn stage(cx: &Context, state: &State) -> Stage {
     if let Some(reason) = &state.failure {
         return Stage::Stopped { reason: reason.clone() };
@@ -61,7 +64,7 @@ pub(super) fn stage(cx: &Context, state: &State) -> Stage {
     let Some(raft) = &state.raft else { return Stage::Working };
     match state.leader {
         None => return Stage::WaitingForLeader { waiting: missing_voters(cx, state, raft) },
-        Some(leader) if !cx.reaches(leader.id) => {
+        Some(leader) if !cx.can_send_to(leader.id) => {
             let name = raft.configuration().get(leader.id).map_or("another node", |node| node.name.as_str());
             return Stage::WaitingForLeader { waiting: format!("{name} leads, but this node cannot reach it") };
         }
@@ -69,8 +72,10 @@ pub(super) fn stage(cx: &Context, state: &State) -> Stage {
     }
     match &state.waiting {
         Some(Waiting::Unregistered(name)) => {
-            let waiting =
-                format!("waiting for replicate({name:?}); if this build does not have it, deploy the current one");
+            let waiting = format!(
+                "waiting for replicate({name:?}): the cluster uses this state machine, but this node has not \
+                 attached it. If this build does not have it, deploy the current one"
+            );
             Stage::WaitingForMachine { waiting }
         }
         Some(Waiting::Halted(reason)) => Stage::WaitingForMachine { waiting: reason.clone() },
@@ -109,7 +114,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     let missing: Vec<String> = missing
         .map(|node| match namesake(node.id, &node.name) {
             Some(_) => format!("{} (it runs, but without its data)", node.name),
-            None if cx.is_too_old(node.id) => format!("{} (it runs an older release)", node.name),
+            None if cx.has_incompatible_release(node.id) => format!("{} (it runs an older release)", node.name),
             None => node.name.clone(),
         })
         .collect();
@@ -121,7 +126,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     }
     let reached = voters.len() - missing.len();
     let missing = missing.join(", ");
-    if voters.iter().any(|node| cx.is_too_old(node.id)) {
+    if voters.iter().any(|node| cx.has_incompatible_release(node.id)) {
         return format!(
             "{reached} of {} voters in contact; missing: {missing}. To upgrade, {UPGRADE_REMEDY}",
             voters.len()

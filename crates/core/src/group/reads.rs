@@ -1,7 +1,10 @@
 //! Linearizable reads on any node (thesis 6.4). A node asks the leader for the index that its reads must wait for.
 //!
-//! Leased reads have their own [`Questions`], with odd ids. So they wait for no round of the others, and a lease
-//! confirms none of those.
+//! Such a ReadIndex request is called a *question*, and covers all reads that wait (`questions.rs`). The leader answers
+//! once a quorum has confirmed that it still leads, or at once for a lease read.
+//!
+//! Lease reads have their own [`Questions`], with odd ids. So they never wait for a quorum behind the other reads, and
+//! a lease never confirms those.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,19 +20,22 @@ use crate::raft::{Raft, ReadId};
 use crate::situations::{Situation, sometimes};
 use crate::{Index, Instant, NodeId};
 
+/// The most reads that wait on this node. Further ones are refused as overloaded.
 const WAITING_MAX: usize = 65_536;
 /// The most questions that a leader confirms at the same time. It answers further questions as if it did not lead.
 const ASKED_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct Reads {
+    /// A read fails if it has no answer within this time.
     leader_wait: Duration,
     /// Always even.
     next_id: u64,
-    /// Those of the leased reads come second.
+    /// The normal reads, then the lease reads. The lowest bit of a question's id is its index here.
     questions: [Questions; 2],
     /// As leader: the reads that Raft is confirming, with their askers and the ids of their questions.
     confirming: BTreeMap<u64, (NodeId, u64)>,
+    /// The last key that was used in `confirming`.
     last_confirming: u64,
     answers: Answers,
 }
@@ -38,7 +44,8 @@ pub(super) struct Reads {
 #[derive(Debug, Default)]
 struct Answers {
     outputs: VecDeque<Output>,
-    /// The index is `None` if the read has failed.
+    /// An operator's request for other voters or another leader also begins with a read. The index is `None` if that
+    /// has failed.
     for_changes: Vec<(RequestId, Option<Index>)>,
 }
 
@@ -114,7 +121,9 @@ impl Reads {
 
     pub(super) fn on_question(&mut self, cx: &mut Context, state: &mut State, from: NodeId, question: Question) {
         let Some(raft) = &mut state.raft else { return self.answer(cx, state, from, question.id, None) };
+        // The asker's reads wait until it has applied the commit index, so it must learn of that commit at once.
         raft.announce_commit();
+        // If the leader and the asker are a quorum, the question itself proves the leadership.
         if let Some(index) = raft.index_for(from, question.term) {
             sometimes(Situation::ReadWithoutRound);
             self.answer(cx, state, from, question.id, Some(index));

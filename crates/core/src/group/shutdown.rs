@@ -14,7 +14,7 @@ use crate::raft;
 
 /// The steps of a stop, in their order.
 impl Group {
-    /// Refuses the waiters, and asks the application for the locks that it holds.
+    /// Refuses the open requests for locks, and asks the application to release the locks that it holds.
     pub(crate) fn stop_locks(&mut self, cx: &mut Context) {
         for waiter in self.locks.holder.stop(cx.now()) {
             cx.output(Output::LockRefused { waiter, refused: Refused::ShuttingDown });
@@ -27,6 +27,7 @@ impl Group {
         self.locks.holder.has_ended(cx.now()) && has_ended_tenure
     }
 
+    /// The change of the voters that this node must ask for before it stops, if any.
     pub(crate) fn change_before_stop(&self, cx: &Context) -> Option<Change> {
         configuration::change_before_stop(cx, &self.state)
     }
@@ -35,6 +36,7 @@ impl Group {
         self.changes.give_vote_away(cx, &self.state, change);
     }
 
+    /// Whether this node still waits for the change of [`Group::give_vote_away`].
     pub(crate) fn is_giving_vote(&self) -> bool {
         self.changes.is_giving_vote()
     }
@@ -46,6 +48,7 @@ impl Group {
 
     pub(crate) fn transfer_leadership_before_stop(&mut self, now: Instant) {
         if !self.transfers.begin(&self.state) {
+            // No transfer is possible. An empty entry still records the log time, from which the next leader continues.
             self.state.tick(now);
         }
     }
@@ -58,7 +61,7 @@ impl Group {
         self.state.feed(now, raft::Input::Resign { is_final: true });
     }
 
-    /// Ends all open requests, and says what the next start needs.
+    /// Ends all open requests. If the cluster has no majority after this stop, warns which nodes its next start needs.
     pub(crate) fn shut_down(&mut self, cx: &mut Context) {
         self.end_commands(&Refused::ShuttingDown);
         self.reads.shut_down(&Refused::ShuttingDown);

@@ -12,7 +12,7 @@ use crate::timeouts::Timeouts;
 use crate::{GroupId, Index, Instant, LogTime, NodeId};
 
 /// A request to the leader is repeated after this time without an answer.
-pub(super) const ASK_AGAIN: Duration = Duration::from_millis(500);
+pub(super) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// While a state machine has a deadline, the log gets an entry at least this often. A new leader continues from the log
 /// time of the last entry, so a change of leader delays the deadline by at most this time, and by the time without a
 /// leader.
@@ -32,16 +32,16 @@ pub(crate) struct State {
     /// The damage in old files that is not healed yet.
     pub(super) damage: Option<String>,
     pub(super) applied: Index,
-    /// The format of the log at `applied`.
+    /// How the commands at `applied` are encoded.
     pub(super) format: LogFormat,
     /// The commands that the build of each node can read, as announced in the log.
     pub(super) builds: Box<Builds>,
     /// The cluster was recovered or restored, and has not yet chosen the offset that keeps its new ids and fencing
     /// tokens above the lost ones (rule 50).
-    pub(super) awaits_base: bool,
+    pub(super) awaits_recovery_base: bool,
     /// The last [`Output::Durable`](crate::io::Output::Durable). `None` without a machine on disk.
     pub(super) reported_durable: Option<Index>,
-    /// The earliest deadline of the state machines.
+    /// The earliest log time at which something expires in a state machine.
     pub(super) deadline: Option<LogTime>,
     /// Why the state machines do not apply the next entry.
     pub(super) waiting: Option<Waiting>,
@@ -66,7 +66,7 @@ impl State {
             applied: Index(0),
             format: LogFormat::default(),
             builds: Box::default(),
-            awaits_base: false,
+            awaits_recovery_base: false,
             reported_durable: None,
             deadline: None,
             waiting: None,
@@ -95,7 +95,7 @@ impl State {
     }
 
     pub(super) fn reachable_leader(&self, cx: &Context) -> Option<LeaderInfo> {
-        self.leader.filter(|leader| cx.reaches(leader.id))
+        self.leader.filter(|leader| cx.can_send_to(leader.id))
     }
 
     pub(super) fn is_configured(&self, node: NodeId) -> bool {
@@ -129,6 +129,7 @@ impl State {
             full: self.full.as_deref(),
             has_halted: lacks_state || self.cannot_apply(cx.now()) && !mutant!(HaltedLeaderStays),
             damage: self.damage.as_deref(),
+            // Health must not count the wait for a state machine as slow apply.
             applied: if self.waiting.is_some() { None } else { Some(self.applied) },
             has_caught_up: self.caught_up.is_some(),
             is_announced,

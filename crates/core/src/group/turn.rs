@@ -25,16 +25,19 @@ use crate::{Instant, LogTime, NodeId, Run, RunHeader, WallTime};
 
 /// Time.
 impl Group {
+    /// Sets the date of new entries: this node's own, or that of most voters if its clock is wrong.
     pub(crate) fn set_wall_time(&mut self, cx: &mut Context, wall: WallTime) {
         if let Some(raft) = &mut self.state.raft {
             raft.set_wall_time(self.health.agree_on_date(cx, raft, wall));
         }
     }
 
+    /// For tests: sets the date of new entries without a comparison with the peers.
     pub(crate) fn pretend_date(&mut self, wall: WallTime) {
         self.state.raft.iter_mut().for_each(|raft| raft.set_wall_time(wall));
     }
 
+    /// For tests: moves the log time forward.
     pub(crate) fn skip_to(&mut self, now: Instant, time: LogTime) {
         self.state.raft.iter_mut().for_each(|raft| raft.skip_to(now, time));
     }
@@ -73,10 +76,12 @@ impl Group {
         self.changes.follow_up(cx, &mut self.state, &mut self.transfers)
     }
 
+    /// The next event about the removal of this node from the cluster.
     pub(crate) fn poll_departure(&mut self) -> Option<Departure> {
         self.changes.poll_departure()
     }
 
+    /// Makes the next change of the voters or learners that the cluster needs, if this node leads.
     pub(crate) fn reconcile(&mut self, cx: &Context) {
         self.changes.reconcile(cx, &mut self.state, &mut self.transfers);
     }
@@ -106,6 +111,7 @@ impl Group {
             match raft.poll_output()? {
                 raft::Output::Send { to, message } => {
                     let mut peers = SmallVec::<[NodeId; 4]>::from_slice(&[to]);
+                    // Equal messages for several peers are encoded only once.
                     while let Some(peer) = raft.poll_copy(&message) {
                         peers.push(peer);
                     }
@@ -162,7 +168,8 @@ impl Group {
         let mut has_commands = false;
         while let Some((number, proposal)) = self.locks.poll_proposal() {
             has_commands = true;
-            // A stuck node would never learn of its grants. Without its renewals, its locks go to other nodes.
+            // A node that has stopped applying would never learn that it got a lock. Refusing its renewals lets its
+            // locks go to other nodes.
             let is_stuck = self.health.condition().has(Cause::ApplyStuck);
             let refusal = self.refusal_unless_full(cx).or(if is_stuck { Some(Refused::Overloaded) } else { None });
             match refusal.map_or(proposal, Err) {
@@ -222,6 +229,8 @@ impl Group {
         self.reads.ask_leader(cx, &mut self.state, leader.id) || has_asked
     }
 
+    /// Sends log entries to the leader, or appends them if this node leads. `number` identifies this message in
+    /// retries.
     pub(super) fn forward(&mut self, cx: &mut Context, leader: NodeId, number: u64, run: Run) {
         let forward = Forward { run, number, answered_below: self.proposals.answered_below().min(number) };
         if let Some(response) = commands::forward(cx, &mut self.state, leader, forward) {
@@ -258,6 +267,7 @@ impl Group {
         self.step_down.consider(cx, &mut self.state, self.health.condition(), &mut self.transfers);
     }
 
+    /// Updates the health condition from the present state.
     fn observe(&mut self, cx: &Context) {
         self.health.observe(cx.now(), &self.state.observation(cx, self.registration.is_announced()));
     }
@@ -300,8 +310,10 @@ impl Group {
         self.healing.poll(cx, &mut self.state, &mut self.snapshots);
         self.incompatible_nodes.correct_log(cx.now(), &mut self.state);
         if let Some(raft) = &mut self.state.raft {
+            // The *paces* are the latencies of disks, processors and links.
             self.health.measure_paces(cx, raft, self.step_down.has_yielded(cx.now()));
         }
+        // Slow commits lengthen the lease on which the locks depend.
         self.locks.holder.allow_for(self.state.timeouts().delays.commit());
         let seen = self.state.observation(cx, self.registration.is_announced());
         self.health.poll(cx, &seen, &self.incompatible_nodes.problems);
@@ -313,6 +325,7 @@ impl Group {
     }
 }
 
+/// Chooses the send queue. Heartbeats and votes must not wait behind entries.
 fn lane_of(message: &raft::Message) -> Lane {
     match message {
         raft::Message::AppendEntries(append) if !append.runs.is_empty() => Lane::Log,

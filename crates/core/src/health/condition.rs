@@ -1,4 +1,7 @@
 //! The causes of trouble, and the table of what follows from each.
+//!
+//! A *reserve* is a voter on which the cluster could rely if another one failed. The *host* is the driver, which knows
+//! some causes that the core cannot see. *Jobs* are those of the work queues.
 
 use std::fmt;
 
@@ -42,7 +45,8 @@ causes! {
     DiskStuck:      No,           true,     All,         true,       false;
     /// An old file is damaged. Until a snapshot replaces it, the node can neither restart nor fill a new peer.
     Damaged:        No,           true,     All,         true,       false;
-    /// This node has just handed over because of its trouble. As a follower, it may not see whether that lasts.
+    /// A cooldown: this node has just handed over because of its trouble. As a follower, it may not see whether that
+    /// lasts.
     Resting:        Reluctantly,  true,     All,         true,       false;
     /// A majority of the voters has another date. Raft reads no date, so the vote of this node is as good as any.
     WrongDate:      UnlessBetter, true,     All,         false,      true;
@@ -130,7 +134,8 @@ impl Condition {
         self.causes & (1 << cause as u32) != 0
     }
 
-    /// The first cause that keeps requests away. The node also needs a leader, which is a matter of its stage.
+    /// The first cause that fails the readiness probe. The node also needs a leader, which the caller checks
+    /// separately.
     pub fn why_not_ready(self) -> Option<Cause> {
         self.rows().find(|row| !row.is_ready).map(|row| row.cause)
     }

@@ -63,11 +63,11 @@ impl DateAgreement {
         let has_majority = |clock: ClockOffset, tolerance: Duration| {
             2 * voters.iter().filter(|voter| voter.distance(clock) <= tolerance).count() > voters.len()
         };
-        // A clock near the limit must not change the verdict with the jitter of each echo.
+        // Hysteresis: a clock near the limit must not change the verdict with the jitter of each reading.
         if has_majority(own, if self == DateAgreement::Agree { TOLERANCE } else { TOLERANCE - JUMP }) {
             return DateAgreement::Agree;
         }
-        // Any majority of neighbours includes the median.
+        // If a majority of the clocks agrees, the median is one of them.
         let median = voters[voters.len() / 2];
         if has_majority(median, TOLERANCE) && median.distance(own) > TOLERANCE - JUMP {
             DateAgreement::Outvoted { own, majority: median }
@@ -77,8 +77,10 @@ impl DateAgreement {
     }
 }
 
-/// NTP keeps clocks within milliseconds, and a leap second moves them by one. A reading may be off by another second.
+/// Clocks agree within this distance. NTP keeps them within milliseconds, and a leap second moves them by one second. A
+/// reading may be off by another one.
 const TOLERANCE: Duration = Duration::from_secs(5);
+/// The largest error of a reading. A greater change between two readings means that the clock was set.
 const JUMP: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ impl Gauge {
         self.samples.get(SAMPLES / 2).is_some_and(|(at, _)| now.since(*at) < age)
     }
 
+    /// The highest sample after the `count` highest ones. Missing samples count as zero.
     fn exceeded_by(&self, count: usize) -> Duration {
         let mut sorted = [Duration::ZERO; SAMPLES];
         sorted.iter_mut().zip(&self.samples).for_each(|(slot, (_, sample))| *slot = *sample);

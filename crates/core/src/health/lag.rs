@@ -21,6 +21,8 @@ impl Lag {
         Lag { awaited: None, is_behind: true }
     }
 
+    /// Takes a measurement: the node `has` reached one index, and the newest entry is `wanted`. It is behind once a
+    /// picked entry has taken `timeout`.
     pub(super) fn is_behind(&mut self, now: Instant, has: Index, wanted: Index, timeout: Duration) -> bool {
         let is_late = self.awaited.is_none_or(|(_, since)| now.since(since) >= timeout);
         if self.awaited.is_some_and(|(awaited, _)| has < awaited) {
@@ -55,8 +57,8 @@ impl StallDetector {
         timeout: Duration,
     ) -> bool {
         let elsewhere = elsewhere.min(due);
-        // Nodes report whole slices, and cut them at different entries. So a node may be a few quick commands further,
-        // and yet wait for the same slow command as this one.
+        // Nodes report their progress only after each batch of commands, and their batches end at different entries. So
+        // a node may be a few quick commands further, and yet wait for the same slow command as this one.
         let are_all_slow = self.furthest.is_behind(now, elsewhere, due, timeout / 3);
         self.overtaken.take_if(|(at, since)| {
             *at != applied || elsewhere <= applied || are_all_slow && now.since(*since) < timeout

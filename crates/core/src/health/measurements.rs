@@ -12,9 +12,12 @@ use crate::timeouts::Timeouts;
 pub(super) struct Measurements {
     pub(super) is_leader: bool,
     pub(super) is_stopping: bool,
+    /// This node was asked to give up the leadership, before a drain or a stop.
     pub(super) is_withdrawn: bool,
     pub(super) is_full: bool,
+    /// A state machine has failed, was not attached in time, or lacks disk space or its files.
     pub(super) has_halted: bool,
+    /// An old file of the log or of a snapshot is corrupt.
     pub(super) is_damaged: bool,
     pub(super) dates: DateAgreement,
     /// When this node last began a leadership transfer because it could not lead.
@@ -29,6 +32,7 @@ pub(super) struct Measurements {
     pub(super) is_catching_up: bool,
     /// The leader reports that the others commit without this node.
     pub(super) is_left_out: bool,
+    /// Committed entries wait for seconds until they are applied.
     pub(super) applies_late: bool,
     /// Apply has stood still for long, while another voter was further.
     pub(super) is_apply_stalled: bool,
@@ -37,7 +41,7 @@ pub(super) struct Measurements {
 impl Measurements {
     pub(super) fn condition(&self, now: Instant, timeouts: &Timeouts) -> Condition {
         let is_stuck = self.unwritten_since.is_some_and(|since| now.since(since) >= timeouts.stuck_disk());
-        let is_resting = self.stepped_down_at.is_some_and(|at| now.since(at) < RESTS_FOR);
+        let is_resting = self.stepped_down_at.is_some_and(|at| now.since(at) < COOLDOWN);
         let is_behind = self.is_catching_up || self.is_left_out;
         let has_slow_disk = self.disk >= SLOW_DISK_TIMEOUTS * timeouts.election_max;
 
@@ -62,7 +66,7 @@ impl Measurements {
 }
 
 /// Each leadership transfer interrupts the writes, so trouble that comes and goes causes at most one in this time.
-const RESTS_FOR: Duration = Duration::from_secs(10);
+const COOLDOWN: Duration = Duration::from_secs(10);
 /// A disk that needs this many of the longest election timeouts is reported even if the others are no quicker: 1.2 s.
 const SLOW_DISK_TIMEOUTS: u32 = 3;
 

@@ -26,6 +26,10 @@
 //! own condition into health problems. `driver/publish.rs` puts them into the status, which the HTTP routes read, and
 //! `driver/problem_log.rs` logs a warning for those that persist.
 //!
+//! Some terms: a *link* is a connection to a peer, and an *echo* is a ping on it. A node's *pace* is the latency of its
+//! disk, processor and links. A *turn* is one iteration of the event loop, which the *host* (the driver) runs. To *hand
+//! over* is to transfer the leadership. The *configuration* is the list of voters and learners.
+//!
 //! # Rejected alternatives
 //!
 //! * **Fixed limits, such as "an fsync of 100 ms is slow".** On cheap volumes, all nodes would be slow at once, and all
@@ -40,6 +44,10 @@
 //!
 //! Reading order: `condition` (the table), `measurements` (the function), `monitor` (feeds it), `pace` and `slowness`
 //! (speed), `dates`, `voters` (the leader's report), `problem` and `texts`. `gauge` and `lag` are the instruments.
+//!
+//! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
+//! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
+//! the options, the links to peers, and the queue of outputs.
 
 mod condition;
 mod dates;

@@ -29,8 +29,11 @@ pub(crate) struct Health {
     measured: Measurements,
     condition: Condition,
     problems: Arc<[Problem]>,
+    /// How many more voters may fail, by the leader's report.
     tolerates: Option<usize>,
+    /// Problems that show only as single events.
     pub(crate) recent: RecentProblems,
+    /// The leader's reports about the nodes on which the cluster cannot rely now, which are called *hindered*.
     reports: Reports,
     disk: DiskTimer,
     paces: Paces,
@@ -54,6 +57,7 @@ pub(crate) struct Observation<'a> {
     pub(crate) raft: Option<&'a Raft>,
     pub(crate) leader: Option<LeaderInfo>,
     pub(crate) is_stopping: bool,
+    /// This node was asked to give up the leadership.
     pub(crate) is_withdrawn: bool,
     pub(crate) stepped_down_at: Option<Instant>,
     /// Why the storage is full.
@@ -82,8 +86,9 @@ impl Health {
         self.tolerates
     }
 
+    /// The zones whose loss would stop the cluster. They come from the same report as `tolerates`.
     pub(crate) fn critical_zones(&self) -> Option<Arc<[String]>> {
-        self.reports.critical_zones.clone().filter(|_| self.tolerates.is_some())
+        if self.tolerates.is_some() { self.reports.critical_zones.clone() } else { None }
     }
 
     pub(crate) fn leader_age(&self) -> Option<(Instant, Duration)> {
@@ -172,13 +177,15 @@ impl Health {
         now >= self.next_poll || self.condition.has(Cause::Behind) && is_ready()
     }
 
-    /// Gives Raft the delays, and the echoes the pace of this node.
+    /// Gives Raft the delays for its timeouts, and the echoes the pace of this node. `has_yielded`: this node has
+    /// lately transferred the leadership because it was slow.
     pub(crate) fn measure_paces(&mut self, cx: &mut Context, raft: &mut Raft, has_yielded: bool) {
         let now = cx.now();
         if now < self.next_paces {
             return;
         }
         let timeout = raft.timeouts().election_max;
+        // 250 ms by default.
         self.next_paces = now + timeout * 5 / 8;
         self.disk.sample(now);
         self.choose_echoes(cx, raft);
@@ -225,7 +232,8 @@ impl Health {
         }
     }
 
-    /// The links between voters decide elections. Those of learners are urgent only during writes or trouble.
+    /// Decides which links get frequent pings. Those between voters decide elections. Those of learners are urgent only
+    /// during writes or trouble.
     fn choose_echoes(&mut self, cx: &mut Context, raft: &Raft) {
         let now = cx.now();
         if self.last_entry.0 != raft.last().index {
@@ -276,7 +284,7 @@ impl Health {
         self.reported_silent_since = if is_unheard { self.reported_silent_since.or(Some(now)) } else { None };
         let stays_unheard = self.reported_silent_since.is_some_and(|since| now.since(since) >= timeout);
 
-        let has_leader = seen.leader.is_some_and(|leader| cx.reaches(leader.id));
+        let has_leader = seen.leader.is_some_and(|leader| cx.can_send_to(leader.id));
         let has_all = seen.has_caught_up && seen.is_announced;
         self.measured.is_catching_up = has_leader && seen.applied.is_some() && !has_all;
         self.measured.is_left_out = has_leader && (stays_unheard || hindrance == Some(Hindrance::Behind));

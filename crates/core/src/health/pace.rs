@@ -128,7 +128,8 @@ impl Paces {
 }
 
 impl Pace {
-    /// The cost of a write if this node leads. A write passes its processor twice.
+    /// The cost of a write if this node leads. `lateness` is the wait for a processor, which a write meets twice: when
+    /// it arrives, and when it is acknowledged.
     pub(crate) fn as_leader(&self) -> Duration {
         self.disk + 2 * self.lateness + self.to_quorum
     }
@@ -138,11 +139,13 @@ impl Pace {
         self.as_leader() + self.to_leader.saturating_sub(self.to_quorum)
     }
 
-    /// Whether a transfer from the slow `leader` to this node is worth its interruption.
+    /// Whether a transfer from the slow `leader` to this node is worth its interruption. A node that `has_yielded` was
+    /// itself slow when it led lately.
     pub(crate) fn would_lead_better_than(&self, leader: &Pace) -> bool {
         !self.has_yielded && 2 * self.as_leader() < leader.as_leader()
     }
 
+    /// The main reason for a slow pace, in words for an operator.
     pub(crate) fn slowest_part(&self) -> String {
         let link = self.to_quorum.max(self.to_leader);
         // A process that stands still also sees its writes and echoes end late.

@@ -1,4 +1,5 @@
-//! The problems that the protocols find. The facade explains each kind, and adds those of its own.
+//! The health problems that the core finds. The crate `slimcluster` gives each kind its name and its remedy, and adds
+//! kinds of its own. `docs/operate/health.md` lists them.
 
 use std::fmt;
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub enum ProblemKind {
 }
 
 impl Problem {
-    // The core warns of these two kinds itself.
+    // The core logs warnings of these two kinds itself, so it needs their remedies.
     pub const SNAPSHOT_REMEDY: &str = "Make room for three copies of the state, and check that it can be encoded";
     pub const OTHER_CLUSTER_REMEDY: &str = "Correct the seeds, and give each cluster its own name and key";
 
@@ -68,7 +69,8 @@ pub(crate) struct RecentProblems(VecMap<ProblemKind, (Instant, String)>);
 impl RecentProblems {
     /// A problem has just shown itself. It counts until it has not done so for a while.
     pub(crate) fn note(&mut self, now: Instant, kind: ProblemKind, text: impl FnOnce() -> String) {
-        // Seeds are asked about every 10 s, and snapshots are rare. Commands come often.
+        // A problem must last until its cause can show again. Another cluster is met only about every 10 s, and
+        // snapshots are rare. Commands come often.
         let seconds = if matches!(kind, ProblemKind::OtherCluster | ProblemKind::SnapshotFailed) { 30 } else { 3 };
         self.0.get_or_insert_with(kind, || (now, text())).0 = now + Duration::from_secs(seconds);
     }
@@ -77,11 +79,14 @@ impl RecentProblems {
         self.0.remove(&kind);
     }
 
+    /// Notes the problem behind a refused command, if it has one.
     pub(crate) fn note_refusal(&mut self, now: Instant, raft: Option<&Raft>, is_full: bool, refused: &Refused) {
         match refused {
             // A full storage refuses in the same way, and has a problem of its own.
             Refused::Overloaded if !is_full => {
-                self.note(now, ProblemKind::Overloaded, || "this node refuses commands".to_owned());
+                self.note(now, ProblemKind::Overloaded, || {
+                    "this node refuses commands, because too many are waiting or the leader's disk is full".to_owned()
+                });
             }
             Refused::Unreadable(nodes) => {
                 // The names change during a deployment.

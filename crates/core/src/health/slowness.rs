@@ -27,9 +27,11 @@ impl SlownessDetector {
         };
         // A factor alone would make 1 ms slow beside 0.2 ms, which no user notices. The margins are 50 and 25 ms.
         let exceeds = |factor: u32, margin: Duration| own >= (others * factor).max(others + margin);
+        // The upper limit is four times the cost of the others, and the lower limit three times.
         let seems_slow = exceeds(4, timeout / 8);
         let seems_quick = !exceeds(3, timeout / 16);
-        let fades = timeout * if self.is_slow { EVIDENCE_COUNTS_TIMEOUTS } else { DOUBT_FADES_TIMEOUTS };
+        // A node that stays between the limits for this long counts as quick again.
+        let fades = timeout * if self.is_slow { EVIDENCE_COUNTS_TIMEOUTS } else { SUSPICION_TIMEOUTS };
         if seems_slow {
             self.seemed_slow = now;
         } else if !seems_quick && now.since(self.seemed_slow) < fades {
@@ -56,6 +58,6 @@ impl SlownessDetector {
 /// own, so a load that slows all nodes at once looks like our fault at first.
 const LASTS_TIMEOUTS: u32 = 8;
 /// A node that is not slow yet stops being suspected after this time below the upper limit.
-const DOUBT_FADES_TIMEOUTS: u32 = 3;
+const SUSPICION_TIMEOUTS: u32 = 3;
 /// A slow moment counts against a node for at most this time.
 pub(super) const EVIDENCE_COUNTS_TIMEOUTS: u32 = 25;

@@ -17,6 +17,7 @@ use crate::raft::{Configuration, ConfiguredNode};
 use crate::situations::{Situation, sometimes};
 use crate::storage::Phase;
 
+/// The problem that reports a cause of this node, if it has one here.
 pub(super) fn of_cause(cause: Cause, measured: &Measurements, pace: &Pace, seen: &Observation<'_>) -> Option<Problem> {
     mutant!(SlownessUnreported => if cause == Cause::Slow { return None });
     let (kind, text): (_, &str) = match cause {
@@ -43,7 +44,7 @@ pub(super) fn of_cause(cause: Cause, measured: &Measurements, pace: &Pace, seen:
         Cause::Drained | Cause::Withdrawn => return None,
         // The leader's report names this node as unfit.
         Cause::DiskStuck | Cause::Resting => return None,
-        // The host knows the details.
+        // The driver knows the details, and reports these itself.
         Cause::Halted | Cause::Hung | Cause::CannotServe | Cause::LogBlocked => return None,
         Cause::NearLimit | Cause::MemoryFull => return None,
     };
@@ -69,6 +70,7 @@ fn of_dates(dates: DateAgreement) -> Option<Problem> {
 fn roughly(time: Duration) -> String {
     let units = [(365.0 * 86_400.0, "years"), (86_400.0, "days"), (3_600.0, "hours"), (60.0, "minutes")];
     let seconds = time.as_secs_f64();
+    // A unit is used from about two of it on, so that the plural fits.
     let (length, unit) = units.into_iter().find(|(length, _)| seconds >= 1.9 * length).unwrap_or((1.0, "seconds"));
     format!("{:.0} {unit}", seconds / length)
 }
@@ -81,6 +83,7 @@ pub(super) fn of_slow_voters(configuration: &Configuration, paces: &Paces) -> im
     })
 }
 
+/// The problems of the voters. `hindered` has the nodes on which the cluster cannot rely, by the leader's report.
 pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &HinderedNodes) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !hindered.can_commit(configuration) {

@@ -36,6 +36,7 @@ impl Reports {
         *self = Reports { unread: self.unread.take(), ..Reports::default() };
     }
 
+    /// Sends the next report even if nothing has changed.
     pub(super) fn repeat(&mut self) {
         self.next_report = Instant::ZERO;
     }
@@ -98,6 +99,7 @@ impl Reports {
             // The leader judges itself by the same rules.
             None => (true, raft.durable_index(), raft.fitness()),
         };
+        // A new node counts as behind until it has shown that it keeps up.
         let disk = self.disks.get_or_insert_with(id, Lag::behind);
         let is_behind = disk.is_behind(cx.now(), stored, raft.last().index, raft.timeouts().lag());
         match (answers, is_behind && !mutant!(LagIgnored), fitness) {
@@ -118,7 +120,7 @@ impl HinderedNodes {
         self.0.iter().find(|(id, _)| *id == node).map(|(_, hindrance)| *hindrance)
     }
 
-    /// An unfit voter is no reserve, but it still stores entries.
+    /// Whether a quorum stores entries. An unfit voter does not count toward `tolerates`, but it still stores them.
     pub(super) fn can_commit(&self, configuration: &Configuration) -> bool {
         configuration.is_quorum(|id| matches!(self.of(id), None | Some(Hindrance::Unfit)))
     }
@@ -146,6 +148,7 @@ impl HinderedNodes {
         (!zones.is_empty()).then_some(critical)
     }
 
+    /// How many of these voters may fail before the sound ones are no majority. `None` without voters.
     fn spare(&self, voters: impl Iterator<Item = NodeId>) -> Option<usize> {
         let (all, sound) =
             voters.fold((0, 0), |(all, sound), id| (all + 1, sound + usize::from(self.of(id).is_none())));

@@ -23,6 +23,7 @@ impl Node {
         let mut options = consensus.bootstrap.clone();
         options.placement = Some(self.cx.options().placement());
         if self.repair.forbids_founding() {
+            // With 0, the node only joins. Empty nodes must not found a new cluster in the place of their damaged data.
             options.node_count = 0;
         }
         self.cx.start_bootstrap(options, self.rng.next());
@@ -36,6 +37,7 @@ impl Node {
         Ok(())
     }
 
+    /// Starts consensus on a restored node, once it has found no leader of the original cluster.
     pub(super) fn advance_restore_check(&mut self) {
         let may_begin = !self.is_stopping() && !self.group.has_failed();
         let Some(restore_check) =
@@ -47,7 +49,7 @@ impl Node {
         if let Err(reason) = self.resume(log) {
             return self.fail(reason);
         }
-        self.update_targets();
+        self.update_link_targets();
     }
 
     pub(super) fn pass_greeting_to_bootstrap(&mut self, hello: &Hello) {
@@ -64,6 +66,7 @@ impl Node {
         }
         let now = self.cx.now();
         let Some(bootstrap) = self.cx.bootstrap_mut() else { return };
+        // A cluster that has had a leader is final, so no message may make the bootstrap give it up.
         if self.group.has_had_a_leader() {
             bootstrap.handle(now, bootstrap::Input::MajorityFormed);
         }
@@ -107,7 +110,7 @@ impl Node {
 
     fn on_new_identity(&mut self, identity: Identity) {
         let cx = &mut self.cx;
-        // A late refusal of the old id must not hit the new one.
+        // The nonce identifies this process. With a new one, a late refusal of the old id does not hit the new id.
         cx.set_identity(identity, Nonce(self.rng.next()));
         self.group.locks().change_owner(cx.owner());
         cx.output(Output::Renamed { node: cx.identity().node, generation: cx.identity().generation });
@@ -120,9 +123,10 @@ impl Node {
             // A node without seeds knows only these addresses.
             cx.feed_swim(swim::Input::Discovered(self.saved_peers.addresses()));
         }
-        self.update_targets();
+        self.update_link_targets();
     }
 
+    /// Starts Raft with an empty log after the first configuration, `founders`, which counts as entry 1 of term 1.
     fn on_formed(&mut self, uuid: ClusterUuid, founders: Configuration) {
         self.cx.set_phase(Phase::Formed { uuid, founders });
         let log = self.cx.identity().phase.founding_log(self.group.id());
@@ -136,7 +140,7 @@ impl Node {
         // Replace the earlier links: their greetings did not name a cluster yet.
         self.cx.restart_links();
         self.cx.event(Event::Formed(uuid));
-        self.update_targets();
+        self.update_link_targets();
         self.remember_peers();
     }
 
@@ -153,11 +157,11 @@ impl Node {
                     bootstrap.set_has_leader(leader.is_some());
                 }
                 self.majority_loss.watch(&self.cx, &self.group);
-                self.update_targets();
+                self.update_link_targets();
                 self.cx.event(Event::LeaderChanged(leader));
             }
             GroupEvent::ConfigurationChanged => {
-                self.update_targets();
+                self.update_link_targets();
                 self.remember_peers();
             }
             GroupEvent::Fatal(reason) => self.fail(reason),

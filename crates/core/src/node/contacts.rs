@@ -18,22 +18,23 @@ const PEERS_MAX: usize = 64;
 /// While no leader is known, this node also needs links to members that may know the leader. With a static list, linked
 /// members keep their links. An application that sends messages needs links to all members. `recovered` is a member
 /// that is said to belong to a recovered cluster.
-pub(super) fn update_targets(cx: &mut Context, group: &Group, topics: &Topics, recovered: Option<NodeId>) {
+pub(super) fn update_link_targets(cx: &mut Context, group: &Group, topics: &Topics, recovered: Option<NodeId>) {
     let configuration = group.raft().into_iter().flat_map(|raft| raft.configuration().nodes());
     let configured: VecSet<NodeId> = configuration.map(|node| node.id).collect();
-    let mut targets: VecSet<NodeId> = cx.links().heard_from().take(PEERS_MAX).collect();
+    let mut targets: VecSet<NodeId> = cx.links().inbound_peers().take(PEERS_MAX).collect();
     targets.extend(configured.iter().copied());
     if group.raft().is_some() {
         targets.extend(recovered);
     }
-    // One link stays free for a node that wants to join.
+    // `strangers_max` limits the links outside the configuration. One of them stays free for a node that wants to join.
     targets.extend(topics.targets(cx.options().strangers_max.saturating_sub(1)));
     if let (Some(swim), None, Some(_)) = (cx.membership().swim(), group.leader(), &cx.options().consensus) {
         let present = |m: &Member| matches!(m.state, MemberState::Alive | MemberState::Suspect);
         let members = swim.members().filter(|m| m.meta.consensus && present(m));
         targets.extend(members.map(|m| m.id).take(PEERS_MAX));
     }
-    // A listed member without a link is found by the addresses of the list, or dials this node.
+    // With a static list, a member counts as alive only while it has a link. A member without one is found by the
+    // addresses of the list, or dials this node.
     targets.extend(cx.membership().listed().filter(|id| cx.links().is_up(*id)));
     targets.remove(&cx.id());
     cx.links_mut().set_targets(targets, configured);
@@ -61,6 +62,8 @@ impl SavedPeers {
         let known = cx.links().contacts().iter().filter(|(id, _)| **id != cx.id() && is_needed(**id));
         let peers: Vec<KnownPeer> = known
             .map(|(&id, contact)| {
+                // The count of the peer's starts and the random id of its process reveal a copied data directory later.
+                // The nonce 0 means that the peer has not greeted this node.
                 let (generation, nonce) = generations.latest(id).unwrap_or((contact.generation, Nonce(0)));
                 KnownPeer { id, name: contact.name.clone(), address: contact.address, generation, nonce }
             })

@@ -3,6 +3,8 @@
 //!
 //! Silence proves no loss: the majority may work behind a partition, and a second cluster would grant the same locks.
 //! So a node gives up only on evidence that the processes of the voters have ended.
+//!
+//! *Discovery* is the lookup of the seeds, for example in DNS.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -71,6 +73,7 @@ impl MajorityLossDetector {
 
     /// Records the latest answer of discovery, and which known nodes it no longer lists.
     pub(super) fn note_listed(&mut self, cx: &Context, addresses: &[SocketAddr]) {
+        // An answer without this node's own address is probably incomplete.
         if follows_discovery(cx) && addresses.contains(&cx.options().address) {
             let MajorityLossDetector { listed, dropped, .. } = self;
             let contacts = cx.links().contacts();
@@ -105,6 +108,7 @@ impl MajorityLossDetector {
         let consensus = cx.options().consensus.as_ref()?;
         let uuid = cx.uuid()?;
         self.next_poll = Some(cx.now() + POLL_EVERY);
+        // A node without data loses nothing. It gives up its id after a while, and waits to be invited again.
         if !group.has_data() {
             let has_waited = cx.now().since(self.leaderless_since) >= consensus.bootstrap.release;
             return has_waited.then_some(ClusterEnd::JoinAnew(uuid));
@@ -119,7 +123,8 @@ impl MajorityLossDetector {
                 .map(|voter| voter.id)
                 .collect::<Vec<_>>()
         };
-        // A supervisor starts a new node for each one that has ended. A firewall does not.
+        // A supervisor starts a new node for each one that has ended, and a firewall does not. So a refused connection
+        // counts only if a new node has appeared for it.
         let mut ended = with(Evidence::Certain);
         ended.extend(with(Evidence::Refusal).into_iter().take(bootstrap.newcomers()));
         let is_lost = !configuration.is_quorum(|voter| !ended.contains(&voter)) && !mutant!(LostClusterKept);
@@ -155,7 +160,8 @@ impl MajorityLossDetector {
     }
 }
 
-/// Many name servers answer with only some addresses, for example eight. Absence from such an answer proves nothing.
+/// Whether a node counts as ended when discovery no longer lists it. Many name servers answer with only some addresses,
+/// for example eight, so the operator must declare the answers complete.
 fn follows_discovery(cx: &Context) -> bool {
     cx.is_in_memory() && (cx.is_discovery_complete() || mutant!(PartialAnswerBelieved))
 }

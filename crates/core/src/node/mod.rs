@@ -21,6 +21,10 @@
 //! start and end), `shutdown` and `stopping`. The last section below introduces `repair`, `other_clusters`,
 //! `restore_check` and `majority_loss`.
 //!
+//! A *link* is a stream connection to a peer, and its handshake is the *greeting* (`Hello`). The *configuration* is the
+//! list of voters and learners. The *cluster id* is a setting, while the *uuid* identifies one bootstrapped cluster,
+//! and changes with each recovery. *Topics* carry the messages between the applications of the nodes.
+//!
 //! Deliberately absent: sockets, retries of lost datagrams, host names (the driver resolves them) and the state
 //! machines themselves (their host applies commands on its own thread).
 //!
@@ -57,6 +61,10 @@
 //! * **A restore beside the original cluster.** `node/restore_check.rs` stops the restored node instead of that
 //!   cluster.
 //! * **A cluster without disks.** `node/majority_loss.rs` decides when such a cluster has lost its state.
+//!
+//! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
+//! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
+//! the options, the links to peers, and the queue of outputs.
 
 mod consensus;
 mod contacts;

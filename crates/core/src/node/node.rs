@@ -36,14 +36,19 @@ pub struct Node {
     pub(super) cx: Context,
     pub(super) group: Group,
     pub(super) rng: Random,
+    /// The latest process of each peer, to detect copied data directories.
     pub(super) generations: Generations,
+    /// The messages between the applications of the members.
     pub(super) topics: Topics,
     pub(super) discovery: Discovery,
     pub(super) saved_peers: SavedPeers,
+    /// Which cluster this node names in its gossip.
     pub(super) affiliation: ClusterAffiliation,
     /// `Some` while a restored node checks whether its original cluster still works.
     pub(super) restore_check: Option<Box<RestoreCheck>>,
+    /// Detects that a cluster without disks has lost its data.
     pub(super) majority_loss: MajorityLossDetector,
+    /// Replaces this node's data after corruption.
     pub(super) repair: StoreRepair,
     pub(super) lifecycle: Lifecycle,
     /// `Some` once all parts are done with this turn. Each call that brings new work resets it.
@@ -74,7 +79,7 @@ impl Node {
             group: Group::new(GroupId::DEFAULT, &cx, snapshots.clone()),
             rng,
             generations: Generations::new(&peers),
-            topics: Topics::new(cx.first_number()),
+            topics: Topics::new(cx.first_request_number()),
             discovery: Discovery::new(cx.options(), now),
             saved_peers: SavedPeers(peers),
             affiliation: ClusterAffiliation::default(),
@@ -108,7 +113,7 @@ impl Node {
             _ => node.start_bootstrap(),
         }
         node.advertise_cluster();
-        node.update_targets();
+        node.update_link_targets();
         Ok(node)
     }
 
@@ -127,7 +132,7 @@ impl Node {
         }
     }
 
-    /// Replaces the date of this turn's entries. A test moves the dates of all nodes at once, which is no disagreement.
+    /// For tests: replaces the date of this turn's entries. The peers do not see it, so they report no wrong clock.
     pub fn pretend_date(&mut self, date: WallTime) {
         self.group.pretend_date(date);
     }
@@ -191,7 +196,8 @@ impl Node {
             Input::Change { request, change } if change == Change::Remove(cx.id()) => self.leave(Some(request)),
             Input::Change { request, change } => group.change(cx, request, change),
             Input::Leave { request } => self.leave(Some(request)),
-            // The members of the original cluster must not wait for the return of a restored node.
+            // A restored node that is still checking says goodbye for good. The members of the original cluster must
+            // not wait for its return.
             Input::Shutdown => self.stop(self.restore_check.is_some()),
         }
     }
@@ -210,7 +216,7 @@ impl Node {
             if self.idle.is_none() {
                 self.idle = self.run_parts().then(|| Idle { until: self.find_deadline() });
             } else {
-                debug_assert!(self.run_parts() && self.cx.outbox().len() == 0, "a node at rest had work");
+                debug_assert!(self.run_parts() && self.cx.outbox().len() == 0, "an idle node had work");
             }
         }
         self.cx.outbox_mut().pop()
@@ -255,11 +261,13 @@ impl Node {
         self.group.condition()
     }
 
-    /// A node that refuses reads offers no lease here.
+    /// The facts by which the host can serve reads on the leader without a turn. A node that refuses reads offers no
+    /// lease here.
     pub fn read_mark(&self) -> ReadMark {
         self.group.read_mark(&self.cx)
     }
 
+    /// Whether a leadership transfer is under way.
     pub fn is_handing_over(&self) -> bool {
         self.group.is_transferring_leadership()
     }
@@ -269,7 +277,7 @@ impl Node {
         Some((self.cx.identity(), self.group.newest_snapshot()?))
     }
 
-    /// The base that release 0.1.2 gives the revisions of keys in this cluster (rule 50).
+    /// The offset that release 0.1.2 adds to the revisions of the key-value store after a recovery (rule 50).
     pub fn revision_base(&self) -> u64 {
         let Identity { cluster_id, phase: Phase::Formed { uuid, founders }, .. } = self.cx.identity() else { return 0 };
         crate::coordination::revision_base(*uuid, bootstrap::founding_uuid(cluster_id, founders))
@@ -286,13 +294,14 @@ impl Node {
         self.group.raft()
     }
 
-    /// The most bytes that the host may queue for one lane. If more are waiting, the peer has stopped reading, so its
-    /// link is closed.
+    /// The most bytes that the host may queue for one lane (a send queue of a link). If more are waiting, the peer has
+    /// stopped reading, so its link is closed.
     pub fn lane_bytes_max(&self, lane: Lane) -> usize {
         match (lane, &self.cx.options().consensus) {
             // Enough for several seconds of votes, heartbeats and answers.
             (Lane::Control, _) => 4 << 20,
-            // The last piece may exceed the window, and a head in JSON may be longer than it counts.
+            // Flow control keeps the application's messages within a window. The last chunk may exceed it, and headers
+            // in JSON are longer than flow control assumes.
             (Lane::Messages, _) => 4 * WINDOW_BYTES,
             (Lane::Log, None) => 0,
             // Twice the unanswered bytes that Raft and forwards allow, because messages may be sent again. The last

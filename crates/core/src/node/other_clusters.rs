@@ -48,9 +48,9 @@ impl ClusterAffiliation {
         self.recovered
     }
 
-    /// Names the cluster in gossip, once its bootstrap can no longer be abandoned. Until then, they must hear all
-    /// nodes. A node that only waits to join names none. Otherwise it would hide a living cluster from new nodes.
-    /// Returns true if something has changed.
+    /// Names the cluster in gossip, which makes members of other clusters ignore this node. So it waits until the
+    /// bootstrap can no longer be abandoned. A node that only waits to join names none. Otherwise it would hide a
+    /// living cluster from new nodes. Returns true if something has changed.
     pub(super) fn advertise_cluster(&mut self, cx: &mut Context, group: &Group) -> bool {
         let Some(bootstrap) = cx.bootstrap() else { return false };
         let cluster = match &bootstrap.identity().phase {
@@ -58,12 +58,13 @@ impl ClusterAffiliation {
             _ => None,
         };
         let is_bound = bootstrap.uuid().is_some();
-        let is_released = std::mem::replace(&mut self.is_bound, is_bound) && !is_bound && cx.is_in_memory();
-        if is_released {
+        // Only a node without a disk gives up a cluster that it has waited for in vain.
+        let has_forgotten_cluster = std::mem::replace(&mut self.is_bound, is_bound) && !is_bound && cx.is_in_memory();
+        if has_forgotten_cluster {
             // This node has ignored the greetings of other clusters, and may now join one of them.
             cx.restart_links();
         }
-        let has_changed = std::mem::replace(&mut self.advertised, cluster) != cluster || is_released;
+        let has_changed = std::mem::replace(&mut self.advertised, cluster) != cluster || has_forgotten_cluster;
         if has_changed {
             cx.feed_swim(swim::Input::SetCluster(cluster));
         }
@@ -87,6 +88,7 @@ pub(super) fn consult_seeds(cx: &mut Context) {
         return;
     }
     if let Some(swim) = cx.membership().swim().filter(|_| !mutant!(SeedsIgnored)) {
+        // `None` lets the bootstrap wait for the seeds. An empty list lets it join any cluster.
         let clusters = swim.clusters_of_seeds().or_else(|| (cx.now() >= SEEDS_ANSWER_BY).then(Vec::new));
         cx.feed_bootstrap(bootstrap::Input::Seeded(clusters));
     }

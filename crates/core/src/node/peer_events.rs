@@ -2,6 +2,9 @@
 //!
 //! A message reaches the Raft group only if the greeting of its link has named this node's cluster. Gossip only
 //! supplies addresses, and hints that the leader is gone.
+//!
+//! A *generation* counts the starts of a node, and reveals a process that runs on an old copy of its data directory.
+//! *Topics* carry the messages between applications, in *pieces*.
 
 use std::net::SocketAddr;
 
@@ -50,6 +53,7 @@ impl Node {
         let cx = &mut self.cx;
         match event {
             LinkEvent::Up(hello) => {
+                // The first message tests whether the peer runs release 0.1.0, which cannot share this cluster.
                 cx.probe_release(&hello);
                 self.on_greeting(&hello);
                 self.topics.flush(hello.from, self.cx.links_mut());
@@ -69,13 +73,13 @@ impl Node {
             }
             LinkEvent::InboundDown(peer) => {
                 self.topics.on_inbound_lost(peer, cx.links_mut());
-                self.update_targets();
+                self.update_link_targets();
             }
             LinkEvent::Unreachable(peer) => {
                 cx.membership().closed_port(peer).into_iter().for_each(|text| cx.warn_of(Subject::Refused, text));
             }
             LinkEvent::WindowOpened(peer) => self.topics.flush(peer, cx.links_mut()),
-            LinkEvent::Warning(original_cluster, text) => cx.warn_of(original_cluster, text),
+            LinkEvent::Warning(subject, text) => cx.warn_of(subject, text),
             LinkEvent::TooOld(peer, reason) => cx.on_too_old(peer, reason),
             LinkEvent::Outdated(proof) => self.on_outdated(&proof),
         }
@@ -83,6 +87,7 @@ impl Node {
 
     fn on_greeting(&mut self, hello: &Hello) {
         self.restore_check.iter_mut().for_each(|restore_check| restore_check.on_greeting(hello));
+        // True for the first greeting of a new process.
         if self.generations.note(hello, self.cx.uuid(), self.group.raft()) {
             self.group.on_peer_restarted(self.cx.now(), hello.from, hello.last);
         }
@@ -95,7 +100,7 @@ impl Node {
         if let Some(cluster) = foreign {
             self.on_other_cluster(hello.address, cluster);
         }
-        self.update_targets();
+        self.update_link_targets();
         self.remember_peers();
     }
 
@@ -134,21 +139,22 @@ impl Node {
         self.repair.on_copied(proof, self.cx.outbox_mut());
     }
 
-    /// The first message to a peer or from it may need a new link.
+    /// Passes an input to the topics. The first message to a peer or from it may need a new link.
     pub(super) fn feed_topics(&mut self, feed: impl FnOnce(&mut Topics, &mut Links)) {
         let targets = self.topics.target_count();
         feed(&mut self.topics, self.cx.links_mut());
         if self.topics.target_count() != targets {
-            self.update_targets();
+            self.update_link_targets();
         }
     }
 
-    pub(super) fn update_targets(&mut self) {
-        contacts::update_targets(&mut self.cx, &self.group, &self.topics, self.affiliation.recovered());
+    pub(super) fn update_link_targets(&mut self) {
+        contacts::update_link_targets(&mut self.cx, &self.group, &self.topics, self.affiliation.recovered());
     }
 
     pub(super) fn remember_peers(&mut self) {
-        // A restored store must not lead to the original cluster after its seeds were taken away.
+        // A restored node must not save the peers of the original cluster. They would lead it there again after the
+        // operator has removed them from its seeds.
         if self.restore_check.is_none() {
             self.saved_peers.update(&mut self.cx, &self.group, &self.generations);
         }
@@ -173,9 +179,11 @@ impl Node {
             swim::Output::Discover => cx.output(Output::Discover),
             swim::Output::GoodbyeAcknowledged => cx.membership_mut().on_goodbye_acknowledged(),
             swim::Output::Foreigner { address, cluster } => self.on_other_cluster(address, cluster),
+            // Gossip says that this member belongs to a recovered version of this cluster. Its greeting must confirm
+            // that.
             swim::Output::Successor(member) => {
                 if self.affiliation.note_recovered(member) {
-                    self.update_targets();
+                    self.update_link_targets();
                 }
             }
             swim::Output::Event(event) => self.on_swim_event(event.into()),
@@ -219,7 +227,7 @@ impl Node {
             self.topics.on_member(member, cx.links_mut());
         }
         cx.report_unless_flapping(event);
-        self.update_targets();
+        self.update_link_targets();
     }
 
     pub(super) fn report_removed_members(&mut self) {

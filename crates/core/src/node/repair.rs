@@ -25,6 +25,7 @@ pub(super) struct StoreRepair {
 #[derive(Debug)]
 struct DamagedStore {
     reason: String,
+    /// Where the operator will find the damaged files.
     kept_in: String,
     /// The ids of the damaged stores, as far as they can be read.
     former: Vec<NodeId>,
@@ -33,7 +34,8 @@ struct DamagedStore {
 }
 
 impl StoreRepair {
-    /// If all nodes saw damage and founded a new cluster, all data would be gone.
+    /// Whether this node may only join a cluster. If all nodes saw damage and founded a new one, all data would be
+    /// gone.
     pub(super) fn forbids_founding(&self) -> bool {
         self.under_way.is_some() && !mutant!(DamagedNodeFounds)
     }
@@ -73,6 +75,7 @@ impl StoreRepair {
             return;
         }
         let Some(configuration) = raft.committed_configuration() else { return };
+        // The old id may be unreadable, so a voter with this node's name counts as its old self, too.
         let is_namesake = |id| configuration.get(id).is_some_and(|node| node.name == cx.options().name);
         let is_old_self = |id: NodeId| id != raft.id() && (repair.former.contains(&id) || is_namesake(id));
         let is_needed = configuration.voters().any(is_old_self) && !mutant!(StoreGivenUpEarly);

@@ -24,6 +24,7 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 const WAIT_MIN: Duration = Duration::from_secs(3);
 /// A DNS lookup may take 5 s, and so may the next announcement of a multicast group.
 const FOUND_WITHIN: Duration = Duration::from_secs(6);
+/// The original cluster counts as leaderless after this many election timeouts.
 const ELECTIONS_AWAITED: u32 = 3;
 /// An operator restores several nodes within this time. A cluster that was restored earlier is in production.
 const SIBLINGS_WITHIN_SECONDS: u64 = 600;
@@ -39,6 +40,7 @@ pub(super) struct RestoreCheck {
     seeds_wait: Duration,
     leader_wait: Duration,
     has_seeds: bool,
+    /// The check lasts at least until this time, so that discovery can find the original cluster.
     listens_until: Instant,
     /// This map is limited, because the node limits its links.
     original_members: VecMap<NodeId, OriginalMember>,
@@ -83,7 +85,7 @@ impl RestoreCheck {
             // Empty nodes found no cluster of their own while a peer has promised another one.
             claim: Claim::Promised { uuid: own },
         };
-        cx.greet_as(Some(claim.clone()));
+        cx.set_anonymous_hello(Some(claim.clone()));
         let seeds_wait = WAIT_MIN.max(options.bootstrap.listen_first);
         RestoreCheck {
             own,
@@ -145,8 +147,10 @@ impl RestoreCheck {
             return false;
         }
         self.next_poll = Some(now + ASK_EVERY);
+        // Keep the members that still have a link in either direction.
         self.original_members.retain(|id, _| cx.links().is_up(*id) || cx.links().proven(*id).is_some());
         for (id, member) in self.original_members.iter() {
+            // This is the state of a node that waits for an invitation.
             let claim = Claim::JoinOnly { uuid: member.uuid, is_alone: false };
             let question = bootstrap::Message::Hello(bootstrap::Hello { claim, ..self.claim.clone() });
             cx.send(*id, Lane::Control, &PeerMessage::Bootstrap(question));
@@ -169,8 +173,9 @@ impl RestoreCheck {
         }
     }
 
+    /// Ends the check, and returns the log for Raft. New links then name the restored cluster.
     pub(super) fn end(self, cx: &mut Context) -> RecoveredLog {
-        cx.greet_as(None);
+        cx.set_anonymous_hello(None);
         cx.restart_links();
         self.log
     }

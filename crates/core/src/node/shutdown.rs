@@ -27,9 +27,11 @@ impl Node {
         if let Some(bootstrap) = self.cx.bootstrap_mut() {
             bootstrap.set_leaving(is_leaving);
         }
+        // Passing the outputs on now puts that message before the request.
         self.drain_parts();
     }
 
+    /// Acts on an operator's order to leave, and on the result of this node's request to leave.
     pub(super) fn take_departures(&mut self) {
         while let Some(departure) = self.group.poll_departure() {
             match departure {
@@ -60,6 +62,7 @@ impl Node {
         matches!(self.lifecycle, Lifecycle::Stopped)
     }
 
+    /// Begins the graceful shutdown. `is_leaving` tells the members that this node will not come back.
     pub(super) fn stop(&mut self, is_leaving: bool) {
         if !self.is_stopping() {
             let cx = &mut self.cx;

@@ -4,8 +4,8 @@
 //! 2. If the majority depends on this voter, wait until the leader has promoted a learner.
 //! 3. Wait for the outcomes of the open requests.
 //! 4. Transfer the leadership, or at least resign.
-//! 5. Wait until the writes are durable, the members have acknowledged the goodbye, and the application's messages are
-//!    sent.
+//! 5. Wait until the writes are durable, the members have acknowledged the *goodbye* (the gossip that announces the
+//!    stop), and the application's messages (`topics`) are sent.
 //!
 //! Each wait has a time limit, so that a hanging disk or peer cannot keep the process from ending.
 
@@ -19,9 +19,10 @@ use crate::peers::topics::Topics;
 
 /// How long a stopping node waits for the outcomes of its application's requests before it gives up leadership.
 const DRAIN_FOR: Duration = Duration::from_millis(1_000);
-/// How long the whole stop may take, including disk writes and the acknowledgement of the goodbye.
+/// How long steps 3 to 5 may take together.
 const STOP_WITHIN: Duration = Duration::from_millis(3_000);
-/// The steps add up, and the host cuts the core off after 5.5 s. So all other waits end this long after the beginning.
+/// The steps add up, and the driver ends the node by force after 5.5 s. So the waits of steps 2 and 3 end this long
+/// after the beginning.
 const WAITS_END_BY: Duration = Duration::from_millis(5_000);
 /// The stop ends at this time in any case. The last 300 ms are for the resignation and the last writes.
 const ENDS_BY: Duration = Duration::from_millis(5_300);
@@ -32,6 +33,7 @@ pub(super) struct Stopping {
     /// [`DRAIN_FOR`] and [`STOP_WITHIN`] count from this time: the end of steps 1 and 2.
     waits_from: Instant,
     has_tried_transfer: bool,
+    /// Step 2 was repeated after a failed leadership transfer.
     has_asked_again: bool,
     has_resigned: bool,
 }

@@ -79,6 +79,8 @@ impl Node {
             self.drain_parts();
         }
         self.advance_stop();
+        // A stopping node and one that has not chosen a cluster yet have steps that no input triggers, so they never
+        // count as idle.
         !has_acted && self.cx.outbox().len() == outputs && !self.is_stopping() && !other_clusters::is_new(&self.cx)
     }
 
@@ -102,6 +104,7 @@ impl Node {
             is_busy = true;
             self.on_swim_output(output);
         }
+        // The *roster* is the member list of a node that has a static list of addresses instead of gossip.
         if let Some(events) = self.cx.membership_mut().take_roster_events() {
             events.into_iter().for_each(|event| self.on_member_event(event));
         }

@@ -8,6 +8,8 @@
 //! The rate of echoes depends on the use of a link: about three per second if commits need it, and one in 2.4 s if
 //! they may need it soon, or if it carries messages of the application. All other links together get about one per
 //! second, so the cost of an idle node does not grow with its cluster.
+//!
+//! Echoes are sent in *rounds*, about three per second. Each link gets one in every round, or only in some.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +30,7 @@ const ROUNDS_PER_LINK: u64 = 4;
 const ROUNDS_MAX: u64 = 160;
 /// A new link that falls silent within this time counts as a relapse, which lengthens its timeout.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(5);
+/// Relapses double the timeout at most this often.
 const DOUBLINGS_MAX: u32 = 3;
 /// The date of a peer counts for this time after its last answer. Otherwise a node with a wrong clock would lose the
 /// majority that contradicts it just when that matters: after the leader has died. Clocks drift by less than a second
@@ -42,11 +45,11 @@ pub(crate) struct Echoes {
     monitors: VecMap<NodeId, LinkMonitor>,
     /// These peers get an echo in each round.
     pub(crate) needed: VecSet<NodeId>,
-    /// No commit needs the links to these peers, now or after the next command.
+    /// No commit needs the links to these peers, now or after the next command. They get the fewest echoes.
     pub(crate) spare: VecSet<NodeId>,
     /// The answers of this node state this pace.
     pub(crate) own: Pace,
-    /// How late this node begins its rounds.
+    /// How late this node begins its rounds, which shows how long it waits for a processor.
     pub(crate) lateness: Gauge,
     own_clock: ClockOffset,
     /// A clock has jumped, or a peer has stated its first date.
@@ -62,11 +65,13 @@ pub(crate) struct Echoes {
 struct LinkMonitor {
     stage: EchoStage,
     health: LinkHealth,
+    /// When anything last came back on the link.
     heard: Instant,
     round_trips: Gauge,
     pace: Option<Pace>,
     /// The wall clock of the peer, and when it was read.
     clock: Option<(ClockOffset, Instant)>,
+    /// When the link was last replaced because of its silence.
     replaced: Instant,
     /// How often a replaced link has fallen silent again soon. Each time doubles the wait for an answer.
     relapses: u32,
@@ -257,6 +262,7 @@ impl Echoes {
         self.publish();
     }
 
+    /// Updates the list that [`Echoes::health`] returns.
     fn publish(&mut self) {
         let all = self.monitors.iter().map(|(peer, monitor)| (*peer, monitor.health));
         self.health = all.filter(|(_, health)| *health != LinkHealth::default()).collect();
@@ -282,7 +288,8 @@ impl LinkMonitor {
                     self.relapses = 0;
                 }
                 let answer_within = timeouts::echo(timeout, self.relapses, self.round_trips.median());
-                // The next keepalive is due only an interval after the last one.
+                // A peer that is receiving data sends its next keepalive only an interval after the last one, so wait
+                // for that, too.
                 self.stage = EchoStage::Awaited(now.max(self.heard + timeout / 2) + answer_within);
                 Some(EchoAction::Echo)
             }

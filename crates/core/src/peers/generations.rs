@@ -57,11 +57,12 @@ impl Generations {
         }
         // Only the first greeting of a process is certainly older than its acknowledgements. And a later leader may
         // have removed entries that are not committed.
-        let is_first = stated > generation && hello.meta.consensus && !mutant!(LostEntriesIgnored);
-        if !is_first {
+        let is_first_greeting = stated > generation && hello.meta.consensus && !mutant!(LostEntriesIgnored);
+        if !is_first_greeting {
             return None;
         }
         let raft = raft?;
+        // The last committed entry that the peer has acknowledged to this leader.
         let held = raft.peer(hello.from)?.match_index.min(raft.commit_index());
         let lacks = hello.last.index < held || Some(hello.last.term) < raft.term_at(held);
         lacks.then(|| format!("it has acknowledged entry {held}, but its log ends at entry {}", hello.last.index))

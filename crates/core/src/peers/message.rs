@@ -1,4 +1,7 @@
 //! Messages between nodes on links (stream connections): plain data, which `wire` encodes.
+//!
+//! The *configuration* is the list of voters and learners, and a *group* is one Raft log. A *baseline* is the metadata
+//! of a snapshot. A *run* is consecutive log entries of one term. An *echo* is a ping.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,6 +21,7 @@ use crate::{
 /// that a learner keeps its leader between rare heartbeats. Version 6 adds a node's [`bootstrap::Placement`] and the
 /// zones of a [`Report`], which older nodes ignore, and promises that a leader stores the operator's choice of voters.
 pub const PROTOCOL: u32 = 6;
+/// The first versions with the features above.
 pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
 pub(crate) const PROTOCOL_OF_DATES: u32 = 4;
 pub(crate) const PROTOCOL_OF_LEARNERS: u32 = 5;
@@ -85,8 +89,10 @@ pub enum PeerMessage {
         /// The change may become possible soon, so the asking node waits.
         may_pass: bool,
     },
+    /// A part of a message between applications.
     Piece(Piece),
-    /// Pieces of this [cost](Piece::cost) have arrived. A receipt travels back on the link that carried them.
+    /// Flow control: pieces of this [cost](Piece::cost) have arrived, so the sender may send more. A receipt travels
+    /// back on the link that carried them. With 0, it is a keepalive.
     Receipt(u32),
     Report(Report),
     /// A ping, with the time of the sender. As the first message of a link, it only tests the path, and the link then
@@ -99,7 +105,7 @@ pub enum PeerMessage {
 
 impl PeerMessage {
     /// The lowest protocol version that has this message. An older peer would close the link.
-    pub(crate) fn since(&self) -> u32 {
+    pub(crate) fn protocol_needed(&self) -> u32 {
         match self {
             PeerMessage::Report(_) | PeerMessage::Change { change: Change::Voters(_), .. } => 1,
             PeerMessage::Echo(_) | PeerMessage::EchoResponse(..) => PROTOCOL_OF_ECHOES,
@@ -136,7 +142,7 @@ pub struct Pace {
     pub to_leader: Duration,
     /// The node is much slower than a quorum of the others.
     pub is_slow: bool,
-    /// The node has recently given up the leadership because of that.
+    /// The node has recently given up the leadership because it was slow.
     pub has_yielded: bool,
     /// The wall clock at the time of the answer. `None` up to release 0.1.4.
     pub date: Option<WallTime>,
@@ -182,16 +188,18 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// The bytes that this piece takes of the window of its link.
+    /// The bytes that this piece counts for in the flow control of its link.
     pub fn cost(&self) -> usize {
         self.bytes.len() + OVERHEAD_BYTES
     }
 }
 
+/// The kind of a message between applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Earlier messages may be lost, and an unfinished one will not be finished.
     Gap,
+    /// A message that needs no answer.
     Plain,
     /// The answer repeats the number.
     Request(u64),
@@ -235,8 +243,11 @@ pub struct Hello {
     pub to: Option<NodeId>,
     pub name: String,
     pub address: SocketAddr,
+    /// The count of the sender's starts.
     pub generation: Generation,
+    /// The random id of the sender's process.
     pub nonce: Nonce,
+    /// The last entry of the sender's log.
     pub last: LogId,
     pub meta: Meta,
     /// `None` if the sender takes no part in consensus.
@@ -257,7 +268,8 @@ pub struct Refusal {
     pub outdated: Option<Nonce>,
 }
 
-/// Commands, a session entry or a machine entry for the leader of one term.
+/// Log entries for the leader of one term: commands, the request for a session, or the announcement of what a build can
+/// read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Forward {
     /// Only the leader of the run's term may append it. The leader sets the index, times and hash.

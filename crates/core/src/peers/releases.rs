@@ -7,6 +7,8 @@
 //!   refused, with the remedy.
 //! * Otherwise the first message to such a peer is one that only 0.1.0 cannot decode. That release then closes the
 //!   link, so it never gets another message.
+//!
+//! That message is called the *probe*. It is an empty `Receipt`, which otherwise serves flow control.
 
 use std::time::Duration;
 
@@ -83,7 +85,7 @@ impl OlderPeers {
     }
 
     /// Whether the last greeting of this peer was refused because of its release.
-    pub(crate) fn is_too_old(&self, peer: NodeId) -> bool {
+    pub(crate) fn has_incompatible_release(&self, peer: NodeId) -> bool {
         self.refused.contains(&peer)
     }
 }

@@ -1,5 +1,7 @@
 //! Messages between the applications of members: best effort, at most once, and in order per sender.
 //!
+//! A *topic* is the name of a channel. A *plain* message needs no answer, unlike a request.
+//!
 //! This part owns the queues, and knows when a message may be lost. It does not depend on Raft, and needs only the list
 //! of live members.
 //!
@@ -132,6 +134,7 @@ impl SendQueue {
         };
         let bytes = rest.bytes.split_to(rest.bytes.len().min(PIECE_BYTES_MAX));
         let piece = Piece { kind: rest.kind, topic: rest.topic.clone(), bytes, is_last: rest.bytes.is_empty() };
+        // The next piece continues this message.
         self.rest = (!piece.is_last).then_some(rest);
         Some(piece)
     }
@@ -153,7 +156,7 @@ struct PendingRequest {
 
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
-    /// The other members that are alive or suspect.
+    /// The other members that are alive or suspect, each with the count of its starts.
     members: VecMap<NodeId, Generation>,
     /// The peers whose present link has carried a piece. They may need answers before they are known as members.
     senders: VecMap<NodeId, PartialMessage>,
@@ -255,6 +258,7 @@ impl Topics {
             Some(generation) => self.members.insert(member.id, generation),
             None => self.members.remove(&member.id),
         };
+        // The member has ended or restarted, and its send queue with it.
         if before.is_some() && before != generation {
             self.outputs.push_back(Output::Missed { from: member.id });
         }

@@ -32,7 +32,8 @@ enum Phase {
 }
 
 impl Candidate {
-    /// Asks all voters for a pre-vote. A cluster's only voter starts the new term immediately.
+    /// Asks all voters for a pre-vote. A cluster's only voter starts the new term immediately. `before` is this node's
+    /// candidacy that has just timed out, if any.
     pub(super) fn pre_vote(state: &mut State, before: Option<&mut Candidate>) -> (Self, Transition) {
         state.set_leader(None);
         state.restart_election_timer();
@@ -47,9 +48,12 @@ impl Candidate {
     }
 
     /// Starts a new term. The requests are sent, and this node's own vote counts, only after term and vote are durable.
+    /// With `released`, the voters may vote although they have just heard from the old leader.
     pub(super) fn campaign(state: &mut State, released: bool) -> Result<(Self, Transition), Fatal> {
         if state.term().0 >= COUNTER_MAX {
-            return Err(Fatal::new("the term has reached its limit"));
+            return Err(Fatal::new(
+                "the Raft term has reached its limit, so no election can start. Report this as a bug",
+            ));
         }
         state.open_term();
         state.restart_election_timer();

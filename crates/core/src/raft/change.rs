@@ -18,10 +18,14 @@ impl Leader {
     pub(super) fn change(&mut self, state: &mut State, next: &Configuration) -> Result<Result<(), ChangeError>, Fatal> {
         let configuration = state.log.configuration();
         // Voters that do not have the latest configuration yet would count another quorum.
-        let is_settled = !configuration.is_joint() && state.log.configured_at().index <= state.commit();
-        if self.transfer.is_some() || !self.has_committed_noop(state) || !is_settled && !mutant!(ChangeNotAwaited) {
+        let is_last_change_done = !configuration.is_joint() && state.log.configured_at().index <= state.commit();
+        if self.transfer.is_some()
+            || !self.has_committed_noop(state)
+            || !is_last_change_done && !mutant!(ChangeNotAwaited)
+        {
             return Ok(Err(ChangeError::Busy));
         }
+        // This is a joint configuration if the voters change, and otherwise `next` itself.
         let first = configuration.settled().towards(next);
         sometimes(if first.is_joint() { Situation::VotersChanged } else { Situation::LearnersChanged });
         self.configure(state, &first).map(Ok)
@@ -30,6 +34,7 @@ impl Leader {
     /// Begins a heartbeat round for all peers, also for idle learners, and returns its number. The responses show which
     /// nodes are reachable now.
     pub(super) fn call_roll(&mut self, state: &State) -> u64 {
+        // An idle learner usually skips heartbeats (`learner_rest.rs`), but it must get this one.
         self.peers.values_mut().for_each(|progress| progress.rest.end());
         self.begin_broadcast_round(state.now);
         self.round
@@ -52,6 +57,7 @@ impl Leader {
         !state.log.configuration().is_voter(state.id) && state.log.configured_at().index <= state.commit()
     }
 
+    /// The leader's knowledge about another node of the configuration.
     pub(super) fn peer(&self, state: &State, id: NodeId) -> Option<PeerState> {
         if !state.log.configuration().contains(id) {
             return None;
@@ -92,7 +98,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Until then, an uncommitted change of an earlier leader could still take effect beside a new one.
+    /// Whether the first entry of this leader is committed. Until then, an uncommitted change of an earlier leader
+    /// could still take effect beside a new one.
     fn has_committed_noop(&self, state: &State) -> bool {
         state.commit() >= self.noop_index
     }

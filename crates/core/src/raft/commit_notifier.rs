@@ -21,6 +21,7 @@ pub(super) struct CommitNotifier {
     /// The last entry of the log at the last poll.
     last: Index,
     committed_at: Option<Instant>,
+    /// The last command came right after a commit, so the next one probably will, too.
     expects_command: bool,
     /// When the waiting commit index must be sent alone.
     due: Option<Instant>,
@@ -49,11 +50,13 @@ impl CommitNotifier {
     /// Returns the commit index that the peers must get now. `configured` is the entry of the latest configuration,
     /// whose commit never waits.
     pub(super) fn poll(&mut self, now: Instant, commit: Index, last: Index, configured: Index) -> Index {
+        // No command has come in time, so stop waiting for one.
         if self.due.is_some_and(|due| due <= now) {
             sometimes(Situation::CommitNewsWaitedInVain);
             self.expects_command = false;
         }
         let has_appended = std::mem::replace(&mut self.last, last) != last;
+        // New entries carry the commit index at no cost.
         if has_appended || !self.expects_command || configured > self.urgent {
             self.urgent = commit;
             self.due = None;

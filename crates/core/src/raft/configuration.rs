@@ -5,7 +5,8 @@ use prost::Message as _;
 
 use crate::{Durability, NodeId};
 
-/// The role of a node in a configuration. During a change, the configuration is *joint*: it has an old and a new half.
+/// The role of a node in a configuration. During a change, the configuration is *joint*: it has two *halves*, the old
+/// and the new voters, and needs a majority of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 #[doc(alias = "suffrage")]
@@ -77,7 +78,8 @@ impl Configuration {
         let named = |id: NodeId| configuration.get(id).map_or("", |node| &node.name);
         let halves = [configuration.voters().collect::<Vec<_>>(), configuration.outgoing_voters().collect()];
         for (half, is_needed) in halves.into_iter().zip([true, configuration.is_joint()]) {
-            // A node that lost its disk replaces the voter with its own name.
+            // Names must be unique only within each half, because a node that lost its disk replaces the voter of its
+            // own name.
             let mut names: Vec<&str> = half.into_iter().map(named).collect();
             names.sort_unstable();
             if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -87,9 +89,10 @@ impl Configuration {
                 return Err(ConfigurationError::NoVoter);
             }
         }
-        let mut classes = configuration.nodes.iter().filter(|node| node.standing != Standing::Learner);
-        let class = classes.next().map(|node| node.durability);
-        if classes.any(|node| Some(node.durability) != class) {
+        // A majority in memory could commit entries that no disk has, so all voters must have the same durability.
+        let mut voting = configuration.nodes.iter().filter(|node| node.standing != Standing::Learner);
+        let durability = voting.next().map(|node| node.durability);
+        if voting.any(|node| Some(node.durability) != durability) {
             return Err(ConfigurationError::MixedDurability);
         }
         Ok(configuration)

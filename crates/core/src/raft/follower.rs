@@ -3,6 +3,9 @@
 //! A vote does not depend on this node's configuration, which may be out of date. So a learner votes, because it may
 //! have been promoted. A candidate outside the configuration can get a vote, because it may have been added (thesis
 //! 4.2.2). [`super::raft`] has already compared the terms.
+//!
+//! A *run* is consecutive entries of one term. The *chain* is a running hash of the log. This file only records what
+//! the leader must be told, and `state.rs` sends the response once the entries are durable.
 
 use super::io::{DropReason, Fatal};
 use super::message::{AppendEntries, Message, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, Resign};
@@ -45,7 +48,8 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
     if committed > state.commit() {
         state.commit_to(committed)?;
     }
-    state.allow_for_rest();
+    // An idle learner gets fewer heartbeats.
+    state.extend_timeout_of_learner();
     Ok(Transition::Follow)
 }
 
@@ -58,6 +62,7 @@ fn has_prev_entry(state: &State, message: &AppendEntries) -> Result<bool, Fatal>
     }
     match state.log.term_at(index) {
         Some(own) if own == term || mutant!(PrevTermNotChecked) => {
+            // 0 means that the leader no longer has the hash in memory.
             let chain = if message.prev_chain == 0 { None } else { state.log.chain_at(index) };
             if chain.is_some_and(|chain| chain != message.prev_chain) {
                 return Err(logs_diverge(message.prev));
@@ -80,6 +85,7 @@ fn append_new_entries(state: &mut State, run: Run) -> Result<(), Fatal> {
         return Ok(());
     };
     let same = if mutant!(MatchingEntriesTruncate) { None } else { state.log.last_matching(&run) };
+    // `detached` copies the entries, so that the log does not keep the connection's whole receive buffer in memory.
     let Some(same) = same else { return state.splice(run.detached()) };
     if let (Some(own), Some(theirs)) = (state.log.chain_at(same), run.chain_at(same))
         && own != theirs
@@ -146,6 +152,7 @@ pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Tr
         state.count_drop(DropReason::Unexpected);
         return Transition::Stay;
     }
+    // The leader has ended its leader tasks, so the next leader need not wait before it starts its own.
     if message.ends_tenure {
         state.tenure_ended = Some(message.term);
     }

@@ -1,4 +1,7 @@
 //! The inputs and outputs of a Raft group, as plain data. A [`Run`] has consecutive log entries of one term.
+//!
+//! A *baseline* is the metadata of a snapshot, and the *base* is the entry after which the log starts. A *round* is one
+//! numbered heartbeat. *Leader tasks* are application code that must run on one node at a time.
 
 use std::time::Duration;
 
@@ -37,16 +40,18 @@ pub enum Input {
     /// There is a new connection to the peer. Messages sent over an earlier connection may be lost.
     PeerConnected(NodeId),
     PeerDisconnected(NodeId),
-    /// The release of the connected peer accepts one heartbeat per second while the peer is an idle learner.
+    /// The connected peer runs a release that needs only one heartbeat per second while it is an idle learner.
     PeerMayRest(NodeId),
-    /// This node has restarted. Before that, it may have promised a leader not to vote for others for a while.
+    /// This node has restarted. Before that, it may have promised a leader not to vote for others for a while, and a
+    /// lease read may rely on that.
     Restarted,
     /// A new process of the peer has greeted, and its log ends with `last`.
     PeerRestarted {
         peer: NodeId,
         last: LogId,
     },
-    /// This node continues with its log under a new id, which no configuration has yet.
+    /// This node continues with its log under a new id, because its data directory was an old copy. No configuration
+    /// has this id yet.
     Renamed(NodeId),
     /// A hint that the named node no longer leads.
     LeaderGone(NodeId),
@@ -55,11 +60,11 @@ pub enum Input {
         /// The process is stopping. This node never starts an election again.
         is_final: bool,
     },
-    /// A leader brings this voter, or any, to its last entry and resigns to it. Meanwhile it refuses proposals. If that
-    /// takes longer than an election timeout, it continues to lead.
+    /// Leadership transfer: a leader brings this voter, or any, to its last entry and resigns to it. Meanwhile it
+    /// refuses proposals. If that takes longer than an election timeout, it continues to lead.
     #[doc(alias = "TransferLeadership")]
     HandOver(Option<NodeId>),
-    /// A leader becomes its own successor, in the next term.
+    /// A leader starts an election for itself in the next term, so that its leader tasks get a new fencing token.
     Reelect,
     /// How well this node could lead from now on.
     Fitness(Fitness),
@@ -131,6 +136,7 @@ pub struct Leadership {
     /// The leader may run the application's leader tasks until this long after `heard`. Its successors read this time
     /// from the log.
     pub tenure: Duration,
+    /// A leadership transfer is under way.
     pub is_handing_over: bool,
 }
 

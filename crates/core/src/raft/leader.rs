@@ -85,6 +85,7 @@ pub(super) struct Leader {
     elected_at: Instant,
     /// The log time at `elected_at`. It continues from the last entry, so it does not depend on any wall clock.
     log_time_at_election: LogTime,
+    /// Decides when a new commit index needs a message of its own.
     pub(super) commit_notifier: CommitNotifier,
     /// The proposals since the last flush, which are not in the log yet.
     staged: Option<StagedRun>,
@@ -146,8 +147,8 @@ impl Leader {
         };
         // With this deliberate bug, a leader commits entries of earlier terms without a no-op.
         if !mutant!(OwnTermCommit) || last.index == state.commit() {
-            // The new leader need not wait for the tenure of the last one if that has ended in order. Another tenure in
-            // between would have left an entry of a later term.
+            // The new leader need not wait for the tenure of the last one if that has ended it before resigning.
+            // Another tenure in between would have left an entry of a later term.
             let is_handed_over =
                 state.tenure_ended == Some(last.term) || mutant!(TenureHandedOverAgain) && state.tenure_ended.is_some();
             let opening = Opening { tenure: leader.tenure.in_force(), is_handed_over };
@@ -170,6 +171,7 @@ impl Leader {
         }
     }
 
+    /// The facts by which a read can run before its round, and be confirmed afterwards (`read.rs`).
     pub(super) fn read_mark(&self, state: &State) -> ReadMark {
         // During a transfer, the leader may resign before a later round could confirm the read.
         let may_read_early = state.commit() >= self.noop_index && self.transfer.is_none();
@@ -201,13 +203,13 @@ impl Leader {
     }
 
     /// When new entries will have this log time.
-    pub(super) fn reaches(&self, time: LogTime) -> Instant {
+    pub(super) fn instant_of(&self, time: LogTime) -> Instant {
         self.elected_at + time.since(self.log_time_at_election)
     }
 
     /// Moves the log time forward to `time`, so that a test need not wait for it.
     pub(super) fn skip_to(&mut self, now: Instant, time: LogTime) {
-        self.log_time_at_election = self.log_time_at_election + self.reaches(time).since(now);
+        self.log_time_at_election = self.log_time_at_election + self.instant_of(time).since(now);
     }
 
     /// Stages the entries of `run`, and returns the id of the first one. The next flush appends and sends them.
@@ -325,7 +327,11 @@ impl Leader {
             progress.on_heartbeat(state.now, state.timeouts.resend());
             let has_all = progress.is_replicating() && progress.match_index() == commit;
             // An idle learner gets fewer heartbeats. A voter needs them all, or it would start an election.
-            if is_idle && has_all && state.may_rest.contains(&id) && !state.log.configuration().is_voter(id) {
+            if is_idle
+                && has_all
+                && state.accept_rare_heartbeats.contains(&id)
+                && !state.log.configuration().is_voter(id)
+            {
                 progress.rest.on_heartbeat(state.now, self.round, progress.round(), commit, &state.timeouts);
             } else {
                 progress.rest.end();
@@ -357,6 +363,7 @@ impl Leader {
 
     /// Forgets the acknowledgements of a peer that no longer has the entries.
     pub(super) fn on_peer_restarted(&mut self, state: &State, peer: NodeId, last: LogId) {
+        // The peer may run on an old copy of its data directory.
         let lacks = |held: Index| last.index < held || Some(last.term) < state.log.term_at(held);
         if let Some(progress) = self.peers.get_mut(&peer).filter(|progress| lacks(progress.match_index())) {
             *progress = Progress::new(state.log.last().index.next(), state.log.base().index.next(), progress.contact());
@@ -565,6 +572,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
             }
         };
         send(state, to, progress, round, next.prev(), runs);
+        // This only affects probes, of which one may be under way at a time.
         progress.pause();
     }
 }
@@ -580,8 +588,8 @@ fn send(state: &mut State, to: NodeId, progress: &mut Progress, round: u64, prev
     let bytes = runs.iter().map(Run::encoded_len).sum();
     let leader_commit = state.commit();
     // The peer can commit only entries that it has. It needs the commit index again with the later ones.
-    let useful = leader_commit.min(progress.sent_through().max(end.unwrap_or(prev.index)));
-    progress.sent(end, bytes, round, useful, state.now);
+    let usable_commit = leader_commit.min(progress.sent_through().max(end.unwrap_or(prev.index)));
+    progress.sent(end, bytes, round, usable_commit, state.now);
     let message =
         AppendEntries { term: state.term(), prev, prev_chain: chain.unwrap_or(0), leader_commit, round, runs };
     state.send(to, Message::AppendEntries(message));

@@ -6,6 +6,8 @@
 //!
 //! The leader also waits until a quorum has acknowledged one more heartbeat round. Reads may run before their round
 //! ([`ReadMark`]), and without this wait they could never be confirmed.
+//!
+//! Each voter reports its `Fitness`: how well it could lead, by its own health.
 
 use super::io::Fatal;
 use super::leader::Leader;
@@ -23,7 +25,8 @@ pub(super) struct LeadershipTransfer {
     /// `None`: any voter may be the successor.
     to: Option<NodeId>,
     until: Instant,
-    /// The state at the start of the transfer. Once it is confirmed, so are all reads that have already run.
+    /// The leader's round and commit index at the start of the transfer. Once a later round confirms it, so are all
+    /// reads that have already run.
     mark: ReadMark,
 }
 
@@ -82,6 +85,7 @@ impl Leader {
         self.flush(state)?;
         let successor = self.successor(state, to);
         for &to in self.peers.keys() {
+            // With `ends_tenure`, the leader tasks have ended here, so the successor may start its own at once.
             let resign =
                 Resign { term: state.term(), successor: successor == Some(to), ends_tenure: self.has_ended_tenure };
             state.send(to, Message::Resign(resign));

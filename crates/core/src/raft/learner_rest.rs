@@ -12,7 +12,7 @@
 use crate::timeouts::{LEARNER_REST, Timeouts};
 use crate::{Index, Instant};
 
-/// The leader's knowledge about the rest of one peer.
+/// Whether one peer is resting, as its leader sees it.
 #[derive(Debug, Default)]
 pub(super) struct LearnerRest {
     period: Option<Period>,

@@ -2,6 +2,9 @@
 //!
 //! Votes, commits and the check of an AppendEntries need only terms and configurations, so they never wait for storage.
 //! Runs are cached up to a byte limit, and older ones are fetched.
+//!
+//! The *base* is the last entry that log compaction has removed. The *chain* is a running hash of the whole log, by
+//! which nodes detect that their logs differ.
 
 use std::collections::VecDeque;
 
@@ -10,6 +13,9 @@ use super::io::Fatal;
 use crate::mutants::mutant;
 use crate::storage::{Baseline, LogSummary};
 use crate::{Index, LogId, LogTime, Run, Term};
+
+const INCONSISTENT_REMEDY: &str =
+    "If the other voters work, move the data directory aside, so that this node joins as a new member";
 
 // Invariant: the cache has no gaps and ends where the summary ends.
 #[derive(Debug)]
@@ -37,7 +43,7 @@ impl Log {
             let known = run.first() > summary.base().index && summary.term_at(run.first()) == Some(run.term());
             if !known || run.first() != end.next() || run.header().chain != chain {
                 return Err(Fatal::new(format!(
-                    "the storage returned the entries {run:?} at the start, but they do not match its own log summary"
+                    "the stored log is inconsistent: the entries {run:?} do not fit the rest. {INCONSISTENT_REMEDY}"
                 )));
             }
             end = run.last();
@@ -45,7 +51,8 @@ impl Log {
         }
         if end != summary.last().index || chain != summary.chain() {
             return Err(Fatal::new(format!(
-                "the storage returned entries up to {end} at the start, but its own log summary ends at {}",
+                "the stored log is inconsistent: its newest entries, up to {end}, do not match its recorded end, {}. \
+                 {INCONSISTENT_REMEDY}",
                 summary.last()
             )));
         }
@@ -62,6 +69,7 @@ impl Log {
         self.summary.last()
     }
 
+    /// Whether the log has entries of release 0.1.0, which encoded its commands with Postcard.
     pub(super) fn has_postcard_entries(&self) -> bool {
         self.summary.has_postcard_entries()
     }

@@ -54,7 +54,8 @@ impl Message {
 }
 
 impl AppendEntries {
-    /// Compares two messages of one leader without reading their commands. A log has only one entry for each id.
+    /// Whether two messages of one leader are equal, so that they need to be encoded only once. This does not read the
+    /// commands, because a log has only one entry for each id.
     pub(super) fn is_copy_of(&self, other: &AppendEntries) -> bool {
         let AppendEntries { term, prev, prev_chain, leader_commit, round, ref runs } = *self;
         let is_same = |(one, other): (&Run, &Run)| one.header() == other.header() && one.last() == other.last();
@@ -107,8 +108,8 @@ pub struct PreVoteResponse {
 pub struct RequestVote {
     pub term: Term,
     pub last: LogId,
-    /// If true, the previous leader chose this candidate. The receiver may then vote even if it has just heard from
-    /// that leader.
+    /// If true, the previous leader has resigned and chosen this candidate. The receiver may then vote even if it has
+    /// just heard from that leader.
     pub released: bool,
 }
 
@@ -143,7 +144,7 @@ pub struct AppendEntriesResponse {
     pub received: Index,
     pub conflict: Option<Conflict>,
     pub fitness: Fitness,
-    /// After it received `round`, the follower refuses other candidates for this time.
+    /// After it received `round`, the follower refuses other candidates for this time. Lease reads rely on that.
     pub promise: Duration,
 }
 
@@ -152,7 +153,7 @@ pub struct AppendEntriesResponse {
 pub enum Fitness {
     /// The node is stopping, or its disk or its state machines do not work. No leader hands over to it.
     Unfit,
-    /// An operator has taken the work from the node, or it is much slower than the others.
+    /// An operator has drained the node, or it is much slower than the others, or its clock is wrong.
     Reluctant,
     #[default]
     Fit,

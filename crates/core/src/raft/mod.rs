@@ -65,6 +65,9 @@
 //!    at that moment, and sends it.
 //!
 //! `core/src/group/mod.rs` describes the leader's side, as part of the path of a command.
+//!
+//! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
+//! build. `sometimes` only counts a rare case for the simulator.
 
 mod options;
 

@@ -49,6 +49,7 @@ impl Options {
             heartbeat_interval: Duration::from_millis(50),
             election_timeout_min: Duration::from_millis(200),
             election_timeout_max: Duration::from_millis(400),
+            // 1.25 MiB.
             entry_bytes_max: 5 << 18,
             append_bytes_max: 1 << 20,
             inflight_messages_max: 64,
@@ -100,6 +101,7 @@ impl Options {
                 format!("is {:?}; it must be at most 10min", self.election_timeout_max),
             );
         }
+        // Each row has the option, its value, and its highest allowed value. Without `lease_drift`, its row must pass.
         let sizes = [
             ("entry_bytes_max", self.entry_bytes_max, 2 << 20),
             ("append_bytes_max", self.append_bytes_max, 2 << 20),

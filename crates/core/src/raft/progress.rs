@@ -3,6 +3,8 @@
 //! In the mode *probe*, the leader looks for the last entry that both logs share, with one message per heartbeat or
 //! answer. In the mode *replicate*, it sends more entries before earlier ones are acknowledged. The unacknowledged
 //! messages are the *window*, whose size is limited.
+//!
+//! A *round* is one numbered heartbeat, whose number the peer repeats in its answers.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -37,11 +39,13 @@ pub(super) struct Progress {
     commit_sent: Index,
     /// How often the window was considered lost since the peer last had all entries. Each loss doubles the next wait.
     windows_lost: u32,
+    /// How well the peer could lead, by its own report.
     pub(super) fitness: Fitness,
-    /// The peer belongs to the first quorum that has answered the last round.
+    /// The peer belongs to the first quorum that has answered the last round. Rounds for reads go only to such peers.
     pub(super) is_in_fastest_quorum: bool,
-    /// Until this time, the peer certainly refuses other candidates.
+    /// Until this time, the peer certainly refuses other candidates. Lease reads rely on that.
     pub(super) promised_until: Instant,
+    /// Whether the peer is an idle learner that skips heartbeats.
     pub(super) rest: LearnerRest,
 }
 
@@ -109,6 +113,7 @@ impl Progress {
         self.next_index
     }
 
+    /// When the peer last answered. An idle learner also counts as in contact while its heartbeats are skipped.
     pub(super) fn contact(&self) -> Instant {
         self.contact.max(self.rest.excused_until)
     }

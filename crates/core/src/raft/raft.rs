@@ -2,6 +2,9 @@
 //!
 //! [`Raft`] dispatches each input to the current role (`follower.rs`, `candidate.rs`, `leader.rs`). The role returns a
 //! `Transition`, which this file applies. After a broken invariant, the group stops instead of risking the log.
+//!
+//! A *run* is consecutive entries of one term. The *base* is the entry after which the log starts, and a *baseline* is
+//! the metadata of a snapshot. A node is *sticky* while it refuses to vote because it has just heard from a leader.
 
 use bytes::Bytes;
 
@@ -31,7 +34,7 @@ use crate::{GroupId, HardState, Index, Instant, LogId, LogTime, NodeId, Run, Ter
 pub struct Raft {
     state: State,
     role: RoleState,
-    /// The read mark at the end of the last leadership. It can still confirm the reads that ran before that end.
+    /// The last [`Raft::read_mark`] of the last leadership. It can still confirm the reads that ran before that ended.
     final_read_mark: ReadMark,
     fatal: Option<Fatal>,
     /// An input has arrived since the outputs were last computed.
@@ -111,7 +114,8 @@ impl Raft {
         answer
     }
 
-    /// Notes that this node's own application has sent a command, so that another one may follow.
+    /// Notes that this node's own application has sent a command. Another one may follow, and carry the commit index to
+    /// the peers at no cost.
     pub(crate) fn on_own_command(&mut self, now: Instant) {
         if let RoleState::Leader(leader) = &mut self.role {
             leader.commit_notifier.on_own_command(now);
@@ -163,6 +167,7 @@ impl Raft {
         self.configuration().is_quorum(|voter| leader.eligible_successors(&self.state).any(|(id, _)| id == voter))
     }
 
+    /// How well this node could lead.
     pub fn fitness(&self) -> Fitness {
         self.state.fitness()
     }
@@ -177,7 +182,7 @@ impl Raft {
     /// When new entries will have this log time. `None` if this node does not lead.
     pub fn reaches(&self, time: LogTime) -> Option<Instant> {
         match &self.role {
-            RoleState::Leader(leader) if self.fatal.is_none() => Some(leader.reaches(time)),
+            RoleState::Leader(leader) if self.fatal.is_none() => Some(leader.instant_of(time)),
             _ => None,
         }
     }
@@ -206,7 +211,8 @@ impl Raft {
         answer
     }
 
-    /// Sends a heartbeat to all peers if this node leads. Returns its [round](PeerState::round).
+    /// Sends a heartbeat to all peers if this node leads, to learn which ones are reachable now. Returns its
+    /// [round](PeerState::round).
     pub fn call_roll(&mut self, now: Instant) -> Option<u64> {
         let mut round = None;
         self.run_checked(now, |raft| {
@@ -239,7 +245,8 @@ impl Raft {
         }
     }
 
-    /// The index for the reads that waited at `asker` while it was in `term`, if this node leads and needs no round.
+    /// The index for the reads that waited at `asker` while it was in `term`. `None` unless this node leads, and is a
+    /// quorum together with `asker`, so that it needs no heartbeat round.
     pub fn index_for(&self, asker: NodeId, term: Term) -> Option<Index> {
         match &self.role {
             RoleState::Leader(leader) => leader.index_for(&self.state, asker, term),
@@ -255,6 +262,7 @@ impl Raft {
         }
     }
 
+    /// The leader's commit index and heartbeat round, by which a read can run at once and be confirmed afterwards.
     pub fn read_mark(&self) -> ReadMark {
         match &self.role {
             RoleState::Leader(leader) => leader.read_mark(&self.state),
@@ -433,6 +441,7 @@ impl Raft {
         }
     }
 
+    /// How many messages were ignored, by reason.
     pub fn drops(&self) -> &VecMap<DropReason, u64> {
         self.state.drops()
     }
@@ -477,8 +486,9 @@ impl Raft {
 
     fn on_input(&mut self, input: Input) -> Result<Transition, Fatal> {
         let state = &mut self.state;
+        // The next connection may lead to another release. `PeerMayRest` follows if it accepts rare heartbeats.
         if let Input::PeerConnected(peer) | Input::PeerDisconnected(peer) = &input {
-            state.may_rest.remove(peer);
+            state.accept_rare_heartbeats.remove(peer);
         }
         match (input, &mut self.role) {
             (Input::Message { from, message }, _) => return self.on_message(from, message),
@@ -512,7 +522,7 @@ impl Raft {
                 }
             }
             (Input::PeerConnected(_) | Input::PeerDisconnected(_) | Input::LeaderGone(_), _) => {}
-            (Input::PeerMayRest(peer), _) => _ = state.may_rest.insert(peer),
+            (Input::PeerMayRest(peer), _) => _ = state.accept_rare_heartbeats.insert(peer),
             (Input::Restarted, _) => state.refuse_votes_after_restart(),
             (Input::Fitness(fitness), _) => state.set_fitness(fitness),
             (Input::HandOver(to), RoleState::Leader(leader)) => leader.begin_transfer(state, to),
@@ -520,6 +530,7 @@ impl Raft {
                 leader.on_peer_restarted(state, peer, last)
             }
             (Input::Reelect, RoleState::Leader(leader)) => {
+                // If the leader tasks have ended, they may start again in the next term without a wait.
                 state.tenure_ended = leader.has_ended_tenure.then(|| state.term());
                 leader.append_staged(state)?;
                 return Ok(Transition::Campaign { released: true });
@@ -618,6 +629,7 @@ impl Raft {
     fn on_earlier_term(&mut self, from: NodeId, message: &Message) -> Transition {
         let state = &mut self.state;
         match message {
+            // `true` refuses the pre-vote.
             Message::PreVote(request) => follower::on_pre_vote(state, from, request, true),
             Message::RequestVote(_) => return follower::refuse_vote(state, from),
             Message::AppendEntries(_) => {

@@ -31,7 +31,8 @@ const ROUNDS_MAX: usize = 64;
 /// mark, reads at that index, and returns its result only once a later mark confirms the first one. The commit of an
 /// entry that was appended after the mark confirms it, too, because that also needs a quorum.
 ///
-/// The host must publish each new mark before it carries out the next output.
+/// The driver must publish each new mark before it carries out the next output. Otherwise a read could use an index
+/// below a commit that a peer or a caller has already seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadMark {
     /// The commit index. `None` if a read must wait for its round.
@@ -39,9 +40,12 @@ pub struct ReadMark {
     pub term: Term,
     /// When the last round began that a quorum has answered.
     pub heard: Instant,
+    /// The end of the leader's lease (`lease.rs`).
     pub(crate) leased_until: Instant,
+    /// The last index of the log.
     pub(super) appended: Index,
     pub(super) committed: Index,
+    /// The latest round, and the latest one that a quorum has answered.
     pub(super) round_begun: u64,
     pub(super) round_answered: u64,
 }

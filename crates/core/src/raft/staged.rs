@@ -27,7 +27,8 @@ impl StagedRun {
         self.parts.push(part);
     }
 
-    /// Whether `part` can be added. A run has one machine, codec and version, and fits into one message.
+    /// Whether `part` can be added. A run has one state machine, codec and version, and fits into one message. Large
+    /// parts stay separate, because joining copies them.
     pub(super) fn takes(&self, part: &Run, bytes_max: usize) -> bool {
         let of = |header: &RunHeader| (header.kind, header.machine, header.codec, header.command_version);
         part.kind() == RunKind::Command
@@ -43,6 +44,7 @@ impl StagedRun {
         self.bytes
     }
 
+    /// `chain` is the hash of the log before this run.
     pub(super) fn into_run(self, chain: u64) -> Run {
         Run::join(RunHeader { chain, ..self.header }, &self.parts)
     }

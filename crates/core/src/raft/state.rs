@@ -4,6 +4,9 @@
 //! The gate is the queue of messages that must wait. A message states a term, so it is sent only after the term and
 //! this node's vote are durable. An acknowledgement also depends on entries, so [`State::flush`] computes it from the
 //! entries that are durable at that moment.
+//!
+//! A *run* is consecutive entries of one term. The *base* is the entry after which the log starts, and a *baseline* is
+//! the metadata of a snapshot. A *round* is one numbered heartbeat of the leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -38,9 +41,11 @@ pub(super) struct State {
     /// Only written into entries.
     pub(super) wall_time: WallTime,
     pub(super) log: Log,
+    /// The process is stopping, so this node never starts an election again.
     pub(super) has_resigned: bool,
     /// The connected peers that accept rare heartbeats while they are learners.
-    pub(super) may_rest: VecSet<NodeId>,
+    pub(super) accept_rare_heartbeats: VecSet<NodeId>,
+    /// How well this node could lead, by its own health.
     fitness: Fitness,
     /// The storage has failed to read entries for a peer. A snapshot at this index replaces them. The time is that of
     /// the last failure.
@@ -55,7 +60,8 @@ pub(super) struct State {
     election_timeout: Duration,
     /// The terms in which this node has voted since the last commit.
     terms_voted: u32,
-    /// Until this time, this node refuses other candidates. A lease may rest on that, even after a higher term.
+    /// Until this time, this node refuses other candidates. The leader's lease reads may rely on that, even after a
+    /// higher term.
     sticky_until: Instant,
     leader: Option<NodeId>,
     /// The commit index that the leader stated when this node began to follow it.
@@ -73,6 +79,7 @@ pub(super) struct State {
     queued: Vec<Run>,
     /// The next write begins the log anew after this baseline.
     begins_after: Option<Box<Baseline>>,
+    /// Tracks which entries are durable.
     watermark: Watermark,
 
     /// The messages that wait until the hard state is durable.
@@ -111,6 +118,7 @@ struct Acknowledgement {
 
 struct PendingFetch {
     first: Index,
+    /// The log's count of truncations at the request. If it has changed, the result may be outdated.
     truncations: u64,
 }
 
@@ -149,7 +157,7 @@ impl State {
             wall_time: WallTime(0),
             tenure_ended: None,
             has_resigned: false,
-            may_rest: VecSet::new(),
+            accept_rare_heartbeats: VecSet::new(),
             fitness: Fitness::Fit,
             unreadable: None,
             rng: Random::new(rng_seed),
@@ -265,7 +273,7 @@ impl State {
 
     /// Lengthens the timeout of a learner, which may get only one heartbeat per second. Call this after a message of
     /// the leader is handled, because its entries may promote or demote this node.
-    pub(super) fn allow_for_rest(&mut self) {
+    pub(super) fn extend_timeout_of_learner(&mut self) {
         if !self.may_campaign() && !mutant!(RestNotAwaited) {
             self.election_deadline += LEARNER_REST;
         }
@@ -277,6 +285,7 @@ impl State {
         let Options { election_timeout_min: min, election_timeout_max: max, lease_drift, .. } = self.options;
         let wait = if lease_drift.is_some() { max } else { min };
         self.sticky_until = self.now + wait;
+        // The election timer already includes `min`.
         self.election_deadline += wait - min;
     }
 
@@ -379,6 +388,7 @@ impl State {
         self.watermark.durable()
     }
 
+    /// The last entry that this node may acknowledge, or count toward a commit.
     pub(super) fn own_match(&self) -> Index {
         if mutant!(AckBeforeDurable) { self.log.last().index } else { self.watermark.safe_to_acknowledge() }
     }
@@ -542,6 +552,7 @@ impl State {
     pub(super) fn begin_after(&mut self, baseline: &Baseline) -> bool {
         let last = baseline.last;
         let is_ahead = last.index > self.commit && self.log.term_at(last.index) != Some(last.term);
+        // A snapshot of a later term must wait until this node has adopted that term.
         if !is_ahead && !mutant!(NeedlessSnapshotTaken) || last.term > self.term() {
             return false;
         }
@@ -717,7 +728,7 @@ impl State {
                 "the applied index, the last index sent to apply, and the commit index are out of order"
             } else if self.commit > last.index {
                 "more is committed than the log holds"
-            } else if self.watermark.claimed() > last.index {
+            } else if self.watermark.highest_written_or_pending() > last.index {
                 "a pending write covers entries that were removed from the log"
             } else if last.term > self.term() {
                 "the last log entry has a higher term than this node"

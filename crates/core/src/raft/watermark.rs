@@ -14,6 +14,7 @@ use crate::{Index, WriteSeq};
 #[derive(Debug)]
 pub(super) struct Watermark {
     durable: Index,
+    /// The last write that is durable, and the last one that was requested.
     written: WriteSeq,
     issued: WriteSeq,
     /// The write with which the log has begun anew after a snapshot.
@@ -64,7 +65,7 @@ impl Watermark {
     /// Removes the entries after `kept`. They do not count as durable when their pending write completes.
     pub(super) fn truncate(&mut self, kept: Index) {
         self.durable = self.durable.min(kept);
-        sometimes_if(self.claimed() > kept, Situation::WriteOutlivedItsEntries);
+        sometimes_if(self.highest_written_or_pending() > kept, Situation::WriteOutlivedItsEntries);
         for pending in self.pending.iter_mut().filter(|_| !mutant!(PendingWritesNotClipped)) {
             pending.end = pending.end.map(|end| end.min(kept));
         }
@@ -95,7 +96,7 @@ impl Watermark {
     }
 
     /// The highest index that is durable or in a pending write.
-    pub(super) fn claimed(&self) -> Index {
+    pub(super) fn highest_written_or_pending(&self) -> Index {
         self.pending.iter().filter_map(|pending| pending.end).fold(self.durable, Index::max)
     }
 }
@@ -149,6 +150,6 @@ mod tests {
         let mut watermark = Watermark::new(Index(9));
         watermark.truncate(Index(3));
         assert_eq!(watermark.durable(), Index(3));
-        assert_eq!(watermark.claimed(), Index(3));
+        assert_eq!(watermark.highest_written_or_pending(), Index(3));
     }
 }

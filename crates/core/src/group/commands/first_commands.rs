@@ -19,11 +19,11 @@ use crate::{Instant, MachineId, NodeId};
 /// Nodes that start together attach their state machines at about the same time.
 const OTHERS_ATTACH_WITHIN: Duration = Duration::from_secs(2);
 /// The overhead of a batch, so that empty commands count toward the memory limit, too.
-const BATCH_BYTES: usize = 256;
+const BATCH_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct FirstCommands {
-    /// The nodes that lack each machine.
+    /// For each state machine that has had no command yet, the nodes that have not attached it.
     awaited: VecMap<MachineId, Vec<NodeId>>,
     /// Each batch with the end of its wait.
     waiting: VecDeque<(Instant, Origin, Commands)>,
@@ -42,7 +42,7 @@ impl FirstCommands {
         if !self.awaited.contains_key(&machine) && self.waiting.iter().all(|(.., it)| it.kind().machine != machine) {
             return proposals.submit(cx.now(), origin, commands);
         }
-        let bytes = self.bytes + commands.bytes() + BATCH_BYTES;
+        let bytes = self.bytes + commands.bytes() + BATCH_OVERHEAD_BYTES;
         if cx.options().consensus.as_ref().is_none_or(|consensus| bytes > consensus.proposals.pending_bytes_max) {
             return proposals.refuse(origin, &commands, Refused::Overloaded);
         }
@@ -54,15 +54,17 @@ impl FirstCommands {
     pub(crate) fn release(&mut self, cx: &Context, state: &State, proposals: &mut Proposals) {
         while let Some((until, _, commands)) = self.waiting.front() {
             let awaited = self.awaited.get(&commands.kind().machine).into_iter().flatten();
+            // A node that is down blocks nothing, unless it is a voter that may only be restarting.
             let counts = |node: &NodeId| may_run(cx, *node) || state.builds.is_known_voter(*node);
             let nodes: Vec<NodeId> = awaited.copied().filter(counts).collect();
             if !nodes.is_empty() && cx.now() < *until {
                 return;
             }
             let Some((_, origin, commands)) = self.waiting.pop_front() else { return };
-            self.bytes -= commands.bytes() + BATCH_BYTES;
+            self.bytes -= commands.bytes() + BATCH_OVERHEAD_BYTES;
             match state.caught_up {
                 _ if nodes.is_empty() => proposals.submit(cx.now(), origin, commands),
+                // Only a node that has caught up knows that the others really lack the state machine.
                 Some(_) => proposals.refuse(origin, &commands, Refused::Unreadable(nodes)),
                 None => proposals.refuse(origin, &commands, Refused::NoLeader),
             }
@@ -81,5 +83,5 @@ impl FirstCommands {
 }
 
 fn may_run(cx: &Context, node: NodeId) -> bool {
-    cx.reaches(node) || cx.membership().gossiped(node).is_some_and(|member| member.state <= MemberState::Suspect)
+    cx.can_send_to(node) || cx.membership().gossiped(node).is_some_and(|member| member.state <= MemberState::Suspect)
 }

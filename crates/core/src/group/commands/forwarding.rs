@@ -41,7 +41,7 @@ pub(crate) fn on_forward(
     received.forget_absent(|| {
         // Also keep the answers to configured nodes without a link, because they repeat their forwards later.
         let configured = state.raft.iter().flat_map(|raft| raft.configuration().nodes());
-        configured.map(|node| node.id).chain(cx.links().heard_from()).collect()
+        configured.map(|node| node.id).chain(cx.links().inbound_peers()).collect()
     });
     let number = forward.number;
     let kind = forward.run.kind();
@@ -55,6 +55,7 @@ pub(crate) fn on_forward(
             return cx.count_drop("a forward that its sender may not make");
         }
         ForwardLookup::New => {
+            // `detached` copies the entries, so that the log does not keep the connection's receive buffer in memory.
             let outcome = propose(cx.now(), state, forward.run.detached());
             sometimes_if(outcome != ForwardOutcome::Appended, Situation::ForwardRefused);
             received.note(sender.id, number, outcome);
@@ -80,6 +81,7 @@ fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &
     }
 }
 
+/// Appends the entries if this node leads in their term.
 fn propose(now: Instant, state: &mut State, mut run: Run) -> ForwardOutcome {
     let header = *run.header();
     let is_full = state.is_full();
@@ -94,8 +96,9 @@ fn propose(now: Instant, state: &mut State, mut run: Run) -> ForwardOutcome {
     if header.kind == RunKind::Machine
         && let Some(stand_in) = MachineEntry::decode(&run.payload()).ok().and_then(|it| state.builds.replacement(&it))
     {
-        // The leader replaces the announcement of an incompatible build by a stand-in (`incompatible_nodes.rs`). That
-        // node then repeats its announcement forever, and must not fill the log with stand-ins.
+        // The leader replaces the announcement of an incompatible build by a stand-in, which copies that of a
+        // compatible node (`incompatible_nodes.rs`). The sender then repeats its announcement forever. So refuse it if
+        // the log already has this stand-in.
         if state.builds.before(&stand_in) == stand_in.readable.as_ref() {
             return ForwardOutcome::Overloaded;
         }

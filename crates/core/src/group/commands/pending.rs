@@ -2,6 +2,9 @@
 //!
 //! A batch usually stays whole from its submit to its outcomes. It is split only if its commands get their outcomes at
 //! different times.
+//!
+//! A *forward* is the message that takes commands to the leader. After an unknown outcome, a command stays here by
+//! itself, so that the application can *resubmit* it: ask for its outcome again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -35,6 +38,7 @@ pub(super) struct Batch {
     /// `None` after the outcome was reported as unknown.
     pub(super) origin: Option<Origin>,
     pub(super) commands: Commands,
+    /// The batch is refused at this time if it is not on its way to a leader.
     pub(super) leader_deadline: Instant,
     /// When the origin gets its outcomes at the latest. Without an origin: when the command is forgotten.
     pub(super) deadline: Instant,
@@ -67,16 +71,17 @@ impl Batch {
 #[derive(Debug)]
 pub(super) struct Pending {
     batches: BTreeMap<u64, Batch>,
+    /// The number of the next new command.
     next: u64,
     /// No batch from this number on was sent yet.
-    fresh: u64,
+    never_sent_from: u64,
     /// Earlier batches that need a new forward: they were refused, or sent in a term that is over.
     unsent: BTreeSet<u64>,
 }
 
 impl Pending {
     pub(super) fn new() -> Self {
-        Pending { batches: BTreeMap::new(), next: 1, fresh: 1, unsent: BTreeSet::new() }
+        Pending { batches: BTreeMap::new(), next: 1, never_sent_from: 1, unsent: BTreeSet::new() }
     }
 
     /// The lowest number without an outcome, or else the next number.
@@ -167,7 +172,7 @@ impl Pending {
     pub(super) fn peek_unsent(&self) -> Option<(u64, &Batch)> {
         match self.unsent.first() {
             Some(&first) => Some((first, self.get(first)?)),
-            None if self.fresh < self.next => self.range(self.fresh..=u64::MAX).next(),
+            None if self.never_sent_from < self.next => self.range(self.never_sent_from..=u64::MAX).next(),
             None => None,
         }
     }
@@ -175,7 +180,7 @@ impl Pending {
     /// Moves past the batch that [`Pending::peek_unsent`] has returned. Its commands end before `end`.
     pub(super) fn pass_unsent(&mut self, end: u64) {
         if self.unsent.pop_first().is_none() {
-            self.fresh = end;
+            self.never_sent_from = end;
         }
     }
 }

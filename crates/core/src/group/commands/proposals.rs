@@ -266,6 +266,7 @@ impl Proposals {
     /// Marks the next unsent batch as `sent`, and with it the small ones that follow. Returns their numbers. A batch
     /// never goes into two forwards, so its commands keep their order.
     fn take_next_forward(&mut self, sent: Sent) -> Option<RangeInclusive<u64>> {
+        // The numbers, the kind and the bytes of the commands that are chosen so far.
         let mut together: Option<(RangeInclusive<u64>, CommandKind, usize)> = None;
         while let Some((first, batch)) = self.pending.peek_unsent() {
             let end = first + batch.commands.count();
@@ -300,6 +301,7 @@ impl Proposals {
             let CommandKind { machine, codec, version: command_version } = commands.kind();
             let unplaced = RunHeader::unplaced(self.group, RunKind::Command, term);
             let count = commands.count() as u32;
+            // The replicas may forget their replies to the commands below this number.
             let acked_below = self.pending.lowest();
             let block = Block { session, first_number, count, acked_below };
             commands.to_run(RunHeader { machine, codec, command_version, ..unplaced }, block)
@@ -315,6 +317,7 @@ impl Proposals {
         self.forwards.lowest()
     }
 
+    /// Takes a number for a forward without commands, such as the request for a session.
     pub(crate) fn next_forward(&mut self) -> u64 {
         self.forwards.next_number()
     }
@@ -563,9 +566,11 @@ impl Proposals {
 
 fn outcome_of(id: CommandId, index: Index, outcome: CommandOutcome) -> Outcome {
     match outcome {
+        // This special reply says that the command came through a hold that its sender had lost.
         CommandOutcome::Applied(reply) if is_refusal(&reply) => Outcome::NotCommitted(Refused::Lost),
         CommandOutcome::Applied(reply) => Outcome::Committed { id, index, reply },
         CommandOutcome::Unreadable(nodes) => Outcome::NotCommitted(Refused::Unreadable(nodes)),
+        // The replicas no longer know whether an earlier copy was applied.
         CommandOutcome::Evicted | CommandOutcome::UnknownSession => Outcome::Unknown { id },
     }
 }

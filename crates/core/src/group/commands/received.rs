@@ -27,6 +27,7 @@ pub(crate) struct ReceivedForwards {
 #[derive(Debug)]
 struct Answers {
     nonce: Nonce,
+    /// The sender no longer waits for the answers to forwards below this number.
     below: u64,
     outcomes: BTreeMap<u64, ForwardOutcome>,
 }

@@ -3,6 +3,9 @@
 //! * An *announcement* says, for one state machine, which commands this build can read. The replicas reject a command
 //!   that some node cannot read, which makes rolling upgrades safe.
 //! * A *session* lets the replicas detect retried commands of this process (thesis 6.3).
+//!
+//! A *forward* is the numbered message that takes an entry to the leader. An announcement is a `MachineEntry`. Without
+//! `readable`, it says that this build lacks the state machine.
 
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ use bytes::Bytes;
 use super::proposals::Proposals;
 use crate::context::Context;
 use crate::format::FORMAT_RAISED;
-use crate::group::state::{ASK_AGAIN, State};
+use crate::group::state::{ASK_AGAIN_AFTER, State};
 use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, SessionEntry};
 use crate::peers::message::ForwardOutcome;
 use crate::{Instant, RunKind};
@@ -38,14 +41,15 @@ struct SentEntry {
 impl SentEntry {
     /// When to ask again. An appended entry has no effect if this node is not in the configuration at that index.
     fn next(self) -> Instant {
-        self.at + if self.is_appended { APPLIED_WITHIN } else { ASK_AGAIN }
+        self.at + if self.is_appended { APPLIED_WITHIN } else { ASK_AGAIN_AFTER }
     }
 }
 
 impl Registration {
     /// Whether the log says which commands this build can read.
     pub(crate) fn is_announced(&self) -> bool {
-        // An entry that raises the format only repeats an announcement, and the node stays ready meanwhile.
+        // Two kinds of entries need not be awaited: those about a state machine that this build lacks, and those that
+        // only repeat an announcement to raise the format version.
         self.unannounced.iter().all(|(entry, _)| entry.readable.is_none() || entry.format > Some(FORMAT_RAISED))
     }
 
@@ -62,11 +66,11 @@ impl Registration {
 
     /// Only the previous leader got the entries, so all of them are due again.
     pub(crate) fn on_leader_changed(&mut self) {
-        self.all_asked().for_each(|asked| *asked = None);
+        self.all_sent().for_each(|asked| *asked = None);
     }
 
     pub(crate) fn on_answer(&mut self, forward: u64, outcome: ForwardOutcome) {
-        for asked in self.all_asked().flatten().filter(|asked| asked.forward == forward) {
+        for asked in self.all_sent().flatten().filter(|asked| asked.forward == forward) {
             asked.is_appended = outcome == ForwardOutcome::Appended;
         }
     }
@@ -86,7 +90,9 @@ impl Registration {
             let may_go = |entry| self.announces_from(entry, state).is_some_and(|from| from <= cx.now());
             let at = self.unannounced.iter().position(|(entry, asked)| may_go(entry) && is_due(asked))?;
             let (entry, asked) = &mut self.unannounced[at];
-            let format = entry.format.or(state.awaits_base.then_some(FORMAT_RAISED));
+            // The first announcement after a recovery must ask for this version, which gives the log a new offset for
+            // ids and fencing tokens (rule 50).
+            let format = entry.format.or(state.awaits_recovery_base.then_some(FORMAT_RAISED));
             (asked, RunKind::Machine, MachineEntry { format, ..entry.clone() }.encode())
         };
         let forward = proposals.next_forward();
@@ -113,8 +119,8 @@ impl Registration {
     }
 
     /// When this node may announce `entry`. Before it has caught up, the log may already say the same. It says that it
-    /// lacks a machine only when the application had time to register it. The built-in machine comes first: if the
-    /// process then crashes, nobody waits for the machines of its application.
+    /// lacks a state machine only when the application had time to attach it. The library's built-in state machine
+    /// comes first: if the process then crashes, the other nodes do not wait for the state machines of its application.
     fn announces_from(&self, entry: &MachineEntry, state: &State) -> Option<Instant> {
         let is_built_in = |entry: &MachineEntry| entry.name == BUILT_IN && entry.readable.is_some();
         if !is_built_in(entry) && self.unannounced.iter().any(|(other, _)| is_built_in(other)) {
@@ -124,7 +130,7 @@ impl Registration {
         Some(if entry.readable.is_some() { caught_up } else { caught_up + REGISTERS_WITHIN })
     }
 
-    fn all_asked(&mut self) -> impl Iterator<Item = &mut Option<SentEntry>> {
+    fn all_sent(&mut self) -> impl Iterator<Item = &mut Option<SentEntry>> {
         self.unannounced.iter_mut().map(|(_, asked)| asked).chain([&mut self.session])
     }
 }

@@ -20,6 +20,7 @@ pub(super) struct Forwarded {
     pub(super) term: Term,
     /// The numbers of its commands. A repeated copy leaves out commands that already have an outcome.
     pub(super) commands: RangeInclusive<u64>,
+    /// The forward was sent more than once.
     pub(super) is_repeated: bool,
     bytes: usize,
     first_sent: Instant,
@@ -37,7 +38,7 @@ pub(super) struct SentForwards {
     answered_at: Instant,
     /// When the newest answered forward was first sent. Links keep the order, so all earlier forwards have arrived or
     /// are lost.
-    read_until: Instant,
+    newest_answered_sent_at: Instant,
     /// How often this link was silent for too long in this term. Each silence doubles the time that forwards may wait,
     /// up to 4 s, because the link may just be slow, and copies make it slower.
     silences: u32,
@@ -50,7 +51,7 @@ impl SentForwards {
             bytes: 0,
             next_number: first_number,
             answered_at: Instant::ZERO,
-            read_until: Instant::ZERO,
+            newest_answered_sent_at: Instant::ZERO,
             silences: 0,
         }
     }
@@ -109,7 +110,7 @@ impl SentForwards {
     pub(super) fn answered(&mut self, now: Instant, number: u64) -> Option<Forwarded> {
         let forwarded = self.forget(number)?;
         self.answered_at = now;
-        self.read_until = self.read_until.max(forwarded.first_sent);
+        self.newest_answered_sent_at = self.newest_answered_sent_at.max(forwarded.first_sent);
         Some(forwarded)
     }
 
@@ -130,12 +131,12 @@ impl SentForwards {
     /// The link may be slow, so each answer gives more time to the forwards that were sent after the answered one. A
     /// forward that was sent before the answered one gets no more time.
     pub(super) fn lose_silent(&mut self, now: Instant) -> Vec<u64> {
-        let read_until = self.read_until;
+        let newest_answered_sent_at = self.newest_answered_sent_at;
         let answered_at = self.answered_at;
         let timeout = LOST_AFTER * (1 << self.silences.min(2));
         let mut is_silent = false;
         let lost = self.lose(|forwarded| {
-            if forwarded.last_sent < read_until {
+            if forwarded.last_sent < newest_answered_sent_at {
                 return now.since(forwarded.last_sent) >= LOST_AFTER;
             }
             let is_lost = now.since(forwarded.last_sent.max(answered_at)) >= timeout;

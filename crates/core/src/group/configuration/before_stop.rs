@@ -18,12 +18,14 @@ use crate::mutants::mutant;
 use crate::peers::message::{Change, ChangeRefusal, PROTOCOL_OF_LEARNERS};
 use crate::raft::Configuration;
 
-/// The change that this node asks for before it stops.
+/// The change that this node asks for before it stops. `Replace` always asks for another voter in its place.
+/// `DoWithout` lets the leader decide whether the majority needs that.
 pub(crate) fn change_before_stop(cx: &Context, state: &State) -> Option<Change> {
     let own = cx.id();
     let configuration = state.raft.as_ref()?.configuration();
     let is_voter = configuration.is_voter(own);
     let has_learner = configuration.learners().next().is_some() || configuration.is_joint();
+    // This node will not come back with its data, so its vote would be lost.
     if is_voter && !cx.options().returns {
         let may_shrink = !has_lost_the_majority(cx, state) && configuration.voters().count() > 1;
         return if has_learner || may_shrink { Some(Change::Replace(own)) } else { None };
@@ -57,8 +59,9 @@ pub(crate) fn next_start_warning(cx: &Context, state: &State) -> Option<String> 
         !is_silent && !has_stopped && bootstrap.formed_with().any(|(peer, hello)| peer == id && !hello.is_leaving)
     };
     let count = configuration.voters().count();
-    let is_plain = count == configuration.nodes().len() && count >= configuration.voters_wanted();
-    if is_plain || configuration.is_quorum(stays) {
+    // All nodes are voters, so the operator knows that any majority will do.
+    let are_all_voters = count == configuration.nodes().len() && count >= configuration.voters_wanted();
+    if are_all_voters || configuration.is_quorum(stays) {
         return None;
     }
     let voters = configuration.nodes().iter().filter(|node| configuration.is_voter(node.id));
@@ -77,11 +80,11 @@ pub(crate) fn next_start_warning(cx: &Context, state: &State) -> Option<String> 
 }
 
 impl View<'_> {
-    /// The configuration that keeps a majority without `node`. With `None`, the node must wait, and a refusal tells it
-    /// to go ahead and stop.
+    /// The configuration that keeps a majority without `node`. With `None`, the node must wait. A refusal tells it to
+    /// go ahead and stop, because no change is needed or possible.
     pub(super) fn do_without(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
-        let stays = |id| id != node && self.stays(id);
-        let commits = |id| stays(id) && self.works(id) || mutant!(StoppedVotersCounted) && id != node;
+        let stays = |id| id != node && self.answers_and_stays(id);
+        let commits = |id| stays(id) && self.is_caught_up(id) || mutant!(StoppedVotersCounted) && id != node;
         let configuration = self.configuration;
         if !self.is_committed {
             return Ok(None);

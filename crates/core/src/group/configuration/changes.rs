@@ -1,4 +1,8 @@
 //! Requests for another configuration or leader: this node asks until they are fulfilled, and fulfils them as leader.
+//!
+//! Before the leader changes the voters, it makes a *roll call*: a numbered heartbeat (*round*) that shows which nodes
+//! answer right now. It decides by a `View` of all nodes. Its own *plan* is the change that the cluster needs without
+//! any request.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use crate::group::leadership::LeadershipTransfers;
 use crate::group::questions::Reader;
 use crate::group::readiness::missing_voters;
 use crate::group::reads::Reads;
-use crate::group::state::{ASK_AGAIN, State};
+use crate::group::state::{ASK_AGAIN_AFTER, State};
 use crate::io::{Lane, Output, RequestId, Unchanged};
 use crate::peers::message::{Change, ChangeRefusal, PROTOCOL_OF_CHOICE, PeerMessage};
 use crate::raft::{Configuration, Raft};
@@ -22,13 +26,15 @@ use crate::situations::{Situation, sometimes_if};
 use crate::time::earliest;
 use crate::{Index, Instant, NodeId};
 
-/// How often the leader looks for a change to make, and a node whether its request is fulfilled.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A node that has crashed can be removed once it is declared dead, usually after 5 s.
+/// How often the leader checks for a change to make, and a node whether its request is fulfilled.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// The timeout of an operator's request. It allows for the removal of a crashed node, which must first be declared
+/// dead, usually after 5 s.
 const FULFILLED_WITHIN: Duration = Duration::from_secs(10);
 /// A node that leaves waits less long, because its whole stop must take less than 10 s.
 const REMOVED_WITHIN: Duration = Duration::from_secs(3);
-/// A node that leads again within this time after its transfer gives its vote up without another one.
+/// A leader that should lose its vote first transfers the leadership. If it leads again within this time, it gives its
+/// vote up without another transfer.
 const HANDOVER_COUNTS_FOR: Duration = Duration::from_secs(60);
 const PENDING_MAX: usize = 16;
 
@@ -37,11 +43,12 @@ pub(crate) struct Changes {
     pending: Vec<PendingChange>,
     /// This node waits for another one to take its vote, before it stops.
     is_giving_vote: bool,
-    next_look: Option<Instant>,
+    next_check: Option<Instant>,
     /// The change that this leader makes or waits for, in plain words.
     outlook: Option<Arc<str>>,
     departures: VecDeque<Departure>,
     roll_calls: RollCalls,
+    /// How long each node has run without a crash.
     probations: Probations,
     /// When this node last began a leadership transfer, because a better node should have its vote.
     handed_over: Option<Instant>,
@@ -60,6 +67,7 @@ pub(crate) enum Departure {
 struct PendingChange {
     change: Change,
     purpose: Purpose,
+    /// When the request was last sent to a leader.
     asked: Option<Instant>,
     until: Instant,
     /// Why the leader has refused the latest request. After a request without an answer, the outcome is unknown.
@@ -102,11 +110,12 @@ impl PendingChange {
         is_up_to_date && is_fulfilled(cx, state, &self.change)
     }
 
+    /// The error for a request without an answer. Only a request that was never sent has certainly changed nothing.
     fn unanswered(&self, reason: String) -> Unchanged {
         if self.asked.is_some() { Unchanged::Unknown(reason) } else { Unchanged::Unavailable(reason) }
     }
 
-    /// Returns the result if the refusal is final.
+    /// Returns the result if the refusal is final. With `may_pass`, its reason is temporary, and this node asks again.
     fn refuse(&mut self, ChangeRefusal { reason, may_pass }: ChangeRefusal) -> Option<Result<(), Unchanged>> {
         if may_pass {
             self.reason = Some(reason);
@@ -127,8 +136,8 @@ impl Changes {
     }
 
     pub(crate) fn leave(&mut self, cx: &Context, state: &State, request: Option<RequestId>) {
-        let patience = REMOVED_WITHIN.max(state.timeouts().vote_given_away());
-        self.add(cx.now(), Change::Remove(cx.id()), Purpose::Leave(request), patience);
+        let timeout = REMOVED_WITHIN.max(state.timeouts().vote_given_away());
+        self.add(cx.now(), Change::Remove(cx.id()), Purpose::Leave(request), timeout);
     }
 
     /// This node stops, and first waits for `change`.
@@ -148,13 +157,13 @@ impl Changes {
     pub(crate) fn on_leader_changed(&mut self, now: Instant) {
         self.roll_calls.on_leader_changed();
         self.probations.on_leader_changed();
-        self.next_look = Some(now);
+        self.next_check = Some(now);
     }
 
     /// Without requests, a leader needs no timer for its configuration. It checks it when it wakes for a heartbeat.
     pub(crate) fn poll_timeout(&self, cx: &Context, state: &State) -> Option<Instant> {
-        let look = self.next_look.filter(|at| *at <= cx.now() || !self.pending.is_empty());
-        earliest([look, self.roll_calls.poll_timeout(cx, state.raft.as_ref())])
+        let check = self.next_check.filter(|at| *at <= cx.now() || !self.pending.is_empty());
+        earliest([check, self.roll_calls.poll_timeout(cx, state.raft.as_ref())])
     }
 
     /// Begins the read of each request that has none. A read fails if there is no leader for some time.
@@ -172,7 +181,7 @@ impl Changes {
         let Some(pending) = asked.find(|pending| pending.purpose == Purpose::Answer(request)) else { return };
         pending.read = index.map_or(ReadIndex::Unasked, ReadIndex::Known);
         if index.is_some() {
-            self.next_look = Some(now);
+            self.next_check = Some(now);
         }
     }
 
@@ -190,7 +199,7 @@ impl Changes {
                 Decision::Request { from, change } => self.answer(cx, state, transfers, from, change, Some(round)),
             }
         }
-        if self.next_look.is_none_or(|at| at > cx.now()) {
+        if self.next_check.is_none_or(|at| at > cx.now()) {
             return false;
         }
         for mut pending in std::mem::take(&mut self.pending) {
@@ -211,14 +220,16 @@ impl Changes {
         pending: &mut PendingChange,
     ) -> Option<Result<(), Unchanged>> {
         let Some(raft) = &state.raft else {
-            return Some(Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
+            return Some(Err(pending.unanswered(
+                "this node has not joined a cluster yet, or its consensus has stopped or is off".to_owned(),
+            )));
         };
         if pending.is_fulfilled(cx, state) {
             return Some(Ok(()));
         }
         let is_stop = pending.purpose == Purpose::Stop;
         // If the whole cluster stops, its last nodes need not wait for a leader.
-        let is_in_vain = is_stop && state.leader.is_none() && !raft.configuration().is_quorum(|id| cx.reaches(id));
+        let is_in_vain = is_stop && state.leader.is_none() && !raft.configuration().is_quorum(|id| cx.can_send_to(id));
         if cx.now() >= pending.until || is_in_vain {
             let late = || match state.leader {
                 None => format!("there is no leader: {}", missing_voters(cx, state, raft)),
@@ -226,10 +237,11 @@ impl Changes {
             };
             return Some(Err(pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused)));
         }
-        // The leader makes one change at a time, and a stop has little time for those of other nodes.
-        let has_just_asked = pending.asked.is_some_and(|at| cx.now().since(at) < ASK_AGAIN);
+        // A stop repeats its request without a pause. The leader ignores requests during another change, and the stop
+        // has little time.
+        let has_just_asked = pending.asked.is_some_and(|at| cx.now().since(at) < ASK_AGAIN_AFTER);
         // The answer to a last request might come too late, and turn a refusal into an unknown outcome.
-        let keeps_refusal = pending.reason.is_some() && cx.now() + ASK_AGAIN > pending.until;
+        let keeps_refusal = pending.reason.is_some() && cx.now() + ASK_AGAIN_AFTER > pending.until;
         if !is_stop && (has_just_asked || keeps_refusal) {
             return None;
         }
@@ -241,9 +253,10 @@ impl Changes {
             return pending.refuse(refusal);
         }
         let message = PeerMessage::Change { group: state.id, change: pending.change.clone() };
-        let is_unknown = !cx.send(leader, Lane::Control, &message) && cx.links().is_up(leader);
+        // On a working link, a send fails only if the peer's release does not know the message.
+        let is_unknown_to_leader = !cx.send(leader, Lane::Control, &message) && cx.links().is_up(leader);
         let reason = "the leader runs an older release, which cannot do this: upgrade it first";
-        is_unknown.then(|| Err(Unchanged::Refused(reason.to_owned())))
+        is_unknown_to_leader.then(|| Err(Unchanged::Refused(reason.to_owned())))
     }
 
     pub(crate) fn on_refused(
@@ -274,10 +287,10 @@ impl Changes {
         }
     }
 
-    fn add(&mut self, now: Instant, change: Change, purpose: Purpose, patience: Duration) {
-        let (until, read) = (now + patience, ReadIndex::Unasked);
+    fn add(&mut self, now: Instant, change: Change, purpose: Purpose, timeout: Duration) {
+        let (until, read) = (now + timeout, ReadIndex::Unasked);
         self.pending.push(PendingChange { change, purpose, asked: None, until, reason: None, read });
-        self.next_look = Some(now);
+        self.next_check = Some(now);
     }
 
     fn end(&mut self, cx: &mut Context, pending: &PendingChange, result: Result<(), Unchanged>) {
@@ -301,7 +314,7 @@ impl Changes {
     /// Makes the next change that the cluster needs, if this node leads.
     pub(crate) fn reconcile(&mut self, cx: &Context, state: &mut State, transfers: &mut LeadershipTransfers) {
         self.carry_out_plan(cx, state, transfers, None);
-        self.next_look = (!self.pending.is_empty() || state.leads()).then_some(cx.now() + LOOK_EVERY);
+        self.next_check = (!self.pending.is_empty() || state.leads()).then_some(cx.now() + CHECK_EVERY);
     }
 
     /// `round` is that of the roll call for the plan, if there has been one.
@@ -346,6 +359,7 @@ impl Changes {
         from: NodeId,
         change: Change,
     ) {
+        // The leader passes an operator's removal on to the node concerned, which then leaves by itself.
         if change == Change::Remove(cx.id()) && state.is_led_by(from) {
             self.order_departure(cx);
         } else {
@@ -406,7 +420,8 @@ impl Changes {
         let next = decided?;
         match *change {
             Change::Lead(node) => transfers.begin_for(cx, state, from, node)?,
-            Change::Remove(node) if node != from && view.is_present(node) => {
+            // A running node would join again after its removal. So it is told to leave instead.
+            Change::Remove(node) if node != from && view.may_be_running(node) => {
                 if node == cx.id() {
                     self.order_departure(cx);
                 } else {
@@ -457,13 +472,14 @@ fn is_fulfilled(cx: &Context, state: &State, change: &Change) -> bool {
         Change::Remove(node) => !configuration.contains(node),
         Change::Replace(node) => !configuration.is_voter(node),
         Change::Lead(node) => state.is_led_by(node),
+        // The log cannot show this. The request ends with the leader's refusal, or with its timeout.
         Change::DoWithout(_) => false,
     }
 }
 
 fn change_to(now: Instant, state: &mut State, next: &Configuration) {
     if let Some(raft) = &mut state.raft {
-        // This fails if an earlier change is under way. Then a later look tries again.
+        // This fails if an earlier change is under way. Then a later check tries again.
         raft.change(now, next).unwrap_or_default();
     }
 }

@@ -15,7 +15,8 @@ use crate::sorted::VecMap;
 use crate::timeouts::Timeouts;
 use crate::{Generation, Instant, NodeId};
 
-/// Two swaps and a leadership transfer each wait this long, and should together take less than 10 s.
+/// The shortest probation. Two swaps of voters and a leadership transfer each wait this long, and should together take
+/// less than 10 s.
 pub(super) const PROBATION: Duration = Duration::from_secs(3);
 const CRASHES_COUNT_FOR: Duration = Duration::from_secs(600);
 
@@ -30,6 +31,7 @@ pub(super) struct Probations {
 /// A time in which one process has worked without a break.
 #[derive(Debug)]
 struct Uptime {
+    /// The count of the node's starts, which identifies the process.
     generation: Option<Generation>,
     since: Instant,
     /// Under load, a sound node is often a moment behind. That is no break.
@@ -42,22 +44,24 @@ impl Probations {
         self.uptimes.retain(|id, _| view.configuration.contains(*id));
         self.crashes.retain(|_, (_, last)| now.since(*last) < CRASHES_COUNT_FOR);
         for node in view.configuration.nodes() {
-            let (stays, works) = (view.stays(node.id), view.works(node.id));
+            let is_running = view.answers_and_stays(node.id);
+            let is_caught_up = view.is_caught_up(node.id);
             let Some(known) = view.known.get_mut(&node.id) else { continue };
             if let Some(uptime) = self.uptimes.get(&node.id) {
-                let has_ended = !stays || uptime.generation != known.generation;
+                let has_ended = !is_running || uptime.generation != known.generation;
                 if has_ended {
                     let crashes = self.crashes.get_or_default(node.name.clone());
                     *crashes = (crashes.0.saturating_add(1), now);
                 }
-                if has_ended || !works && now.since(uptime.last_caught_up) > timeouts.lag() {
+                if has_ended || !is_caught_up && now.since(uptime.last_caught_up) > timeouts.lag() {
                     self.uptimes.remove(&node.id);
                 }
             }
-            if stays && works {
+            if is_running && is_caught_up {
                 let new = || Uptime { generation: known.generation, since: now, last_caught_up: now };
                 self.uptimes.get_or_insert_with(node.id, new).last_caught_up = now;
             }
+            // A voter already has its vote, so its crashes must not hold up other swaps for long.
             let is_voter = view.configuration.is_voter(node.id);
             let crashes = if is_voter { None } else { self.crashes.get(&node.name) };
             let factor = 4_u32.saturating_pow(crashes.map_or(0, |(count, _)| count - 1));

@@ -14,12 +14,14 @@ use crate::mutants::mutant;
 use crate::raft::Fitness;
 
 impl View<'_> {
+    /// The next swap of a voter for a better learner, if there is one.
     pub(super) fn rebalance(&self) -> Step {
         if !self.may_rebalance() {
             return Step::Nothing;
         }
         let count = self.voters().count();
         let is_voter = |id: NodeId| self.configuration.is_voter(id);
+        // The best voters among today's ones and the learners that `is_promotable` accepts.
         let among_voters_and = |is_promotable: &dyn Fn(NodeId) -> bool| {
             self.best_voters(count, |id| match is_voter(id) {
                 true if self.is_away(id) => Some(VoteClaim::Keeps),
@@ -30,9 +32,10 @@ impl View<'_> {
         let best = among_voters_and(&|id| {
             self.is_promotable(id) && self.stability(id) > Stability::Unstable && self.fitness(id) > Fitness::Unfit
         });
-        let is_ready = |id: NodeId| self.stability(id) == Stability::Stable && self.works(id);
+        let is_ready = |id: NodeId| self.stability(id) == Stability::Stable && self.is_caught_up(id);
         let promotable_learners = best.iter().copied().filter(|id| !is_voter(*id));
         let Some(learner) = promotable_learners.min_by_key(|id| !is_ready(*id)) else { return Step::Nothing };
+        // One swap at a time: rank again with this learner alone.
         let next = among_voters_and(&|id| id == learner);
         if !next.contains(&learner) {
             return Step::Nothing;
@@ -40,11 +43,11 @@ impl View<'_> {
 
         let text = format!("{} takes the vote of {}", self.name(learner), self.voters_except(&next));
         // The leader's own probation is the pause between two swaps. A transfer need not wait for it.
-        let are_others_ready = next.iter().all(|id| *id == self.own || self.is_away(*id) || is_ready(*id));
+        let are_others_ready = next.iter().all(|id| *id == self.leader || self.is_away(*id) || is_ready(*id));
         let are_voters_stable =
             self.voters().all(|it| self.is_away(it.id) || self.stability(it.id) == Stability::Stable);
         // A leader that would lose its own vote transfers the leadership first.
-        let successor = if next.contains(&self.own) { None } else { self.successor_among(&best) };
+        let successor = if next.contains(&self.leader) { None } else { self.successor_among(&best) };
         match successor {
             Some(successor) if are_others_ready => self.hand_over(successor, &text),
             None if are_others_ready && are_voters_stable => self.change(self.with_voters(&next, |_| false), text),
@@ -52,12 +55,12 @@ impl View<'_> {
         }
     }
 
-    /// Older releases state neither a zone nor the kind of their disk, so any swap would be a guess while one of them
-    /// runs.
+    /// Whether the cluster is calm enough for an optional swap. Older releases state neither a zone nor the kind of
+    /// their disk (their `placement`), so any swap would be a guess while one of them runs.
     fn may_rebalance(&self) -> bool {
         let mut running =
             self.configuration.nodes().iter().filter(|node| self.liveness(node.id) == Liveness::Responsive);
-        let is_calm = |id| self.is_away(id) || self.stays(id) && self.stability(id) > Stability::Unstable;
+        let is_calm = |id| self.is_away(id) || self.answers_and_stays(id) && self.stability(id) > Stability::Unstable;
         self.configuration.voters_wanted() > 0
             && self.configuration.learners().next().is_some()
             && self.is_committed
@@ -66,7 +69,8 @@ impl View<'_> {
             && !mutant!(VotesNeverReturn)
     }
 
-    /// Such a voter keeps its own vote, but holds up no other swap. It may stay away for all of `replace_after`.
+    /// Whether the node has been silent for some seconds. Such a voter keeps its own vote, but holds up no other swap.
+    /// It may stay away until it is due to be replaced.
     fn is_away(&self, id: NodeId) -> bool {
         self.liveness(id) >= Liveness::SilentFor(PROBATION)
     }

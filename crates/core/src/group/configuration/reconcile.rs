@@ -5,6 +5,9 @@
 //!
 //! A *namesake* is a new node with the name of a configured one, usually the same host after it has lost its data. It
 //! replaces that voter after 10 s, while other learners must wait for `replace_after`.
+//!
+//! `best_voters` ranks the nodes (`choice.rs`). Each step here only states the claim of each node: whether it keeps its
+//! vote, competes for one, or yields it.
 
 use std::time::Duration;
 
@@ -108,13 +111,15 @@ impl View<'_> {
             let durability = known.durability;
             let node = ConfiguredNode { id, name, durability, standing: Standing::Learner };
             if let Ok(next) = self.configuration.edited(|nodes| nodes.push(node)) {
-                // Without a majority, the new node would only get data that `slimcluster recover` would discard.
+                // `change` waits for a working majority. Without one, the new node would only get data that
+                // `slimcluster recover` would discard.
                 return self.change(Ok(next), format!("{} joins as a learner", known.name));
             }
         }
         waits
     }
 
+    /// Removes a learner that has left, or has been silent for `replace_after`.
     fn drop_learners(&self) -> Step {
         let is_gone = |node: &&ConfiguredNode| {
             node.standing == Standing::Learner && self.liveness(node.id) >= Liveness::SilentFor(self.replace_after)
@@ -135,7 +140,7 @@ impl View<'_> {
             return Step::Nothing;
         }
         let voters = self.best_voters(wanted, |id| {
-            let claim = if self.stays(id) && self.works(id) {
+            let claim = if self.answers_and_stays(id) && self.is_caught_up(id) {
                 VoteClaim::Competes
             } else {
                 VoteClaim::Yields(self.liveness(id))
@@ -144,7 +149,7 @@ impl View<'_> {
         });
         let text = format!("{wanted} voters are enough: {} gives up its vote", self.voters_except(&voters));
         // A leader that would lose its own vote transfers the leadership first.
-        let successor = if voters.contains(&self.own) { None } else { self.successor_among(&voters) };
+        let successor = if voters.contains(&self.leader) { None } else { self.successor_among(&voters) };
         match successor {
             Some(successor) => self.hand_over(successor, &text),
             None => self.change(self.with_voters(&voters, |_| false), text),
@@ -153,7 +158,7 @@ impl View<'_> {
 
     /// Replaces the voters that are gone.
     fn replace(&self) -> Step {
-        let longest_gone = self.voters().filter(|voter| !self.is_present(voter.id));
+        let longest_gone = self.voters().filter(|voter| !self.may_be_running(voter.id));
         let longest_gone = longest_gone.min_by_key(|voter| std::cmp::Reverse(self.liveness(voter.id)));
         let Some(gone) = longest_gone else { return Step::Nothing };
         if self.configuration.voters_wanted() == 0 {
@@ -165,7 +170,9 @@ impl View<'_> {
         };
         let is_same_name_replacement = |voter: NodeId, learner: NodeId| {
             let is_namesake = |known: &NodeFacts| known.name == self.name(voter) && is_due(voter, known);
-            self.is_promotable(learner) && self.works(learner) && self.known.get(&learner).is_some_and(is_namesake)
+            self.is_promotable(learner)
+                && self.is_caught_up(learner)
+                && self.known.get(&learner).is_some_and(is_namesake)
         };
         let voters = self.best_voters(self.voters().count(), |id| match self.usual_claim(id)? {
             VoteClaim::Keeps
@@ -184,6 +191,8 @@ impl View<'_> {
             let text = format!("{} is gone: another node takes its place", self.voters_except(&voters));
             return self.change(self.with_voters(&voters, |id| self.configuration.is_voter(id)), text);
         }
+        // No replacement is possible yet. The rest only finds the likely one, to tell the operator what the leader
+        // waits for.
         let name = &gone.name;
         let next = self.best_voters(self.voters().count(), |id| match self.configuration.is_voter(id) {
             true => (id != gone.id).then_some(VoteClaim::Keeps),
@@ -231,11 +240,13 @@ impl View<'_> {
     }
 
     /// The first of these nodes that could lead now. A leader that loses its vote just steps down, while a transfer
-    /// lets its tasks end first. But a second transfer would probably fail like the first.
+    /// lets its leader tasks end first. Returns `None` after a recent transfer, because a second one would probably
+    /// fail like the first.
     pub(super) fn successor_among(&self, nodes: &[NodeId]) -> Option<NodeId> {
-        let can_lead =
-            |id: NodeId| self.configuration.is_voter(id) && self.stays(id) && self.fitness(id) == Fitness::Fit;
-        nodes.iter().copied().find(|id| *id != self.own && can_lead(*id) && !self.has_handed_over)
+        let can_lead = |id: NodeId| {
+            self.configuration.is_voter(id) && self.answers_and_stays(id) && self.fitness(id) == Fitness::Fit
+        };
+        nodes.iter().copied().find(|id| *id != self.leader && can_lead(*id) && !self.has_handed_over)
     }
 
     pub(super) fn hand_over(&self, successor: NodeId, reason: &str) -> Step {
@@ -248,6 +259,7 @@ impl View<'_> {
         others.map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 
+    /// The change to `next`, or a wait if that is invalid or has no working majority.
     pub(super) fn change(&self, next: Result<Configuration, ConfigurationError>, text: String) -> Step {
         match next.map_err(|error| error.to_string()).and_then(|next| self.check_majority(&next).map(|()| next)) {
             Ok(next) => Step::Change(next, text),

@@ -22,7 +22,9 @@ impl View<'_> {
                 Ok(Some(self.configuration.clone().with_voters_wanted(voters).with_chosen_voters(Vec::new())))
             }
             Change::Voters(ref voters) => self.with_choice(voters),
+            // A leadership transfer changes no configuration.
             Change::Lead(_) => Ok(None),
+            // The node stops, and needs a replacement only if the majority depends on it.
             Change::DoWithout(node) => self.do_without(node),
             Change::Remove(node) if !self.configuration.contains(node) => Ok(None),
             Change::Remove(node) => self.without(node),
@@ -40,13 +42,14 @@ impl View<'_> {
             let name = self.name(id);
             if !self.configuration.contains(id) {
                 return Err(permanent_refusal(format!("the node {id} is not part of the cluster any more")));
-            } else if !self.works(id) {
+            } else if !self.is_caught_up(id) {
                 return Err(temporary_refusal(format!("{name} has not caught up with the leader")));
             } else if !self.is_promotable(id) {
                 let reason = "it never votes, is stopping, or has another storage or program";
                 return Err(temporary_refusal(format!("{name} cannot vote: {reason}")));
             }
         }
+        // 0 stays, because it means that the leader must never change the voters by itself.
         let wanted = if self.configuration.voters_wanted() == 0 { 0 } else { voters.len() as u32 };
         let names = voters.iter().map(|id| self.name(*id).to_owned()).collect();
         let next = self.with_voters(voters, |_| false).map_err(|error| permanent_refusal(error.to_string()))?;
@@ -58,9 +61,9 @@ impl View<'_> {
         let name = self.name(node);
         let count = self.configuration.voters_wanted().max(1);
         let voters = self.best_voters(count, |id| if id == node { None } else { self.usual_claim(id) });
-        let last =
+        let refuse_last_voter =
             |_| permanent_refusal(format!("{name} is the last voter: without it, the cluster would have no leader"));
-        let next = self.with_voters(&voters, |id| id == node).map_err(last)?;
+        let next = self.with_voters(&voters, |id| id == node).map_err(refuse_last_voter)?;
         let mut chosen = next.chosen_voters().to_vec();
         chosen.retain(|chosen| chosen != name || next.nodes().iter().any(|other| other.name == name));
         self.require_working_majority(next.with_chosen_voters(chosen))

@@ -66,7 +66,7 @@ impl RollCall {
     /// Whether an answer is still expected. The roll call does not wait for nodes that are known to be unreachable.
     fn awaits_answer(&self, cx: &Context, raft: &Raft) -> bool {
         mutant!(RollCallIgnored => return false);
-        let linked = raft.configuration().nodes().iter().filter(|node| cx.reaches(node.id));
+        let linked = raft.configuration().nodes().iter().filter(|node| cx.can_send_to(node.id));
         let mut peers = linked.filter_map(|node| raft.peer(node.id));
         peers.any(|peer| peer.round < self.round && raft.timeouts().answers(cx.now(), peer.contact))
     }

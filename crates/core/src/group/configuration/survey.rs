@@ -21,6 +21,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
     let bootstrap = cx.bootstrap()?;
     let members: VecMap<NodeId, _> = cx.members().into_iter().map(|member| (member.id, member)).collect();
     let is_alive = |id: NodeId| {
+        // `meta.consensus` is false if the process runs, but its consensus has stopped.
         let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
         members.get(&id).is_some_and(is_here)
     };
@@ -31,7 +32,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         let contact = peer.map_or(cx.now(), |peer| peer.contact);
         let liveness = match raft.timeouts().answers(cx.now(), contact) {
             _ if member.is_some_and(|member| member.state == MemberState::Left) => Liveness::Left,
-            // A learner that was only late remains a promotable learner, and a stopping voter waits for it.
+            // A learner that has only missed the roll call stays promotable, so that a stopping voter waits for it.
             true if has_answered || !raft.configuration().is_voter(node.id) => Liveness::Responsive,
             false if !is_alive(node.id) => Liveness::SilentFor(cx.now().since(contact)),
             _ => Liveness::Doubtful,
@@ -46,10 +47,12 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         };
         known.insert(node.id, described);
     }
-    // The operator will stop a node with an incompatible build, so no majority may need it (rule 57). But in memory, a
-    // voter that stops needs any learner that can vote. And if this node has halted, no new one can announce its build.
+    // The operator will stop a node whose build cannot apply the log, so it must not become a voter (rule 57). There
+    // are two exceptions. Without disks, a voter that stops needs any learner, or the data is lost. And if this leader
+    // has stopped applying, it cannot see which builds the new nodes announce.
     let may_be_incompatible = |id| state.builds.cannot_follow(id) || state.builds.is_unannounced(id);
     let is_incompatible = |id| !cx.is_in_memory() && !state.cannot_apply(cx.now()) && may_be_incompatible(id);
+    // These are the linked nodes of this cluster. Those outside the configuration want to join.
     for (id, hello) in bootstrap.formed_with() {
         if let Some(known) = known.get_mut(&id) {
             known.name.clone_from(&hello.name);
@@ -66,6 +69,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
     if let Some(own) = known.get_mut(&own) {
         own.name.clone_from(&cx.options().name);
         own.placement = Some(cx.options().placement());
+        // `returns` says whether this node comes back with its data after a stop.
         (own.liveness, own.intent) = match (is_giving_vote, cx.options().returns) {
             (false, true) if cx.activity() == Activity::Stopping => (Liveness::Responsive, Intent::Restarts),
             (false, false) if cx.activity() == Activity::Stopping => (Liveness::Responsive, Intent::Leaves),
@@ -78,7 +82,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         configuration: raft.configuration(),
         is_committed: raft.committed_configuration().is_some(),
         has_new_leader: cx.now().since(raft.leadership()?.elected) < raft.timeouts().catch_up(),
-        own,
+        leader: own,
         known,
         replace_after: consensus.replace_after,
         has_handed_over: false,

@@ -47,7 +47,7 @@ impl Case {
             configuration: &self.configuration,
             is_committed: true,
             has_new_leader: false,
-            own: NodeId(1),
+            leader: NodeId(1),
             known: self.known.clone(),
             replace_after,
             has_handed_over: false,

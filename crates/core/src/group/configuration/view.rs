@@ -17,12 +17,12 @@ pub(super) struct View<'a> {
     pub(super) is_committed: bool,
     /// The leader was elected so recently that healthy peers may not have caught up yet.
     pub(super) has_new_leader: bool,
-    /// The leader.
-    pub(super) own: NodeId,
+    /// This node.
+    pub(super) leader: NodeId,
     pub(super) known: VecMap<NodeId, NodeFacts>,
     /// Any other node may take the place of a voter that is gone for this time.
     pub(super) replace_after: Duration,
-    /// The leader has lately tried to hand over, because a better node should have its vote.
+    /// The leader has lately tried to transfer the leadership, because a better node should have its vote.
     pub(super) has_handed_over: bool,
 }
 
@@ -32,12 +32,15 @@ pub(super) struct NodeFacts {
     pub(super) name: String,
     pub(super) durability: Durability,
     pub(super) may_vote: bool,
-    /// `None` if the node has no link to the leader, or runs a release before 0.1.6.
+    /// The node's zone, and whether its disk persists. `None` if the node has no link to the leader, or runs a release
+    /// before 0.1.6.
     pub(super) placement: Option<Placement>,
+    /// The count of the node's starts.
     pub(super) generation: Option<Generation>,
     pub(super) liveness: Liveness,
     /// The node answers, and its disk keeps up with the commits.
     pub(super) is_caught_up: bool,
+    /// How well the node could lead, by its own report.
     pub(super) fitness: Fitness,
     pub(super) intent: Intent,
     pub(super) stability: Stability,
@@ -110,18 +113,18 @@ impl View<'_> {
     }
 
     /// Whether the node may still run.
-    pub(super) fn is_present(&self, id: NodeId) -> bool {
+    pub(super) fn may_be_running(&self, id: NodeId) -> bool {
         self.liveness(id) <= Liveness::Doubtful
     }
 
     /// Whether the node answers, and has announced no stop.
-    pub(super) fn stays(&self, id: NodeId) -> bool {
+    pub(super) fn answers_and_stays(&self, id: NodeId) -> bool {
         self.intent(id) == Intent::Stays && self.liveness(id) == Liveness::Responsive
     }
 
-    /// Whether the node can commit entries now.
-    pub(super) fn works(&self, id: NodeId) -> bool {
-        id == self.own || self.known.get(&id).is_some_and(|known| known.is_caught_up)
+    /// Whether the node answers and has the recent entries, so that it can help to commit now.
+    pub(super) fn is_caught_up(&self, id: NodeId) -> bool {
+        id == self.leader || self.known.get(&id).is_some_and(|known| known.is_caught_up)
     }
 
     /// Whether the node is a learner that may get a vote once it has caught up.
@@ -129,7 +132,7 @@ impl View<'_> {
         let is_learner = self.configuration.get(id).is_some_and(|node| node.standing == Standing::Learner);
         let durability = self.voters().next().map(|node| node.durability);
         let is_eligible = |known: &NodeFacts| known.may_vote && Some(known.durability) == durability;
-        is_learner && self.stays(id) && self.known.get(&id).is_some_and(is_eligible)
+        is_learner && self.answers_and_stays(id) && self.known.get(&id).is_some_and(is_eligible)
     }
 
     pub(super) fn promotable_learners(&self) -> impl Iterator<Item = (NodeId, &NodeFacts)> {
@@ -143,13 +146,13 @@ impl View<'_> {
 
 /// Questions about sets of voters.
 impl View<'_> {
-    /// The claim of a node whose vote is not in question: a voter keeps it, and a promotable learner competes for a
-    /// free one.
+    /// The claim to a vote (`choice.rs`) of a node whose vote is not in question: a voter keeps it, and a promotable
+    /// learner competes for a free one.
     pub(super) fn usual_claim(&self, id: NodeId) -> Option<VoteClaim> {
         if self.configuration.is_voter(id) {
             Some(VoteClaim::Keeps)
         } else {
-            (self.is_promotable(id) && self.works(id)).then_some(VoteClaim::Competes)
+            (self.is_promotable(id) && self.is_caught_up(id)).then_some(VoteClaim::Competes)
         }
     }
 
@@ -167,7 +170,7 @@ impl View<'_> {
                 has_persistent_disk: known.placement.as_ref().is_some_and(|placement| placement.returns),
                 zone: known.placement.as_ref().and_then(|placement| placement.zone.as_deref()),
                 votes_today: self.voters().any(|voter| voter.name == name),
-                leads: id == self.own,
+                leads: id == self.leader,
                 is_reluctant: known.fitness < Fitness::Fit,
             })
         };
@@ -199,7 +202,7 @@ impl View<'_> {
 
     /// Whether most of today's voters answer. A voter that has announced its stop may still do so.
     pub(super) fn has_majority(&self) -> bool {
-        self.configuration.is_quorum(|id| self.liveness(id) == Liveness::Responsive || self.works(id))
+        self.configuration.is_quorum(|id| self.liveness(id) == Liveness::Responsive || self.is_caught_up(id))
     }
 
     pub(super) fn moves_votes(&self, next: &Configuration) -> bool {
@@ -208,10 +211,10 @@ impl View<'_> {
 
     /// If most voters of a configuration do not work, it can commit nothing, not even the next change.
     pub(super) fn check_majority(&self, next: &Configuration) -> Result<(), String> {
-        if next.is_quorum(|id| self.works(id)) {
+        if next.is_quorum(|id| self.is_caught_up(id)) {
             return Ok(());
         }
-        let silent: Vec<&str> = next.voters().filter(|id| !self.works(*id)).map(|id| self.name(id)).collect();
+        let silent: Vec<&str> = next.voters().filter(|id| !self.is_caught_up(*id)).map(|id| self.name(id)).collect();
         Err(format!(
             "{} would be {} of {} voters, and cannot commit now: the cluster would stop",
             silent.join(", "),

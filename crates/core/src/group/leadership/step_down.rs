@@ -36,8 +36,10 @@ impl StepDownPolicy {
     ) {
         let Some(raft) = &state.raft else { return };
         if let Some(cause) = self.lasting_inability(cx.now(), raft, condition) {
-            // A full leader still serves reads. A successor that needs this node's disk could not.
+            // A leader with a full disk still serves reads. So it leaves only if the others can commit without it.
+            // Otherwise its successor might not even commit its first entry.
             let can_go = if state.is_full() { raft.is_dispensable() } else { raft.has_successor() };
+            // `Resting` is the cooldown after this node's last attempt.
             if can_go && !condition.has(Cause::Resting) {
                 sometimes(Situation::UnfitLeaderHandedOver);
                 state.stepped_down_at = Some(cx.now());
@@ -45,6 +47,7 @@ impl StepDownPolicy {
                 warn_of_transfer(cx, cause);
             }
         }
+        // With these causes, a transfer helps only if the successor is better in the same respect.
         match condition.causes_with(Leads::UnlessBetter).next() {
             None => {}
             Some(_) if transfers.is_under_way() => {}
@@ -53,8 +56,9 @@ impl StepDownPolicy {
         }
     }
 
-    /// Whether this node was slow only while it led. No other slow leader then chooses it, so the leadership does not
-    /// go round in a circle if the load makes each leader slow.
+    /// Whether this node has lately transferred the leadership because it was slow, and was slow only while it led. No
+    /// other slow leader then chooses it, so the leadership does not go round in a circle if the load makes each leader
+    /// slow.
     pub(crate) fn has_yielded(&self, now: Instant) -> bool {
         self.yielded_at.is_some_and(|at| now < at + YIELDED_FOR) && !mutant!(YieldForgotten)
     }
@@ -67,7 +71,7 @@ impl StepDownPolicy {
         if self.unable_since.is_some_and(|since| now.since(since) >= raft.timeouts().election_max) {
             return cause;
         }
-        // A disk counts as stuck only after that time.
+        // `DiskStuck` needs no further wait, because it is only reported after an election timeout.
         condition.causes_with(Leads::No).find(|cause| *cause == Cause::DiskStuck)
     }
 

@@ -3,6 +3,8 @@
 //! An operator may name the successor, and a leader that is slow or has a wrong clock needs one that is better in this
 //! respect. A peer states its speed and its clock (its *pace*) in its answers to pings (`peers/echoes.rs`). If any
 //! voter will do, Raft chooses the successor instead.
+//!
+//! A peer's `Fitness` is its own summary of how well it could lead. A refusal with `may_pass` is temporary.
 
 use crate::NodeId;
 use crate::context::Context;
@@ -15,7 +17,7 @@ pub(super) fn check(cx: &Context, raft: &Raft, successor: NodeId) -> Result<(), 
     let (Some(peer), true) = (raft.peer(successor), raft.configuration().is_voter(successor)) else {
         return refuse("it has no vote");
     };
-    // The fitness does not name its cause, but the answers to echoes do.
+    // The fitness does not name its cause, but the pace does.
     let pace = cx.links().echoes.measured(successor).map(|(_, pace)| pace).unwrap_or_default();
     match peer.fitness {
         _ if !raft.timeouts().answers(cx.now(), peer.contact) => refuse("it does not answer the leader"),

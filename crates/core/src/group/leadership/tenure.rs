@@ -11,6 +11,8 @@
 //! If the round trips are too long for that, the leader states a longer time in the log.
 //!
 //! The end is final: the leader steps down, although a late answer may show that it still leads.
+//!
+//! The *host* is the driver, which starts and stops the tasks. A *round* is one numbered heartbeat to the peers.
 
 use std::time::Duration;
 
@@ -34,7 +36,8 @@ pub(crate) struct Tenures {
     current: Option<Tenure>,
     /// The term of the last tenure that this node has ended in order.
     ended: Option<Term>,
-    /// The last applied entry that states the length of a tenure, and the longest tenure before it.
+    /// The last applied entry in which a leader stated the length of its tenure, and how long the tenure of an earlier
+    /// leader may still last. That time is zero after an orderly transfer.
     opened: Option<(Index, Duration)>,
     /// When a stopping leader ends its tenure, although tasks still run.
     ends_by: Option<Instant>,
@@ -62,7 +65,8 @@ impl Tenures {
         self.opened = opened.or(self.opened);
     }
 
-    /// Begins the tenure, makes it longer, or ends it. `is_ending`: the node stops, or transfers the leadership.
+    /// Begins the tenure, makes it longer, or ends it. `may_begin` is false while this node's clock is wrong.
+    /// `is_ending`: the node stops, or transfers the leadership.
     pub(crate) fn update(&mut self, cx: &mut Context, state: &mut State, may_begin: bool, is_ending: bool) {
         if self.current.is_none() && !may_begin {
             return;
@@ -88,8 +92,10 @@ impl Tenures {
         }
     }
 
+    /// The tenure that this node has from now on, if any.
     fn next(&self, now: Instant, state: &State, is_ending: bool) -> Option<Tenure> {
         let raft = state.raft.as_ref()?;
+        // `opening` is the leader's first entry, and `heard` the start of the last round that a quorum answered.
         let Leadership { opening, heard, tenure, .. } = raft.leadership()?;
         let until = heard? + tenure;
         let has_ended = |current: Tenure| current.until <= now && !(mutant!(TenureRevived) && now < until);
@@ -98,7 +104,10 @@ impl Tenures {
             Some(current) if has_ended(current) || current.term != raft.term() => None,
             Some(current) => Some(Tenure { until: until.max(current.until), is_ending, ..current }),
             None => {
-                let may_begin = self.earliest_begin(raft)? <= now && now < until && !is_ending && !state.awaits_base;
+                let may_begin =
+                    self.earliest_begin(raft)? <= now && now < until && !is_ending && !state.awaits_recovery_base;
+                // After a recovery, an offset keeps the fencing tokens above the lost ones (rule 50). The tenure waits
+                // until that offset is known.
                 let token = Index(state.builds.era.base + opening.0);
                 may_begin.then_some(Tenure { term: raft.term(), token, until, is_ending: false })
             }

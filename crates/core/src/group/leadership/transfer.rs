@@ -111,6 +111,7 @@ impl LeadershipTransfers {
                         return TransferStep::None;
                     }
                     attempt.stage = TransferStage::Transferring;
+                    // An empty entry records the log time, from which the successor continues.
                     state.tick(cx.now());
                     state.feed(cx.now(), raft::Input::HandOver(requested.map(|requested| requested.successor)));
                     return TransferStep::Taken;
@@ -118,6 +119,7 @@ impl LeadershipTransfers {
                 (TransferStage::Transferring, Some(leadership), _) if leadership.is_handing_over => {
                     return TransferStep::None;
                 }
+                // Raft has given the transfer up, and this node still leads.
                 (TransferStage::Transferring, Some(_), Some(RequestedSuccessor { successor, asker })) => {
                     attempt.requested = None;
                     return TransferStep::Failed { asker, successor };
@@ -143,6 +145,7 @@ impl LeadershipTransfers {
             let refused =
                 || Unchanged::Refused("no other voter answers and can take over, so this node must lead".to_owned());
             let result = if state.leads() { Err(refused()) } else { Ok(()) };
+            // From now on, this node campaigns only after the others.
             state.is_withdrawn |= result.is_ok();
             cx.output(Output::Changed { request, result });
         }

@@ -25,6 +25,7 @@ pub(crate) struct DamageHealer {
     pub(crate) found: Option<LatentDamage>,
     /// The latest report about damage in this process, for people.
     pub(crate) report: Option<Arc<str>>,
+    /// When the next snapshot may be requested, and the present backoff.
     next_demand: Instant,
     pause: Duration,
 }
@@ -42,12 +43,14 @@ impl DamageHealer {
             }
             return;
         };
-        // The storage has repaired the damage by itself, so it is only reported.
+        // A new snapshot must cover the entries up to `through`. With 0, the storage has repaired the damage by itself,
+        // so it is only reported.
         if through == Index(0) {
             self.found = None;
             self.on_damaged(cx, &reason);
             return self.on_repaired(cx, &reason);
         }
+        // No snapshot up to this entry may become the only copy of its entries.
         snapshots.suspect_through = through;
         if state.damage.is_none() {
             (self.pause, self.next_demand) = (Duration::ZERO, self.next_demand.min(cx.now() + PAUSE_MIN));
@@ -59,7 +62,8 @@ impl DamageHealer {
         {
             self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
             self.next_demand = cx.now() + self.pause;
-            // Without a command since its last snapshot, the host must write that one again.
+            // Naming the index forces the state machine host to write the snapshot again, even if no command has come
+            // since the last one.
             cx.output(Output::TakeSnapshot { damaged: Some(state.applied) });
         }
     }

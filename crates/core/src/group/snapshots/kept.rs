@@ -62,6 +62,7 @@ impl KeptSnapshots {
         self.kept.retain(|kept| kept.last.index != index);
     }
 
+    /// A snapshot is written. During damage, it also replaces one at the same entry, which may be the damaged one.
     pub(crate) fn on_taken(&mut self, state: &State, baseline: Baseline) {
         // Meanwhile a newer one may have come from another node.
         let is_replaced =

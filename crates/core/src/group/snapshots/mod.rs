@@ -4,6 +4,9 @@
 //! neither a window nor a timer. After an interruption, the leader offers the same snapshot again, although it may have
 //! a newer one by now, and the transfer continues where it stopped.
 //!
+//! A *baseline* is the metadata of a snapshot: its last entry, and the voters and learners at that entry. A *piece* is
+//! 256 KiB of it. The *state machine host* is the part that applies commands, and writes and reads snapshots.
+//!
 //! Reading order: `kept` (when a snapshot counts, and how much of the log it frees), `sending`, `receiving`, `healing`.
 //!
 //! # How a node catches up after a long absence
@@ -14,6 +17,10 @@
 //!    `host/snapshots.rs` stores each piece.
 //! 3. When the snapshot is complete, `raft/state.rs` restarts the peer's log after it, and the state machine host
 //!    restores the state. The snapshot also contains the outcomes of the peer's own commands.
+//!
+//! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
+//! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
+//! the options, the links to peers, and the queue of outputs.
 
 mod healing;
 mod kept;

@@ -46,7 +46,7 @@ enum ReceiveStage {
     Paused {
         since: Instant,
     },
-    /// The storage was told to keep the snapshot.
+    /// The snapshot is complete, and the storage makes it permanent.
     Keeping,
 }
 
@@ -72,6 +72,7 @@ impl SnapshotReceiver {
             }
         });
         if !is_progressing && !has_committed(state, baseline.last.index) {
+            // Without a piece, this only asks how many pieces are stored already.
             cx.output(Output::Receive { index: baseline.last.index, piece: None });
             self.0 = Some(IncomingTransfer { from, baseline, pieces: 0, of: 0, stage: ReceiveStage::Storing });
         }

@@ -85,7 +85,7 @@ impl SnapshotSender {
             Ok((bytes, of)) => {
                 cx.send(to, Lane::Log, &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes });
             }
-            // The peer asks again.
+            // `Full` stands for a temporary lack of resources, such as file descriptors. The peer asks again.
             Err(StorageError::Full(_)) => {}
             // A damaged snapshot is not offered again.
             Err(StorageError::Failed(reason)) if snapshots.at(index).is_some() => {

@@ -1,5 +1,5 @@
-//! The addresses of the peers, and the exponential backoff between failed connection attempts. This part knows nothing
-//! of connections.
+//! The addresses of the peers, and the exponential backoff between failed connection attempts. This part only keeps
+//! the records, and `dialling.rs` opens the connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,14 +13,16 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The longest pause. A peer that comes back is found within about this time.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The pause after an address led to this node, another cluster, or a wrong node. The address may lead elsewhere later.
-const PAUSE_STRANGER: Duration = Duration::from_secs(10);
+const PAUSE_AFTER_WRONG_PEER: Duration = Duration::from_secs(10);
 /// The most nodes whose addresses are kept. At the limit, only those that need a link stay.
 const CONTACTS_MAX: usize = 4_096;
-/// The most listed addresses, which this node dials to find unknown nodes.
+/// The most *listed* addresses: those from seeds, discovery or a static list, which this node dials to find unknown
+/// nodes.
 const ADDRESSES_MAX: usize = 256;
 /// An address that failed this many times in a row, over several seconds, may be replaced by a new one.
 pub(super) const FAILURES_UNTIL_UNREACHABLE: u32 = 8;
 
+/// How to reach a node. Its `generation` counts its starts, so a higher one is more recent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Contact {
     pub(crate) name: String,
@@ -138,8 +140,8 @@ impl AddressBook {
         }
     }
 
-    /// Where to dial a node next. Every second attempt uses the reported address, because the greeting may have been a
-    /// replay of an old one.
+    /// Where to dial a node next. Every second attempt uses the address that gossip has reported, because the node's
+    /// own handshake may have been a replay of an old one.
     pub(super) fn address_of(&self, id: NodeId) -> Option<SocketAddr> {
         let failures = self.failures(Target::Node(id));
         let reported = if failures % 2 == 1 { self.reported.get(&id).copied() } else { None };
@@ -165,8 +167,8 @@ impl AddressBook {
     }
 
     /// Makes a long pause, because the address has led to another node or cluster than expected.
-    pub(super) fn pause_as_stranger(&mut self, now: Instant, target: Target) {
-        let next = now + self.rng.duration(PAUSE_STRANGER / 2, PAUSE_STRANGER);
+    pub(super) fn pause_after_wrong_peer(&mut self, now: Instant, target: Target) {
+        let next = now + self.rng.duration(PAUSE_AFTER_WRONG_PEER / 2, PAUSE_AFTER_WRONG_PEER);
         // Reset the count, but keep its parity, because `address_of` uses that to alternate between two addresses.
         let failures = 2 - self.attempts.get(&target).map_or(1, |attempt| attempt.failures % 2);
         self.attempts.insert(target, DialBackoff { failures, next, is_port_closed: false });

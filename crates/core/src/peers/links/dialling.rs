@@ -62,7 +62,7 @@ impl Links {
         for id in late {
             sometimes(Situation::ProofLate);
             self.count_drop("a link on which the peer did not prove itself in time");
-            self.failed(now, id);
+            self.pause_after_failure(now, id);
             self.close(id);
         }
         for (peer, step) in self.echoes.handle_timeout(now, &self.book.targets) {
@@ -86,7 +86,8 @@ impl Links {
         }
     }
 
-    /// The host of a silent peer may be gone. The transport notices that soon only on a link with unacknowledged bytes.
+    /// Sends a keepalive on the link from a silent peer. Its machine may be gone, and TCP notices that soon only on a
+    /// connection with unacknowledged bytes.
     fn probe_inbound(&mut self, peer: NodeId) {
         let is_of_peer = |link: &Link| matches!(&link.state, LinkState::Inbound { hello, .. } if hello.from == peer);
         let inbound = self.links.iter().find(|(_, link)| is_of_peer(link)).map(|(id, _)| *id);
@@ -101,7 +102,8 @@ impl Links {
         }
     }
 
-    /// Returns the deadline of the links, or `other` if that is earlier. A later dial then costs no search.
+    /// Returns the deadline of the links, or `other` if that is earlier. Knowing `other` saves the search for the
+    /// address of a dial that is due later anyway.
     pub(crate) fn earliest_timeout(&self, other: Option<Instant>) -> Option<Instant> {
         let mut due =
             earliest([other, self.echoes.poll_timeout(), self.links.values().filter_map(|link| link.deadline).min()]);
@@ -126,7 +128,7 @@ impl Links {
 
     /// Visits the targets that have no link.
     fn for_each_unlinked(&self, mut visit: impl FnMut(Target)) {
-        // Both lists are sorted, and usually they are equal.
+        // A shortcut for the usual case, in which each target has a link. Both lists are sorted.
         if !self.book.targets.iter().eq(self.outbound.keys()) {
             self.book.targets.iter().filter(|id| !self.is_up(**id)).for_each(|id| visit(Target::Node(*id)));
         }
@@ -139,6 +141,7 @@ impl Links {
 
     /// `None` if the address is unknown or is being dialled, or if a listed address is reached in another way.
     fn address_to_dial(&self, target: Target) -> Option<SocketAddr> {
+        // The *owner* of a listed address is the node that last greeted there.
         let owner_of = |address| self.book.addresses.get(&address).copied().flatten();
         let (address, owner) = match target {
             Target::Node(id) => (self.book.address_of(id)?, None),
@@ -163,6 +166,7 @@ impl Links {
             return;
         }
         let expected = if let Target::Node(id) = target { Some(id) } else { None };
+        // Report this only once in a series of failures.
         if failures == FAILURES_UNTIL_UNREACHABLE {
             self.events.extend(expected.map(LinkEvent::Unreachable));
         }
@@ -183,6 +187,7 @@ impl Links {
                 *up = true;
                 PeerMessage::Hello(Box::new(Hello { to: *expected, ..hello }))
             }
+            // A trial only needs some answer, so the time in its ping does not matter.
             Some(LinkState::Trial { .. }) => PeerMessage::Echo(Instant::ZERO),
             _ => return self.outputs.push_back(Output::Close(link)),
         };
@@ -190,7 +195,7 @@ impl Links {
     }
 
     pub(crate) fn handle_disconnected(&mut self, now: Instant, link: LinkId, is_refused: bool) {
-        self.failed(now, link);
+        self.pause_after_failure(now, link);
         if let Some(target) = self.target_of(link) {
             self.book.set_port_closed(target, is_refused);
         }
@@ -206,15 +211,15 @@ impl Links {
         }
     }
 
-    pub(super) fn failed(&mut self, now: Instant, link: LinkId) {
+    pub(super) fn pause_after_failure(&mut self, now: Instant, link: LinkId) {
         if let Some(target) = self.target_of(link) {
             self.book.pause(now, target, self.book.failures(target).max(1));
         }
     }
 
-    pub(super) fn pause_as_stranger(&mut self, now: Instant, link: LinkId) {
+    pub(super) fn pause_after_wrong_peer(&mut self, now: Instant, link: LinkId) {
         if let Some(target) = self.target_of(link) {
-            self.book.pause_as_stranger(now, target);
+            self.book.pause_after_wrong_peer(now, target);
         }
     }
 }

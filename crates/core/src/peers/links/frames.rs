@@ -19,21 +19,22 @@ const KEEPALIVE_AFTER_BYTES: usize = 1_024;
 pub(crate) struct Sender {
     pub(crate) id: NodeId,
     pub(crate) uuid: Option<ClusterUuid>,
+    /// The count of the sender's starts, and the random id of its process.
     pub(crate) generation: Generation,
     pub(crate) nonce: Nonce,
 }
 
 impl Links {
-    /// Handles a frame. `own` returns this node's own greeting. A peer must read the version `format`. `outdated_proof`
-    /// says whether a peer runs on an old copy of its data directory. Returns the message if it is for other parts of
-    /// the node.
+    /// Handles a frame. `own` returns this node's own greeting. A peer must read the format version `format_needed`.
+    /// `outdated_proof` says whether a peer runs on an old copy of its data directory. Returns the message if it is for
+    /// other parts of the node.
     pub(crate) fn handle_frame(
         &mut self,
         now: Instant,
         link: LinkId,
         bytes: &Bytes,
         own: impl Fn() -> Hello,
-        format: u32,
+        format_needed: u32,
         outdated_proof: impl FnOnce(&Hello) -> Option<String>,
     ) -> Option<(Sender, PeerMessage)> {
         // This node may have closed the link while the frame was on its way.
@@ -57,7 +58,7 @@ impl Links {
             }
             Err(error) => {
                 self.count_drop(&error.to_string());
-                self.failed(now, link);
+                self.pause_after_failure(now, link);
                 self.close(link);
                 return None;
             }
@@ -74,11 +75,15 @@ impl Links {
                 self.events.push_back(LinkEvent::Outdated(refusal.reason));
                 self.close(link);
             }
-            (LinkState::Accepted { .. }, PeerMessage::Hello(hello)) => self.on_hello(now, link, *hello, own(), format),
+            (LinkState::Accepted { .. }, PeerMessage::Hello(hello)) => {
+                self.on_hello(now, link, *hello, own(), format_needed)
+            }
             (LinkState::Dialling { .. }, PeerMessage::Welcome(hello)) => {
-                self.on_welcome(now, link, *hello, &own(), format)
+                self.on_welcome(now, link, *hello, &own(), format_needed)
             }
             (LinkState::Dialling { .. }, PeerMessage::Refused(refusal)) => self.on_refused(now, link, &refusal),
+            // A ping instead of a greeting is a *trial*: the peer tests whether a new connection works, because its
+            // link is silent.
             (LinkState::Accepted { .. }, PeerMessage::Echo(sent)) => {
                 self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, Pace::default()));
                 self.close(link);
@@ -95,27 +100,27 @@ impl Links {
             (LinkState::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
                 self.echoes.on_response(now, *peer, sent, pace);
             }
-            (LinkState::Outbound { peer, unconfirmed, .. }, PeerMessage::Receipt(bytes)) => {
+            (LinkState::Outbound { peer, window_used, .. }, PeerMessage::Receipt(bytes)) => {
                 self.echoes.on_heard(now, *peer);
-                *unconfirmed = unconfirmed.saturating_sub(bytes as usize);
+                *window_used = window_used.saturating_sub(bytes as usize);
                 self.events.push_back(LinkEvent::WindowOpened(*peer));
             }
-            (LinkState::Inbound { hello, unconfirmed, .. }, message) => {
+            (LinkState::Inbound { hello, window_used, .. }, message) => {
                 let Hello { from: id, uuid, generation, nonce, .. } = **hello;
                 let sender = Sender { id, uuid, generation, nonce };
                 if let PeerMessage::Piece(piece) = &message {
-                    *unconfirmed += piece.cost();
+                    *window_used += piece.cost();
                 }
                 // Flow control for the application's messages: the receipt lets the sender send more.
-                if *unconfirmed >= WINDOW_BYTES / 4 {
-                    let receipt = PeerMessage::Receipt(std::mem::take(unconfirmed) as u32);
+                if *window_used >= WINDOW_BYTES / 4 {
+                    let receipt = PeerMessage::Receipt(std::mem::take(window_used) as u32);
                     self.send_on(link, Lane::Control, &receipt);
                 }
                 return Some((sender, message));
             }
             _ => {
                 self.count_drop("a message out of place on its link");
-                self.failed(now, link);
+                self.pause_after_failure(now, link);
                 self.close(link);
             }
         }

@@ -15,8 +15,8 @@ use crate::warnings::Subject;
 use crate::wire::Assembler;
 
 impl Links {
-    pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello, format: u32) {
-        if let Err(rejection) = check_greeting(&hello, &own, format) {
+    pub(super) fn on_hello(&mut self, now: Instant, link: LinkId, hello: Hello, own: Hello, format_needed: u32) {
+        if let Err(rejection) = check_greeting(&hello, &own, format_needed) {
             if let Some(reason) = self.report_rejection(rejection, &hello, &own) {
                 let refusal = Refusal { cluster_id: own.cluster_id, reason, outdated: None };
                 self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
@@ -51,6 +51,7 @@ impl Links {
             return;
         }
         self.send_on(link, Lane::Control, &PeerMessage::Welcome(Box::new(own.clone())));
+        // The nonce is the random id of a process, so another one shows that the peer has restarted.
         let has_other_nonce =
             |link: &Link| matches!(link.state, LinkState::Outbound { nonce, .. } if nonce != hello.nonce);
         let restarted =
@@ -59,7 +60,7 @@ impl Links {
             sometimes(Situation::LinkToAnEarlierProcess);
             self.close(id); // It leads to an earlier process of the peer.
         }
-        self.note(now, &hello, &own);
+        self.record_greeting(now, &hello, &own);
         self.book.retry_now(now, hello.from);
         if let Some(entry) = self.links.get_mut(&link) {
             entry.state = LinkState::Inbound {
@@ -67,14 +68,16 @@ impl Links {
                 since: now,
                 answered: now,
                 bytes_since: 0,
-                unconfirmed: 0,
+                window_used: 0,
             };
+            // Before the greeting, the assembler accepts only short messages.
             entry.assembler = Assembler::default();
             entry.deadline = None;
         }
         self.events.push_back(LinkEvent::InboundUp(Box::new(hello)));
     }
 
+    /// Refuses a peer that runs on an old copy of its data directory. `proof` says how that shows.
     pub(super) fn refuse_outdated(&mut self, now: Instant, link: LinkId, hello: &Hello, proof: String) {
         let Hello { name, address, .. } = hello;
         self.warn(
@@ -83,14 +86,14 @@ impl Links {
         );
         let refusal = Refusal { cluster_id: hello.cluster_id.clone(), reason: proof, outdated: Some(hello.nonce) };
         self.send_on(link, Lane::Control, &PeerMessage::Refused(refusal));
-        self.failed(now, link);
+        self.pause_after_failure(now, link);
         self.close(link);
     }
 
-    pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format: u32) {
-        if let Err(rejection) = check_greeting(&hello, own, format) {
+    pub(super) fn on_welcome(&mut self, now: Instant, link: LinkId, hello: Hello, own: &Hello, format_needed: u32) {
+        if let Err(rejection) = check_greeting(&hello, own, format_needed) {
             self.report_rejection(rejection, &hello, own);
-            self.pause_as_stranger(now, link);
+            self.pause_after_wrong_peer(now, link);
             self.close(link);
             return;
         }
@@ -98,19 +101,19 @@ impl Links {
             return;
         };
         let to = *to;
-        let stale = expected.is_some_and(|expected| expected != hello.from);
+        let is_other_node = expected.is_some_and(|expected| expected != hello.from);
         if let Some(owner) = self.book.addresses.get_mut(&to) {
             *owner = Some(hello.from);
         }
-        if stale || self.outbound.contains_key(&hello.from) {
-            sometimes_if(!stale, Situation::SecondWay);
+        if is_other_node || self.outbound.contains_key(&hello.from) {
+            sometimes_if(!is_other_node, Situation::SecondWay);
             // This is another node than expected, or a second address of a peer that already has a link.
-            self.note(now, &hello, own);
-            self.pause_as_stranger(now, link);
+            self.record_greeting(now, &hello, own);
+            self.pause_after_wrong_peer(now, link);
             self.close(link);
             return;
         }
-        self.note(now, &hello, own);
+        self.record_greeting(now, &hello, own);
         self.book.on_reached(hello.from, to);
         self.outbound.insert(hello.from, link);
         self.echoes.on_link_up(now, hello.from, hello.protocol >= PROTOCOL_OF_ECHOES);
@@ -120,7 +123,7 @@ impl Links {
                 nonce: hello.nonce,
                 protocol: hello.protocol,
                 to,
-                unconfirmed: 0,
+                window_used: 0,
             };
             entry.deadline = None;
         }
@@ -136,13 +139,13 @@ impl Links {
             let text = format!("{to} (cluster {:?}) refuses this node: {}", refusal.cluster_id, refusal.reason);
             self.warn(Subject::Refused, text);
         }
-        self.pause_as_stranger(now, link);
+        self.pause_after_wrong_peer(now, link);
         self.close(link);
     }
 
     /// Notes what a proven peer says about itself. A peer of another cluster with the same cluster id gets a link too,
     /// but only its bootstrap messages count. They may show this node that its own cluster can never elect a leader.
-    fn note(&mut self, now: Instant, hello: &Hello, own: &Hello) {
+    fn record_greeting(&mut self, now: Instant, hello: &Hello, own: &Hello) {
         if own.uuid.zip(hello.uuid).is_some_and(|(ours, theirs)| ours.succeeds(theirs)) {
             let Hello { name, address, .. } = hello;
             let text = format!(
@@ -159,8 +162,8 @@ impl Links {
     /// Warns about a rejected greeting. Returns the reason to send to the peer, if any.
     fn report_rejection(&mut self, rejection: Rejection, hello: &Hello, own: &Hello) -> Option<String> {
         match rejection {
-            Rejection::Myself => None,
-            Rejection::Cluster => {
+            Rejection::OwnProcess => None,
+            Rejection::OtherClusterId => {
                 let text = format!(
                     "a node of cluster {:?} at {} speaks to this node of cluster {:?}; it is ignored. Check the seeds \
                      and the cluster id of both nodes",
@@ -169,7 +172,7 @@ impl Links {
                 self.warn(Subject::OtherCluster, text);
                 Some(format!("it belongs to cluster {:?}, not to {:?}", own.cluster_id, hello.cluster_id))
             }
-            Rejection::Clash => {
+            Rejection::SameNodeId => {
                 let text = format!(
                     "another process at {} runs with this node's identity {}: was its data directory copied?",
                     hello.address, own.from
@@ -187,20 +190,20 @@ impl Links {
 
 enum Rejection {
     /// This node dialled itself. That is harmless: the seeds may include its own address.
-    Myself,
-    Cluster,
+    OwnProcess,
+    OtherClusterId,
     /// Another process uses this node's identity.
-    Clash,
+    SameNodeId,
     /// The build of the peer cannot read the log of this node.
     TooOld(String),
 }
 
-fn check_greeting(hello: &Hello, own: &Hello, format: u32) -> Result<(), Rejection> {
+fn check_greeting(hello: &Hello, own: &Hello, format_needed: u32) -> Result<(), Rejection> {
     if hello.cluster_id != own.cluster_id && !mutant!(ClusterIdNotCompared) {
-        return Err(Rejection::Cluster);
+        return Err(Rejection::OtherClusterId);
     }
     if hello.from == own.from {
-        return Err(if hello.nonce == own.nonce { Rejection::Myself } else { Rejection::Clash });
+        return Err(if hello.nonce == own.nonce { Rejection::OwnProcess } else { Rejection::SameNodeId });
     }
-    releases::too_old(hello, own, format).map(Rejection::TooOld).map_or(Ok(()), Err)
+    releases::too_old(hello, own, format_needed).map(Rejection::TooOld).map_or(Ok(()), Err)
 }

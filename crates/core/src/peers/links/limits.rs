@@ -31,6 +31,7 @@ impl Links {
         self.links.insert(link, Link::unproven(now, LinkState::Accepted { source, has_opened: false }));
     }
 
+    /// The first bytes of an accepted link were valid for the cluster key, so its greeting must come next.
     pub(crate) fn handle_opened(&mut self, link: LinkId) {
         if let Some(Link { state: LinkState::Accepted { source, .. }, .. }) = self.links.get(&link) {
             self.make_room(*source, true);
@@ -44,6 +45,7 @@ impl Links {
     /// an old silent link is useless. With a cluster key, the greeting takes another round trip. A link that
     /// `has_opened` is in that phase, so silent links must not push it out.
     fn make_room(&mut self, source: IpAddr, has_opened: bool) {
+        // The tuples sort links that have not opened first, and then by age.
         let unproven = self.links.iter().filter_map(|(id, link)| match link.state {
             LinkState::Accepted { source, has_opened } => Some((has_opened, *id, source)),
             _ => None,

@@ -23,10 +23,10 @@ use crate::warnings::Subject;
 use crate::wire::{Assembler, Codec, encode_peer_message};
 use crate::{Instant, NodeId, Nonce};
 
-/// The peer of a new link must prove itself within this time, which allows for a slow connect and one round trip.
-const PROOF_WITHIN: Duration = Duration::from_secs(3);
-/// The most bytes of applications' messages on a link without a receipt. So they never fill the queue of the host,
-/// which would close the link for Raft, too.
+/// The handshake of a new link must end within this time, which allows for a slow connect and one round trip.
+const GREETING_WITHIN: Duration = Duration::from_secs(3);
+/// Flow control: the most bytes of applications' messages on a link that the peer has not confirmed. So they never fill
+/// the queue of the host, which would close the link for Raft, too.
 pub(crate) const WINDOW_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -52,30 +52,34 @@ pub(crate) enum LinkEvent {
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) state: LinkState,
+    /// Joins the frames of a long message.
     pub(super) assembler: Assembler,
+    /// When the link is closed unless its handshake has ended.
     pub(super) deadline: Option<Instant>,
 }
 
 impl Link {
     pub(super) fn unproven(now: Instant, state: LinkState) -> Self {
-        let deadline = if mutant!(ProofAwaitedForEver) { None } else { Some(now + PROOF_WITHIN) };
+        let deadline = if mutant!(ProofAwaitedForEver) { None } else { Some(now + GREETING_WITHIN) };
         Link { state, assembler: Assembler::unproven(), deadline }
     }
 }
 
 #[derive(Debug)]
 pub(super) enum LinkState {
-    /// `Hello` is sent when the connection is up.
+    /// `Hello` is sent when the connection is `up`. `expected` is `None` if only the address is known.
     Dialling { expected: Option<NodeId>, to: SocketAddr, up: bool },
-    /// The peer welcomed this node, and this node sends on the link. `unconfirmed` is the used part of the window.
-    Outbound { peer: NodeId, nonce: Nonce, protocol: u32, to: SocketAddr, unconfirmed: usize },
+    /// The peer welcomed this node, and this node sends on the link. `nonce` identifies the peer's process, and
+    /// `window_used` counts toward [`WINDOW_BYTES`].
+    Outbound { peer: NodeId, nonce: Nonce, protocol: u32, to: SocketAddr, window_used: usize },
     /// The peer has not greeted yet. `has_opened` means that its first bytes were valid for the cluster key, although
     /// they may be a replay.
     Accepted { source: IpAddr, has_opened: bool },
-    /// The peer has proved itself with `hello`, and this node receives on the link. It last sent something back at
-    /// `answered`, and has got `bytes_since` after that.
-    Inbound { hello: Box<Hello>, since: Instant, answered: Instant, bytes_since: usize, unconfirmed: usize },
-    /// Carries one echo to a peer whose outbound link is silent.
+    /// The peer has greeted with `hello`, and this node receives on the link. It last sent something back at
+    /// `answered`, and has got `bytes_since` after that. `window_used` is the part of the window that it has not
+    /// confirmed yet.
+    Inbound { hello: Box<Hello>, since: Instant, answered: Instant, bytes_since: usize, window_used: usize },
+    /// Carries one ping to a peer whose outbound link is silent, to test whether a new connection works.
     Trial { peer: NodeId },
 }
 
@@ -86,9 +90,11 @@ pub(crate) struct Links {
     /// Limits links without a greeting, accepted links of nodes outside the configuration, and dialled links, each kind
     /// separately.
     pub(super) strangers_max: usize,
+    /// The id of the last link that this node has dialled.
     pub(super) last_dialled: u64,
     pub(super) links: VecMap<LinkId, Link>,
     pub(super) outbound: VecMap<NodeId, LinkId>,
+    /// The voters and learners, to which no limit applies.
     pub(super) configured: VecSet<NodeId>,
     pub(super) book: AddressBook,
     pub(super) outputs: VecDeque<Output>,
@@ -133,7 +139,7 @@ impl Links {
         let Some(&link) = self.outbound.get(&to) else {
             return false;
         };
-        if message.since() > 0 && self.protocol_of(to) < Some(message.since()) {
+        if message.protocol_needed() > 0 && self.protocol_of(to) < Some(message.protocol_needed()) {
             return false;
         }
         self.send_on(link, lane, message);
@@ -142,7 +148,7 @@ impl Links {
 
     /// Encodes a message once, and sends it to each of `peers` that has a link. Every build must know the message.
     pub(crate) fn send_to_each(&mut self, peers: &[NodeId], lane: Lane, message: &PeerMessage) {
-        debug_assert_eq!(message.since(), 0);
+        debug_assert_eq!(message.protocol_needed(), 0);
         let mut links = peers.iter().filter_map(|peer| self.outbound.get(peer).copied());
         let Some(mut link) = links.next() else { return };
         let frames = encode_peer_message(self.codec, message);
@@ -156,11 +162,11 @@ impl Links {
     /// Sends pieces while the window of the link has room.
     pub(crate) fn send_pieces(&mut self, to: NodeId, mut next: impl FnMut() -> Option<Piece>) {
         let Some(&link) = self.outbound.get(&to) else { return };
-        while let Some(Link { state: LinkState::Outbound { unconfirmed, .. }, .. }) = self.links.get_mut(&link)
-            && *unconfirmed < WINDOW_BYTES
+        while let Some(Link { state: LinkState::Outbound { window_used, .. }, .. }) = self.links.get_mut(&link)
+            && *window_used < WINDOW_BYTES
             && let Some(piece) = next()
         {
-            *unconfirmed += piece.cost();
+            *window_used += piece.cost();
             self.echoes.on_used(to);
             self.send_on(link, Lane::Messages, &PeerMessage::Piece(piece));
         }
@@ -179,7 +185,7 @@ impl Links {
     }
 
     /// The peers that have a link to this node, the latest first.
-    pub(crate) fn heard_from(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn inbound_peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.links.values().rev().filter_map(|link| match &link.state {
             LinkState::Inbound { hello, .. } => Some(hello.from),
             _ => None,
@@ -187,7 +193,7 @@ impl Links {
     }
 
     pub(crate) fn linked(&self) -> VecSet<NodeId> {
-        self.heard_from().chain(self.outbound.keys().copied()).collect()
+        self.inbound_peers().chain(self.outbound.keys().copied()).collect()
     }
 
     /// The greeting of the peer on the link that it dialled.
