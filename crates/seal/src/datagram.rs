@@ -14,8 +14,10 @@ use crate::{KeyName, Keyring, Refused};
 
 /// The first bytes of every datagram, sealed or not.
 const MAGIC: [u8; 4] = *b"SLIM";
-/// The version, the kind for sealed datagrams, that a key is used, and a zero in the place of the codec.
+/// The next four bytes of the envelope: format version 1, kind 3 (sealed), 1 for "a key is used", and 0 in the place of
+/// the codec.
 const KIND: [u8; 4] = [1, 3, 1, 0];
+/// The magic, [`KIND`], and the name (a short hash) of the key. The head is authenticated, but not encrypted.
 const HEAD_BYTES: usize = 12;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
@@ -88,7 +90,7 @@ impl DatagramOpener {
             } else if datagram.starts_with(&MAGIC) {
                 Err(Refused::Plaintext)
             } else {
-                // Other protocols, such as QUIC, say nothing about the key of their sender.
+                // The datagram is of another protocol, such as QUIC. It must not be reported as a node without a key.
                 Err(Refused::Forged)
             };
         };

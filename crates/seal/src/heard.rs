@@ -18,13 +18,14 @@ const HANG_UPS_FOR_MIN: Duration = Duration::from_secs(2);
 /// At this number of peers, all their hang-ups are forgotten.
 const HANGING_UP_MAX: usize = 1_024;
 
-/// All times are counted from the start of the process. The address of another node has port 0 if its port is unknown,
-/// because the node has dialled.
+/// The keys and refusals that this node has seen. All times are counted from the start of the process. The address of
+/// another node has port 0 if that node opened the connection, because its listening port is then unknown.
 #[doc(alias = "key diagnostics")]
 #[derive(Debug, Default)]
 pub struct Heard {
     /// When each key was heard last. `None` stands for plaintext.
     keys: BTreeMap<Option<KeyName>, Duration>,
+    /// The number of refusals for each reason.
     refusals: BTreeMap<&'static str, u64>,
     /// When a forged message was last logged.
     logged: Option<Duration>,
@@ -72,7 +73,11 @@ impl Heard {
                 let may_log = self.logged.is_none_or(|at| now.saturating_sub(at) >= RECENT);
                 may_log.then(|| {
                     self.logged = Some(now);
-                    format!("bytes from {who} were refused: {}", reason.text())
+                    format!(
+                        "bytes from {who} were refused: {}. If this repeats, check which program sends to this port \
+                         from there",
+                        reason.text()
+                    )
                 })
             }
         }
@@ -100,7 +105,7 @@ impl Heard {
 
     /// Records a conflict. Returns its message for the log, unless that was logged recently or there are too many.
     fn conflict_with(&mut self, now: Duration, with: SocketAddr, problem: String) -> Option<String> {
-        let text = problem + ": give every node the same SLIMCLUSTER_KEY, and change it only in the documented steps";
+        let text = problem + ": give every node the same SLIMCLUSTER_KEY, and change it only by a key rotation";
         let is_old = |conflict: &Conflict| now.saturating_sub(conflict.logged) >= RECENT;
         if let Some(known) = self.conflicts.iter_mut().find(|known| known.with == with && known.text == text) {
             return is_old(known).then(|| {
@@ -158,7 +163,11 @@ mod tests {
         let mut heard = Heard::default();
         let mut refuse = |second, reason| heard.refused(at(second), FROM, reason, &ring);
         assert_eq!(refuse(4, Refused::Repeated), None);
-        assert_eq!(refuse(4, Refused::Forged).unwrap(), "bytes from 10.0.0.5:60001 were refused: forged or damaged");
+        assert_eq!(
+            refuse(4, Refused::Forged).unwrap(),
+            "bytes from 10.0.0.5:60001 were refused: forged or damaged. If this repeats, check which program \
+             sends to this port from there"
+        );
         let logged = refuse(5, Refused::UnknownKey(theirs)).unwrap();
         let problem = format!("10.0.0.5:60001 uses key {theirs}, but this node uses key {ours}: give every node");
         assert!(logged.starts_with(&problem), "{logged}");

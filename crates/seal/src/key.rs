@@ -14,7 +14,9 @@ pub struct Key {
     name: KeyName,
     pub(crate) datagrams: [u8; 32],
     pub(crate) streams: [u8; 32],
+    /// The API token.
     admin: [u8; 32],
+    /// The key of [`Key::sign`].
     claims: [u8; 32],
 }
 
@@ -33,9 +35,9 @@ pub enum KeyError {
     Length(usize),
     #[error("a key has only hexadecimal digits, but character {0} is not one; `slimcluster key` prints a key")]
     Digit(usize),
-    #[error("key {0} is listed twice")]
+    #[error("key {0} is listed twice: remove one of the two")]
     Duplicate(KeyName),
-    #[error("`none` is listed twice")]
+    #[error("`none` is listed twice: remove one of the two")]
     DuplicateNone,
     #[error("`none` is allowed only beside a key, as in `none,KEY`, while encryption is being switched on or off")]
     OnlyNone,
@@ -62,7 +64,8 @@ impl Key {
         self.name
     }
 
-    /// Proves that a member has made this statement.
+    /// A message authentication code, which proves that a node with this key has made `statement`. For example, a node
+    /// vouches for the client address of a request that it forwards.
     pub fn sign(&self, statement: &[u8]) -> u128 {
         let mac = Blake2sMac256::new((&self.claims).into()).chain_update(statement).finalize().into_bytes();
         u128::from_le_bytes(std::array::from_fn(|at| mac[at]))

@@ -21,6 +21,9 @@
 //!   recorded stream.
 //!
 //! Reading order: `key`, `datagram`, `stream`, `heard`.
+//!
+//! The *dialler* is the node that opens a connection, and the *acceptor* the other one. The *name* of a key is a short
+//! hash of it. In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds.
 
 mod datagram;
 mod heard;

@@ -16,10 +16,13 @@ use snow::{Builder, HandshakeState, StatelessTransportState};
 use crate::mutants::mutant;
 use crate::{Key, KeyName, Keyring, Refused};
 
-/// The first bytes of a sealed stream. A plain one never begins like this, because its fourth byte is 0.
+/// The first bytes of a sealed stream. A plain one never begins like this: it begins with the length of a frame, whose
+/// fourth byte is 0.
 const MAGIC: [u8; 4] = *b"SEAL";
 const VERSION: u8 = 1;
+/// The magic, the version, the purpose, and the name (a short hash) of the key.
 const HEAD_BYTES: usize = 10;
+/// An ephemeral public key of 32 bytes, and a tag.
 const HANDSHAKE_BYTES: usize = 48;
 /// The length of the dialler's first message.
 pub const OPENING_BYTES: usize = HEAD_BYTES + HANDSHAKE_BYTES;
@@ -33,6 +36,7 @@ const RECORD_BYTES_MAX: usize = u16::MAX as usize;
 /// The kind of traffic on a stream. The handshake covers it, so nobody can turn one kind into the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
+    /// The messages of Raft and of the other protocols between nodes.
     Link = 1,
     /// Forwarded requests. Releases before 0.1.5 refuse such a stream.
     Http = 2,

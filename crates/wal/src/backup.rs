@@ -26,6 +26,7 @@ use crate::mutants::PlantedBug;
 use crate::stores::Stores;
 use crate::{Disk, FreshIds, MachineFiles, Options, StdDisk, Wal, WalError, frame};
 
+/// The magics of the three kinds of frames.
 const HEAD: [u8; 8] = *b"slimback";
 const PIECE: [u8; 8] = *b"slimpart";
 const IMAGE: [u8; 8] = *b"slimdisk";
@@ -36,6 +37,7 @@ pub struct Head {
     pub cluster_id: String,
     /// The node that has made the backup.
     pub name: String,
+    /// The identity of the cluster, which unlike `cluster_id` changes with each recovery.
     pub uuid: ClusterUuid,
     /// The first configuration of the cluster.
     pub founders: Configuration,
@@ -55,7 +57,7 @@ pub enum BackupError {
     Open { path: String, source: std::io::Error },
     #[error(transparent)]
     Store(#[from] WalError),
-    #[error("cannot write the state of {name:?}: {reason}")]
+    #[error("cannot write the files of the database or on-disk state machine {name:?}: {reason}")]
     Image { name: String, reason: String },
     #[error("{path} {format}")]
     Version { path: String, format: UnknownFormat },
@@ -81,6 +83,7 @@ pub fn encode(
     };
     let version = version_of_snapshot(&snapshot.read(0)?).unwrap_or(FORMAT_FIRST);
     let head = frame::encode_in_version(version, HEAD, &record.encode_to_vec())?.freeze();
+    // All pieces but the last one have the full size.
     let whole = snapshot.pieces()?.saturating_sub(1);
     let framed = |bytes: u64, pieces: u64| bytes + pieces * frame::HEADER_BYTES as u64;
     let of_snapshot = framed(whole * PIECE_BYTES as u64 + snapshot.read(whole)?.len() as u64, whole + 1);
@@ -197,7 +200,8 @@ impl Backup {
         })
     }
 
-    /// Creates the store of a new node with this state. The node is no voter, until [`crate::make_only_voter`].
+    /// Creates the store of a new node with this state. `fresh` has its new random ids. The node is no voter, until
+    /// [`crate::make_only_voter`].
     pub fn restore(&self, disk: Arc<dyn Disk>, fresh: FreshIds) -> Result<Wal, BackupError> {
         if !Stores::lock(Arc::clone(&disk))?.in_use.is_empty() {
             return Err(BackupError::NotEmpty { directory: disk.describe() });
@@ -208,7 +212,9 @@ impl Backup {
         let snapshots = wal.snapshots();
         let mut machines = BTreeMap::new();
         for ImageRecord { name, bytes } in &self.images {
-            let folder = snapshots.folder().ok_or_else(|| image_error(name, "the disk has no folders"))?;
+            let folder = snapshots
+                .folder()
+                .ok_or_else(|| image_error(name, "the storage is not a directory of the file system"))?;
             let files = MachineFiles::new(&folder, name).map_err(|reason| image_error(name, reason))?;
             machines.insert(name.as_str(), (files.incoming(), files, *bytes));
         }
@@ -223,6 +229,7 @@ impl Backup {
             let accepted: Result<(), DiskError> = incoming.finish(bytes).and_then(|()| files.accept_incoming());
             accepted.map_err(|error| image_error(name, error))?;
         }
+        // Make the node a part of the backup's cluster, make the snapshot count, and begin an empty log after it.
         wal.adopt(&Identity { phase: Phase::Formed { uuid, founders }, ..recovered.identity })?;
         wal.keep_snapshot(&baseline)?;
         wal.begin_after(&baseline)?;
@@ -240,6 +247,8 @@ impl Backup {
             (self.progress)(offset);
             Ok::<_, BackupError>(piece)
         };
+        // Each piece begins with the hash of the piece before it, which `is_next` checks. A short piece is the last
+        // one.
         let mut received = Received::default();
         while !received.is_complete {
             let piece = next(PIECE, &|piece| received.is_next(piece))?;

@@ -3,18 +3,15 @@
 //! [`Directory`] and [`StoreFile`] wrap the [`Disk`] traits. They complete short reads and writes, and their errors
 //! name the file and the operation. A data directory has several stores during a repair, so they also add the store's
 //! prefix to each name (see `stores.rs`).
-//!
-//! The functions at the end decide which I/O errors may be retried. All others stop the store.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use rustix::io::Errno;
-
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, WalError};
+use crate::error_kinds::{is_missing, retryable_if_full};
 use crate::mutants::{PlantedBug, mutant};
 use crate::spare;
 use crate::stores::{full_name, split};
@@ -136,6 +133,7 @@ impl Directory {
     /// Replaces the whole file durably. A crash leaves the old or the new bytes. A full disk leaves the old bytes.
     pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), WalError> {
         let new = format!("{name}.new");
+        // On a full disk, also delete the recycled log files, so that the next attempt may succeed.
         let written =
             self.write_new(&new, bytes).inspect_err(|error| spare::make_room(self, error)).map_err(retryable_if_full);
         if matches!(written, Err(WalError::Full { .. })) {
@@ -183,6 +181,7 @@ impl Directory {
         if mutant!(self.planted, IdentityNotSynced) { Ok(()) } else { file.sync() }
     }
 
+    /// The error for damage at `offset` of a file. `what` describes it.
     pub fn damaged(&self, file: &str, offset: u64, what: impl Into<String>) -> WalError {
         WalError::Damaged(Damage { directory: self.path(), file: self.full(file), offset, what: what.into() })
     }
@@ -351,53 +350,4 @@ impl<'a> ReadBuffer<'a> {
         let at = (offset - self.start) as usize;
         Ok(self.bytes.get(at..at + length))
     }
-}
-
-/// Turns a temporary lack of space, file descriptors or memory into [`WalError::Full`], so that the caller can try
-/// again. A failed sync never becomes `Full`, because it may have lost bytes that were written long before.
-pub(crate) fn retryable_if_full(error: WalError) -> WalError {
-    let WalError::Io { directory, operation: "create" | "list" | "move" | "open" | "write", source, .. } = &error
-    else {
-        return error;
-    };
-    if !(lacks_space(&error) || lacks_descriptor(&error) || source.kind() == ErrorKind::OutOfMemory) {
-        return error;
-    }
-    WalError::Full { directory: directory.clone(), reason: error.to_string() }
-}
-
-/// Like [`retryable_if_full`], for a running store. Wrong permissions then count as temporary too, because the open
-/// files still work, and an operator can correct the permissions without a restart.
-pub(crate) fn retryable_if_full_or_denied(error: WalError) -> WalError {
-    match &error {
-        WalError::Io { directory, .. } if is_forbidden(&error) => {
-            WalError::Full { directory: directory.clone(), reason: error.to_string() }
-        }
-        _ => retryable_if_full(error),
-    }
-}
-
-/// Whether the system has refused to open a file or to change a name. Nothing has changed then.
-pub(crate) fn is_forbidden(error: &WalError) -> bool {
-    matches!(
-        error,
-        WalError::Io { source, operation: "create" | "list" | "move" | "open" | "remove" | "rename", .. }
-            if source.kind() == ErrorKind::PermissionDenied
-    )
-}
-
-/// Whether the file does not exist.
-pub(crate) fn is_missing(error: &WalError) -> bool {
-    matches!(error, WalError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
-}
-
-/// A failed sync never counts, as in [`retryable_if_full`].
-pub(crate) fn lacks_space(error: &WalError) -> bool {
-    let WalError::Io { source, operation, .. } = error else { return false };
-    *operation != "sync" && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-}
-
-pub(crate) fn lacks_descriptor(error: &WalError) -> bool {
-    let WalError::Io { source, .. } = error else { return false };
-    matches!(Errno::from_io_error(source), Some(Errno::MFILE | Errno::NFILE))
 }

@@ -44,7 +44,7 @@ pub enum WalError {
         expected: String,
     },
     /// The directory holds no store. Only [`crate::inspect()`] returns this; [`crate::Wal::open`] creates a store.
-    #[error("{directory} holds no data of a node")]
+    #[error("{directory} holds no data of a node: name the data directory of a node that has run in a cluster")]
     NoStore {
         /// The path, as the disk describes it.
         directory: String,
@@ -86,7 +86,7 @@ pub enum WalError {
         source: io::Error,
     },
     /// A request that no correct caller makes. The store is poisoned.
-    #[error("the node's storage got an invalid request: {0}")]
+    #[error("the node's storage got an invalid request: {0}. Restart the node, and report this as a bug")]
     Invariant(String),
     /// An earlier failure has poisoned the store permanently.
     #[error("the node's storage has stopped after a failure, and needs a restart of the node: {reason}")]
@@ -110,7 +110,8 @@ fn remedy(source: &io::Error) -> &'static str {
 }
 
 impl WalError {
-    /// The text for a running node, which repairs damage without a restart.
+    /// The message without the promise of a repair at the next start. It is for a running node, which repairs damage
+    /// without a restart.
     pub(crate) fn without_remedy(&self) -> String {
         if let WalError::Damaged(damage) = self { damage.to_string() } else { self.to_string() }
     }

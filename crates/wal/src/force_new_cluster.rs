@@ -28,9 +28,11 @@ pub enum RecoverError {
 }
 
 /// Like [`make_only_voter`], for a surviving node whose on-disk state machines have these `states`. The caller must
-/// refuse the recovery if one of them is [`Flawed`](crate::Agreement::Flawed).
+/// refuse the recovery if one of them is [`Flawed`](crate::Agreement::Flawed), which means that it disagrees with the
+/// log.
 ///
-/// The states are prepared first. After a crash in between, they still work in the old cluster.
+/// The states are prepared first: each one records where the log ends, or is set aside if the log can rebuild it. After
+/// a crash in between, they still work in the old cluster.
 pub fn recover(
     wal: &mut Wal,
     states: &[StateOnDisk],
@@ -62,7 +64,8 @@ pub fn make_only_voter_unless_led(
 }
 
 /// A term above those of all lost elections, derived from the date. So the term of an on-disk state's last command
-/// tells whether that command is from before the recovery.
+/// tells whether that command is from before the recovery. `next_base` returns a number above both its argument and the
+/// count that the wall clock gives.
 fn next_term(wal: &Wal, now: WallTime) -> Term {
     Term(next_base(wal.parts.hard_state.state().term.max(wal.parts.log.last().term).0, now))
 }
@@ -82,8 +85,11 @@ fn become_only_voter(
     let Phase::Formed { uuid, founders } = identity.phase else {
         return Err(WalError::NoStore { directory: wal.parts.directory.path() });
     };
-    // This term has no election, so its vote is free to store that duty.
-    let vote = asks_first.then(|| mark_of(uuid));
+    // This term has no election, so its vote is free to store `asks_first`: a vote for a made-up id, which is derived
+    // from the old uuid.
+    let vote = if asks_first { Some(mark_of(uuid)) } else { None };
+    // The new uuid combines the cluster's first uuid, the time in seconds and a random number. So nodes can tell which
+    // of two recovered clusters is the later one.
     let time = time_of_recovery(now.0 / 1_000_000);
     let uuid = uuid.recovered(founding_uuid(&identity.cluster_id, &founders), time, id.0 as u32);
     let name = name.to_owned();
@@ -108,6 +114,7 @@ fn become_only_voter(
         begins_after: None,
         runs: vec![Run::single(header, configuration.encode())],
     }])?;
+    // Append an empty batch, so that later damage to the new entry is not mistaken for a torn write.
     wal.idle()?;
     Ok(uuid)
 }

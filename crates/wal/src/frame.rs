@@ -14,7 +14,7 @@ use crate::error::WalError;
 use crate::record::FieldReader;
 
 pub(crate) const HEADER_BYTES: usize = 20;
-/// A reader allocates at most this much, even if the length in the file is damaged.
+/// The largest frame. A reader allocates at most this much, even if the length in the file is damaged.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn encode(magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> {

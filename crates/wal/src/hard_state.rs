@@ -20,10 +20,11 @@ const SLOT_BYTES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Slot {
+    /// The id of the data directory, which reveals a file that was copied from another one.
     store: StoreId,
     /// Counts the writes. The valid slot with the higher number is current.
     number: u64,
-    /// The last batch of the log that was synced before this write.
+    /// The last batch (the records of one fsync) of the log that was synced before this write.
     log_batch: u64,
     state: HardState,
 }
@@ -183,6 +184,7 @@ struct SlotRecord {
     number: u64,
     #[prost(uint64, tag = "3")]
     log_batch: u64,
+    /// The format allows several Raft groups, but only the default one exists.
     #[prost(message, repeated, tag = "4")]
     groups: Vec<GroupRecord>,
 }

@@ -15,12 +15,13 @@ use crate::{Disk, Snapshots, StateOnDisk, WalError, WalReader, recovery, states}
 pub struct History {
     /// Where a replay starts: the log position of the newest snapshot, or the start of the log if there is none.
     pub baseline: Baseline,
-    /// The end of the log. A store does not know whether its last entries are committed.
+    /// The end of the log. A store (the files of a node) does not know whether its last entries are committed.
     pub last: Index,
     pub snapshots: Snapshots,
     pub reader: WalReader,
-    /// The states of the machines on disk, or why they cannot be examined.
+    /// Whether the files of each on-disk state machine agree with the log, or why they cannot be examined.
     pub states: Result<Vec<StateOnDisk>, String>,
+    /// Holds the lock.
     _directory: Directory,
 }
 
@@ -32,10 +33,12 @@ impl History {
 
     fn of(directory: &Directory) -> Result<History, WalError> {
         let names = files_of_store(directory)?;
+        // Verify all files as a start would, but keep no entries in memory, and change nothing.
         let found = recovery::find(directory, &names, 0, &mut |_| {})?;
         let store = found.identity.identity.store;
         let states = states::examine(directory, &names, &found);
         let baseline = found.snapshots.last().map_or(found.replay.log.baseline(), |kept| &kept.baseline).clone();
+        // After a crash during the installation of the leader's snapshot, the old log no longer counts.
         let last = if found.begins_anew { baseline.last } else { found.replay.log.last() };
         let files = found.segments.iter().map(|segment| (segment.number, segment.file.clone())).collect();
         let shared = Shared { live: LiveSegments { index: found.replay.index, files }.into(), ..Shared::default() };

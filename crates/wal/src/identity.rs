@@ -23,7 +23,7 @@ const MAGIC: [u8; 8] = *b"slimself";
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityFile {
     pub identity: Identity,
-    /// The last complete, synced batch of the log.
+    /// The last complete, synced batch of the log. A batch is the records of one fsync.
     pub log_batch: u64,
     pub hard_state_number: u64,
     /// The format version of the whole store. Every build reads this file first, so an older one refuses the store.
@@ -34,6 +34,7 @@ impl IdentityFile {
     /// Reads the file. If that fails, the store is damaged, because a crash leaves the old or the new file intact.
     pub fn read(directory: &Directory) -> Result<Self, WalError> {
         let file = directory.open(NAME)?;
+        // Read from the disk itself. After a failed sync, the page cache may hold bytes that the disk lacks.
         file.drop_cache()?;
         let frame = frame::read_with_version(&file, MAGIC, 0)?;
         frame
@@ -112,6 +113,7 @@ fn decode(format: u32, body: &[u8]) -> Option<IdentityFile> {
 struct IdentityRecord {
     #[prost(bytes = "vec", tag = "1")]
     node: Vec<u8>,
+    /// The random id of this set of files, which the other files repeat.
     #[prost(bytes = "vec", tag = "2")]
     store: Vec<u8>,
     #[prost(string, tag = "3")]
@@ -130,7 +132,8 @@ struct IdentityRecord {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PhaseRecord {
-    /// 1 fresh, 2 promised, 3 formed, 4 join only.
+    /// 1: the node has met no cluster. 2: it has promised to form one with `configuration`. 3: it is part of the
+    /// cluster `uuid`, which began with `configuration`. 4: it may only join the cluster `uuid`.
     #[prost(uint32, tag = "1")]
     kind: u32,
     #[prost(bytes = "vec", optional, tag = "2")]
@@ -139,6 +142,8 @@ struct PhaseRecord {
     uuid: Option<Vec<u8>>,
 }
 
+/// An earlier id of this node, which it gave up because the cluster that it had promised to form with `set` did not
+/// form.
 #[derive(Clone, PartialEq, prost::Message)]
 struct AbandonedRecord {
     #[prost(bytes = "vec", tag = "1")]

@@ -24,6 +24,7 @@ pub(crate) struct Extent {
 }
 
 // Invariant: the extents are sorted by `first`, contiguous and disjoint.
+/// The extents of the whole log. Each record holds one *run* of consecutive entries.
 #[derive(Debug, Default)]
 pub(crate) struct RunIndex {
     extents: Vec<Extent>,

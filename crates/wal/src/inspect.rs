@@ -1,5 +1,7 @@
 //! Inspects the data directory of a stopped node, for the command-line tool. It reads and verifies all files as a start
 //! would, but changes nothing. A *store* is one set of a node's files; a directory has several only during a repair.
+//!
+//! The log consists of *segments* (files) of *records*. The records of one fsync form a *batch*.
 
 use std::sync::Arc;
 
@@ -31,7 +33,7 @@ pub enum Seen<'a> {
         batch: u64,
         ends_batch: bool,
         kind: RecordKind,
-        /// The entries of a [`RecordKind::Splice`]; `None` for other kinds.
+        /// The log entries, if the record has any ([`RecordKind::Splice`]).
         run: Option<&'a Run>,
     },
 }
@@ -63,6 +65,7 @@ pub struct SegmentSummary {
 ///
 /// Fails at the first damage, after showing everything before it. Returns [`WalError::InUse`] if the store is in use.
 pub fn inspect(disk: Arc<dyn Disk>, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
+    // Without any store, `next` is the empty place for one, and inspecting it gives the right error.
     let Stores { in_use, next, .. } = Stores::lock(disk)?;
     inspect_store(in_use.first().unwrap_or(&next), visit)
 }
@@ -101,6 +104,7 @@ pub(crate) fn files_of_store(directory: &Directory) -> Result<Vec<String>, WalEr
 
 pub(crate) fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_>)) -> Result<Inspection, WalError> {
     let names = files_of_store(directory)?;
+    // The number of each segment, and the offset after its last record.
     let mut ends: Vec<(u64, u64)> = Vec::new();
     let found = recovery::find(directory, &names, 0, &mut |seen| {
         if let Seen::Record { segment, offset, bytes, .. } = seen {
@@ -121,6 +125,7 @@ pub(crate) fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_
         log: found.replay.log,
         snapshots: snapshots::examine(directory, found.identity.identity.store, &names)?,
         segments: segments.collect(),
+        // The log is also torn if its last valid record does not end its batch.
         has_torn_tail: found.end.is_torn || !found.end.link.complete,
         peers: found.peers.unwrap_or_default(),
         identity: found.identity.identity,

@@ -17,7 +17,8 @@ use slimcluster_core::{Index, LogId, Term};
 use crate::{MachineFiles, disk_error, frame};
 
 const MAGIC: [u8; 8] = *b"slimlabl";
-/// A label must fit into a frame. It lists no files of a state that has more.
+/// A label must fit into one frame (a block with a checksum) of 1 MiB. So it lists no files if the state has more than
+/// this many.
 const FILES_MAX: usize = 128;
 const REASON_CHARACTERS_MAX: usize = 1_000;
 
@@ -83,6 +84,7 @@ impl Label {
 pub struct Labeller {
     files: MachineFiles,
     label: Label,
+    /// The label on the disk. `None` if that is missing or unknown.
     written: Option<Label>,
     /// The last command of the state, while the state is open.
     open_at: Option<LogId>,
@@ -96,6 +98,7 @@ impl Labeller {
 
     /// Fails if the state has a command that a recovery has lost.
     pub fn on_opened(&mut self, last: LogId) -> Result<(), DiskError> {
+        // Only a recovery that came after the state's last command can have lost it.
         let later = self.label.lost.iter().filter(|lost| last.term.0 < lost.below_term);
         if let Some(end) = later.map(|lost| LogId::from(lost.after)).find(|end| last > *end || last.index > end.index) {
             return Err(DiskError::Damaged(format!(
@@ -125,7 +128,8 @@ impl Labeller {
             files.clear();
         }
         // A machine does not read its whole state when it opens, so a new start does not disprove damage.
-        let damage = self.label.damage.take().filter(|_| self.label.last == last && last != Position::default());
+        let is_same_state = self.label.last == last && last != Position::default();
+        let damage = if is_same_state { self.label.damage.take() } else { None };
         self.label = Label { last, damage, files, ..Label::default() };
         self.write()
     }
@@ -144,6 +148,7 @@ impl Labeller {
         let _ = self.write();
     }
 
+    /// Writes the label if it has changed. A temporary machine, whose files are deleted when it ends, needs none.
     fn write(&mut self) -> Result<(), DiskError> {
         if self.written.as_ref() != Some(&self.label) && !self.files.is_temporary {
             self.written = None;

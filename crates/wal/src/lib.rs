@@ -24,6 +24,10 @@
 //! A failed write, sync, rename or directory sync poisons the store: every later call fails. The only exception is a
 //! lack of space, [`WalError::Full`]. After a failed sync, the page cache may serve bytes that the disk never got. Only
 //! a new process may continue, because it drops the cached pages and verifies the files.
+//!
+//! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
+//! counts a rare situation for the simulator. A *run* is consecutive log entries of one term. A *baseline* is a
+//! position in the log, with the hash and the Raft configuration there.
 
 // `wal/src/wal.rs` appends. When the log is opened, `wal/src/scan.rs` distinguishes a torn end from corruption.
 // `wal/src/snapshots.rs` keeps the newest two snapshots, which `snapshots/kept.rs` in the core relies on.
@@ -34,6 +38,7 @@ mod std_disk;
 
 mod directory;
 mod error;
+mod error_kinds;
 pub mod file_system;
 mod frame;
 mod label;

@@ -21,12 +21,14 @@ use crate::directory::STEP_BYTES;
 use crate::move_path::move_path;
 use crate::std_disk::create_directory;
 
-/// The limit is low because the name is also part of the topic under which nodes exchange messages about the machine.
+/// The longest name of a machine. The limit is low because the name is also part of the topic (the address of a
+/// handler) under which nodes exchange messages about the machine.
 const NAME_BYTES_MAX: usize = 40;
 
 #[derive(Clone, Debug)]
 pub struct MachineFiles {
     parent: PathBuf,
+    /// The folder `NAME/` within `parent`.
     own: PathBuf,
     pub(crate) is_temporary: bool,
 }
@@ -58,6 +60,7 @@ impl MachineFiles {
             rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
             Ok(FolderLock { folder, to_delete: self.is_temporary.then(|| self.parent.clone()) })
         });
+        // `Full` stands for every temporary failure, so the caller tries again.
         locked.map_err(|error| match error.kind() {
             ErrorKind::WouldBlock => DiskError::Full(format!(
                 "{} is still locked by another node, or by one that has not finished stopping",
@@ -99,6 +102,7 @@ impl MachineFiles {
         self.sync()
     }
 
+    /// The file `NAME.incoming`.
     pub(crate) fn part(&self) -> PathBuf {
         self.own.with_extension("incoming")
     }
@@ -170,7 +174,7 @@ impl Incoming for IncomingFile {
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.unsynced += bytes.len() as u64;
-        // Sync often, so that a sync of the log never waits behind much data.
+        // Sync after each MiB, so that a sync of the log never waits behind much data.
         let is_due = self.unsynced >= STEP_BYTES / 4;
         if is_due {
             self.unsynced = 0;

@@ -17,6 +17,7 @@ const MAGIC: [u8; 8] = *b"slimpeer";
 /// Returns `None` if the file cannot be read. Only a file of a newer build is an error.
 pub(crate) fn read(directory: &Directory) -> Result<Option<Vec<KnownPeer>>, WalError> {
     let body = directory.open(NAME).and_then(|file| {
+        // Read from the disk itself, not from the page cache.
         file.drop_cache()?;
         frame::read(&file, MAGIC, 0)
     });
@@ -63,8 +64,10 @@ struct PeerRecord {
     name: String,
     #[prost(string, tag = "3")]
     address: String,
+    /// The number of the peer's process start.
     #[prost(uint64, tag = "4")]
     generation: u64,
+    /// A random number of that process, which tells two starts with the same number apart.
     #[prost(fixed64, tag = "5")]
     nonce: u64,
 }

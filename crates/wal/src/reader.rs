@@ -16,7 +16,8 @@ use crate::index::{Extent, RunIndex};
 use crate::mutants::mutant;
 use crate::record::{self, RecordKind};
 
-/// A fetch reads this much at a time. The index is accurate to 64 KiB, so most fetches take one system call.
+/// A fetch reads this much at a time. The index knows only *extents*, byte ranges of about 64 KiB within one segment
+/// (one file of the log), so most fetches take one system call.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// State shared by the writer and the readers. The lock is held for look-ups only, never while the disk works.
@@ -86,11 +87,13 @@ impl WalReader {
         let mut offset = extent.offset;
         while collector.next <= extent.last && collector.next <= collector.last {
             let read = if mutant!(file.planted, FetchNotVerified) { record::parse } else { record::read };
+            // The header must name this store and segment. A recycled file still has the records of its earlier use.
             let found = read(&mut window, offset)?
                 .filter(|(header, _)| header.store == self.store && header.use_number == extent.segment);
             let Some((header, body)) = found else {
                 return Err(file.damaged(offset, "a log record has a wrong checksum or header"));
             };
+            // Only this kind of record holds entries.
             if header.kind == RecordKind::Splice as u8 {
                 let run = Run::decode(Bytes::copy_from_slice(body))
                     .map_err(|error| file.damaged(offset, error.to_string()))?;

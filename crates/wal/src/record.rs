@@ -22,7 +22,8 @@ const FLAG_LAST: u8 = 1;
 pub enum RecordKind {
     /// The state of the log before the first batch of a segment.
     Checkpoint = 1,
-    /// A run: consecutive entries of one term. It replaces everything in the log from its first index on.
+    /// Log entries, as a *run*: consecutive entries of one term. It replaces everything in the log from its first index
+    /// on.
     Splice = 2,
     /// Reserved for copies of old runs. A copy never truncates, and any later record with the same indices replaces it.
     Relocated = 3,
@@ -51,7 +52,8 @@ pub(crate) struct Header {
     pub use_number: u64,
     pub offset: u64,
     pub batch: u64,
-    /// The number of the last write to `hardstate`. If that file holds an older number, the file is damaged.
+    /// The number of the last write to `hardstate`, the file with Raft's term and vote. If that file holds an older
+    /// number, the file is damaged.
     pub hard_state_number: u64,
     /// The checksum of the record before this one.
     pub previous: u32,

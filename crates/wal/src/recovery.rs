@@ -7,6 +7,10 @@
 //!
 //! Recovered data may exist only in the page cache, because the earlier process may have ended before its sync. So
 //! recovery syncs every file that it keeps, and the directory, before the caller learns what it found.
+//!
+//! The log consists of *segments* (files) of records, and the records of one fsync form a *batch*. A *baseline* is the
+//! log position of a snapshot. The file `beginning` has the baseline after which a compacted log starts. A node's
+//! *phase* says how far it has come in forming or joining a cluster.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,7 +41,7 @@ use crate::{Disk, peers, snapshots, spare};
 /// Room for a header, a checkpoint and some records.
 const SEGMENT_BYTES_MIN: u64 = 4096;
 
-/// See [`Wal::open`] and [`Wal::open_or_repair`].
+/// See [`Wal::open`] and, with `repairs`, [`Wal::open_or_repair`]. `fresh` has the random ids for a new store.
 pub(crate) fn open(
     disk: Arc<dyn Disk>,
     options: Options,
@@ -65,7 +69,8 @@ pub(crate) fn open(
             Err(WalError::Damaged(damage)) => damage,
             found => break found?,
         };
-        let beside = stores.next().or_else(|| (repairs && store.store != next.store).then(|| next.clone()));
+        let may_create = repairs && store.store != next.store;
+        let beside = stores.next().or_else(|| may_create.then(|| next.clone()));
         let Some(beside) = beside else { return Err(WalError::Damaged(damage)) };
         if damaged.len() >= DAMAGED_MAX {
             return Err(WalError::DamagedAgain(damage));
@@ -78,6 +83,7 @@ pub(crate) fn open(
         reported.push(report);
         damaged.push(std::mem::replace(&mut store, beside));
     };
+    // Finish moving the stores that an earlier process had begun to set aside.
     half_given_up.iter().try_for_each(stores::give_up)?;
     let (wal, mut recovered) = take_over(store, options, found, damaged)?;
     recovered.damaged.extend(reported);
@@ -147,6 +153,8 @@ pub(crate) fn find(
     if is_whole && segments.first().is_some_and(|segment| segment.number != 1) {
         return Err(directory.damaged(&segment::name(1), 0, "the first file of the log is missing"));
     }
+    // A log that was never compacted starts after the cluster's first configuration. The batches up to `void_batch`
+    // belong to a log that a snapshot of the leader has replaced.
     let (log, void_batch) = match beginning {
         None => (identity.identity.phase.founding_log(GroupId::DEFAULT), 0),
         Some(Beginning { baseline, void_batch }) => {
@@ -165,7 +173,7 @@ pub(crate) fn find(
             batch: header.batch,
             ends_batch: header.is_last(),
             kind: record.kind,
-            run: replay.tail.last().filter(|_| record.kind == RecordKind::Splice),
+            run: if record.kind == RecordKind::Splice { replay.tail.last() } else { None },
         });
         Ok(())
     })?;
@@ -295,6 +303,7 @@ fn take_over(
     };
     let names = directory.list()?;
     snapshots::delete_unfinished(&directory, &names)?;
+    // Delete the files that were kept for reuse as segments. The writer starts without any.
     for name in names.iter().filter(|name| spare::NAMES.contains(&name.as_str())) {
         directory.remove(name)?;
     }
@@ -396,7 +405,7 @@ fn create(
 /// lost its identity. In that case, returns an error and removes nothing.
 fn remove_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalError> {
     let lost = |name: &str| {
-        directory.damaged(identity::NAME, 0, format!("the identity is missing, but {name} holds data of a store"))
+        directory.damaged(identity::NAME, 0, format!("this file is missing, although {name} holds data of a node"))
     };
     for segment in scan::segments(directory, names)? {
         let mut is_data = |header: &crate::record::Header| {

@@ -13,7 +13,8 @@ use rustix::fs::{FlockOperation, Mode, OFlags};
 
 use crate::directory::STEP_BYTES;
 
-/// Further files are freed at once, so that a fast writer cannot pile up removed files.
+/// The most files that wait to be freed in steps. Further files are freed at once, so that a fast writer cannot pile up
+/// removed files.
 const WAITING_MAX: usize = 16;
 
 /// Keeps a file whole for as long as this descriptor is open, even if the file is removed.
@@ -33,12 +34,13 @@ pub(crate) struct Removals {
 impl Removals {
     /// Returns immediately, because commands must not wait. After any failure, closing the file frees the rest.
     pub fn free(&self, file: File, directory: &File) {
-        // Open the directory again. A copy of its descriptor could take a sync error away from the store.
+        // Open the directory again. Linux reports a sync error once per open file, so a copy of the descriptor could
+        // hide that error from the log's writer.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let reopen = || rustix::fs::openat(directory, ".", flags, Mode::empty()).ok().map(File::from);
         let is_gradual =
             Arc::strong_count(&self.shrink_lock) <= WAITING_MAX && needs_gradual_removal(&file).unwrap_or(false);
-        let directory = is_gradual.then(reopen).flatten();
+        let directory = if is_gradual { reopen() } else { None };
         let shrink_lock = Arc::clone(&self.shrink_lock);
         let _ = std::thread::Builder::new().spawn(move || {
             let _ = directory.map(|directory| shrink(&file, &directory, &shrink_lock));

@@ -4,6 +4,10 @@
 //! The *baseline* is the position after which the log begins. After a compaction, the oldest remaining segment may
 //! still have entries from before it, which are skipped. Each run of entries carries a hash of all entries before it
 //! (the *chain*), which proves that it continues the log.
+//!
+//! A *segment* is one file of the log. Its first record is a *checkpoint*, which repeats the end of the log before it.
+//! A *splice* record holds entries, and replaces all entries from its first index on. The *founding* is the cluster's
+//! first entry.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -34,7 +38,8 @@ pub(crate) struct Replay {
     pub tail: Tail,
     /// The highest number of a write to `hardstate` that any record names.
     pub hard_state_number: u64,
-    /// The last record is an empty one, so the log needs no further idle record (see `Wal::idle`).
+    /// The last record is an empty one. An idle writer appends such a record, so that damage to the data before it
+    /// cannot look like a torn write.
     pub ends_empty: bool,
 }
 

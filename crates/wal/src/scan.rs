@@ -37,6 +37,7 @@ pub(crate) struct LogEnd {
     /// The position of the log's last segment in the list of segments.
     pub at: usize,
     pub offset: u64,
+    /// The checksum and batch of the last record, which the next record must continue.
     pub link: ChainLink,
     /// The positions of the segments with bytes after the end of the log: of a torn write, or of an earlier use.
     pub dirty: Vec<usize>,
@@ -51,6 +52,7 @@ pub(crate) fn segments(directory: &Directory, names: &[String]) -> Result<Vec<Se
     let mut segments = Vec::with_capacity(numbers.len());
     for number in numbers {
         let file = directory.open(&segment::name(number))?;
+        // Read from the disk itself. After a failed sync, the page cache may hold bytes that the disk lacks.
         file.drop_cache()?;
         let length = file.len()?;
         segments.push(SegmentFile { number, file, length });
@@ -81,7 +83,7 @@ pub(crate) fn log(
             return Err(segment.file.damaged(0, format!("it is {} under a wrong name", segment::name(header.number))));
         }
         if segment.length < header.length {
-            let what = format!("it has {} of its {} bytes", segment.length, header.length);
+            let what = format!("the file was truncated: it has {} of its {} bytes", segment.length, header.length);
             return Err(segment.file.damaged(segment.length, what));
         }
         if segment.number != expected {
@@ -139,7 +141,8 @@ pub(crate) fn log(
     Ok(end)
 }
 
-/// The link to the first record of a segment. Nothing can verify it, because the segment before was deleted.
+/// The *link* (the checksum and batch of the previous record) that the first record of a segment states. Nothing can
+/// verify it, because the segment before was deleted.
 fn link_before(window: &mut ReadBuffer<'_>) -> Result<ChainLink, WalError> {
     let head = record::read(window, segment::HEADER_BYTES as u64)?;
     Ok(head.map_or(ChainLink::START, |(header, _)| ChainLink {
@@ -162,6 +165,7 @@ fn segment_records(
     let mut offset = start;
     loop {
         let record = record::read(window, offset)?.filter(|(header, _)| {
+            // A recycled file still has records with the number of its earlier use.
             let is_of_this_use =
                 header.use_number == head.use_number || mutant!(segment.file.planted, UseNumberNotChecked);
             let is_linked = header.previous == link.crc || mutant!(segment.file.planted, LinkNotChecked);
@@ -174,6 +178,7 @@ fn segment_records(
         let Some(kind) = known_kind else {
             return Err(segment.file.damaged(offset, "a record of a kind that this build does not know"));
         };
+        // Each segment begins with exactly one checkpoint, a record that describes the log before it.
         if (kind == RecordKind::Checkpoint) != (offset == start) {
             return Err(segment.file.damaged(offset, "the checkpoint record of this log file is missing or misplaced"));
         }

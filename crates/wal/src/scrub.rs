@@ -8,8 +8,9 @@
 //! Each pass drops a file from the page cache once, before its first step. Dropping only the range of each step would
 //! miss bytes: the kernel keeps every folio (a unit of the cache, of up to 2 MiB) that the range covers only in part.
 //!
-//! The writer takes the steps between its batches, so no file changes during a step. It writes the small files again
-//! by itself. For a segment or a snapshot, it asks the node for a new snapshot.
+//! The writer takes the steps between its batches, so no file changes during a step. It writes the small files
+//! (`identity`, `hardstate` and `beginning`) again by itself. For a segment or a snapshot, it asks the node for a new
+//! snapshot.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +20,8 @@ use slimcluster_core::Index;
 use slimcluster_core::snapshots::PIECE_BYTES;
 use slimcluster_core::storage::LatentDamage;
 
-use crate::directory::{ReadBuffer, StoreFile, is_forbidden, retryable_if_full};
+use crate::directory::{ReadBuffer, StoreFile};
+use crate::error_kinds::{is_forbidden, retryable_if_full};
 use crate::identity::IdentityFile;
 use crate::record::{self, ChainLink};
 use crate::{Wal, WalError, segment, snapshots};
@@ -67,7 +69,7 @@ enum ScrubStep {
     Identity,
     HardState,
     Beginning,
-    /// `link` describes the record before `offset`.
+    /// `link` has the checksum of the record before `offset`, which the next record must repeat.
     Segment {
         number: u64,
         offset: u64,
@@ -147,6 +149,7 @@ impl Wal {
                 return Ok(None);
             }
         }
+        // Index 0 says that the repair needs no snapshot.
         Ok(Some(LatentDamage::new(reason, Index(0))))
     }
 
@@ -163,6 +166,7 @@ impl Wal {
         match step {
             ScrubStep::Identity => drop(IdentityFile::read(&parts.directory)?),
             ScrubStep::HardState => parts.hard_state.verify(&parts.directory)?,
+            // This file says where a compacted log starts, so it need not exist before.
             ScrubStep::Beginning if self.oldest_segment() > 1 => {
                 snapshots::read_beginning(&parts.directory, &[snapshots::BEGINNING.to_owned()])?;
             }
@@ -254,6 +258,7 @@ impl Wal {
             return Ok(scrub.snapshot.clone().map(|(index, reason)| LatentDamage::new(reason, index)));
         };
         let next = self.parts.closed.iter().find(|closed| closed.number > number);
+        // `after` is the end of the log when a segment was begun. A snapshot up to there frees all earlier segments.
         let through = next.map_or(self.parts.current.after, |next| next.after);
         let of_snapshot = scrub.snapshot.as_ref().map_or(Index(1), |(index, _)| *index);
         Ok(Some(LatentDamage::new(reason, through.max(of_snapshot))))

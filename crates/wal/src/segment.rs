@@ -32,7 +32,8 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     (self::name(number) == name).then_some(number)
 }
 
-/// The first segments are small, so that a new node starts quickly and a small log stays small.
+/// The first segments are small, so that a new node starts quickly and a small log stays small. The length doubles with
+/// each segment, up to `segment_bytes`.
 pub(crate) fn length(number: u64, segment_bytes: u64) -> u64 {
     const FIRST_BYTES: u64 = 4 << 20;
     let doublings = number.saturating_sub(1).min(20) as u32;
@@ -42,7 +43,8 @@ pub(crate) fn length(number: u64, segment_bytes: u64) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub store: StoreId,
-    /// Each use of a file gets a new number. A reused file is another segment, so this equals `number`.
+    /// The number that each record of this segment repeats, to tell it from the old records of a recycled file. It
+    /// always equals `number`.
     pub use_number: u64,
     pub number: u64,
     pub length: u64,
@@ -94,6 +96,7 @@ impl Header {
 /// The state of the log before the first batch of a segment. With it, the segment can be read without the earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
+    /// Raft's term and vote.
     pub hard_state: HardState,
     /// The entry after which the log began, and the hash of all entries up to it.
     pub base: LogId,

@@ -21,8 +21,9 @@ use slimcluster_core::storage::{self, Baseline, StorageError};
 use slimcluster_core::types::StoreId;
 use slimcluster_core::{Index, LogId};
 
-use crate::directory::{Directory, StoreFile, WeakDirectory, is_forbidden, retryable_if_full};
+use crate::directory::{Directory, StoreFile, WeakDirectory};
 use crate::error::WalError;
+use crate::error_kinds::{is_forbidden, retryable_if_full};
 use crate::frame;
 use crate::mutants::mutant;
 use crate::record::FieldReader;
@@ -32,6 +33,7 @@ const PREFIX: &str = "snapshot-";
 /// The file with the baseline of a log whose oldest segments were deleted.
 pub(crate) const BEGINNING: &str = "beginning";
 const UNFINISHED: &str = ".new";
+/// The magics of the two kinds of frames.
 const BASELINE: [u8; 8] = *b"slimbase";
 const PIECE: [u8; 8] = *b"slimsnap";
 /// The baseline is written last, into this much space at the beginning.
@@ -40,6 +42,7 @@ const BASELINE_BYTES: u64 = 64 << 10;
 const PLACE_BYTES: usize = 32;
 const FRAME_BYTES: u64 = (frame::HEADER_BYTES + PLACE_BYTES + PIECE_BYTES) as u64;
 const PIECES_PER_SYNC: u64 = 4;
+/// The number of snapshots that stay on the disk.
 const KEPT: usize = 2;
 
 fn name(index: Index) -> String {
@@ -71,9 +74,10 @@ pub(crate) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// The name and the last command of each machine on disk.
+    /// The name and the last command of each on-disk state machine. The snapshot holds these instead of its state.
     pub fn last_commands_on_disk(&self, store: StoreId) -> Result<Vec<(String, LogId)>, String> {
         let snapshot = StoredSnapshot { file: self.file.clone(), store, index: self.baseline.last.index };
+        // An older format has no on-disk state machines.
         if version_of_snapshot(&snapshot.read(0).map_err(|error| error.to_string())?) < Some(FORMAT_DISK) {
             return Ok(Vec::new());
         }
@@ -167,7 +171,7 @@ pub(crate) fn write_beginning(directory: &Directory, baseline: &Baseline, void_b
     directory.replace(BEGINNING, &frame::encode(BASELINE, &record.encode_to_vec())?)
 }
 
-/// Returns `None` if the log is whole.
+/// Returns `None` if the log was never compacted.
 pub(crate) fn read_beginning(directory: &Directory, names: &[String]) -> Result<Option<Beginning>, WalError> {
     if !names.iter().any(|name| name == BEGINNING) {
         return Ok(None);
@@ -311,6 +315,7 @@ impl Snapshots {
         let directory = self.directory.upgrade()?;
         let result = self.write_piece(&directory, index, piece, bytes);
         if let Err(error) = &result {
+            // On a full disk, delete the recycled log files, so that the next attempt may succeed.
             spare::make_room(&directory, error);
             // If this fails too, the file is deleted after the next snapshot.
             let _ = delete_incomplete(&directory, index);
@@ -394,6 +399,7 @@ impl StoredSnapshot {
         Ok(head.and_then(|head| self.described_by(&head)).ok_or(0))
     }
 
+    /// Decodes the first frame. Returns `None` if it is invalid, or belongs to another snapshot.
     fn described_by(&self, head: &[u8]) -> Option<SnapshotFile> {
         let HeadRecord { baseline, is_ahead } = HeadRecord::decode(head).ok()?;
         let baseline = Baseline::decode(&baseline)?;

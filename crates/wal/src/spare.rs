@@ -5,11 +5,13 @@
 
 use slimcluster_core::situations::{Situation, sometimes};
 
-use crate::directory::{Directory, StoreFile, is_missing, lacks_space};
+use crate::directory::{Directory, StoreFile};
 use crate::error::WalError;
+use crate::error_kinds::{is_missing, lacks_space};
 use crate::segment;
 
-/// A snapshot frees up to three segments, unless the state is very large.
+/// The file names of the spares. Three are enough, because a snapshot frees up to three segments, unless the state is
+/// very large.
 pub(crate) const NAMES: [&str; 3] = ["spare-segment", "spare-segment-2", "spare-segment-3"];
 /// With less free space, only one spare stays. A database on the same disk cannot delete the spares.
 const FREE_BYTES_MIN: u64 = 1 << 30;

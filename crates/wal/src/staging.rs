@@ -59,8 +59,8 @@ pub fn mark(directory: &Path, is_begun: bool) -> Result<bool, BackupError> {
 /// The file or folder of an unfinished restore that keeps a node from starting here, if there is one. This first
 /// completes a restore that has passed its commit point.
 pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
-    let [whole, begun, growing] = [COMMITTED, BEGUN, INCOMING].map(|name| directory.join(name));
-    if !(whole.exists() || begun.exists() || growing.exists()) {
+    let [committed, begun, incoming] = [COMMITTED, BEGUN, INCOMING].map(|name| directory.join(name));
+    if !(committed.exists() || begun.exists() || incoming.exists()) {
         return Ok(None);
     }
     let stores = Stores::lock(open(directory)?)?;
@@ -69,11 +69,12 @@ pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
     if is_blank || begun.exists() {
         move_up(directory).map_err(at(directory))?;
     }
-    let is_abandoned = is_blank && growing.exists() && Stores::lock(open(&growing)?).is_ok();
+    // A restore that still runs holds the lock of its folder.
+    let is_abandoned = is_blank && incoming.exists() && Stores::lock(open(&incoming)?).is_ok();
     Ok(if begun.exists() {
         Some(begun)
     } else if is_abandoned {
-        Some(growing)
+        Some(incoming)
     } else {
         None
     })
@@ -82,12 +83,13 @@ pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
 impl Staging {
     pub fn begin(directory: &Path) -> Result<Staging, BackupError> {
         let next = Stores::of(&Directory::new(open(directory)?, PlantedBug::default()))?.next;
-        let growing = directory.join(INCOMING);
-        clear(&growing)?;
-        open(&growing)?;
-        // A new store takes the number after those that were given up.
+        let incoming = directory.join(INCOMING);
+        clear(&incoming)?;
+        open(&incoming)?;
+        // A directory numbers its stores, and keeps replaced ones in folders `given-up-N`. An empty folder of the
+        // previous number makes the new store take the right one.
         if next.store > 1 {
-            open(&growing.join(stores::folder(&next.of_store(next.store - 1))))?;
+            open(&incoming.join(stores::folder(&next.of_store(next.store - 1))))?;
         }
         Ok(Staging { directory: directory.to_owned(), store: next.store })
     }
@@ -126,6 +128,8 @@ impl Drop for Staging {
     }
 }
 
+/// Whether no store has an entry of a cluster beyond its first one. A node that has promised to form a cluster counts
+/// as having data.
 fn has_no_data(stores: &Stores) -> bool {
     stores.in_use.iter().all(|store| match IdentityFile::read(store).map(|file| file.identity.phase) {
         Ok(Phase::Fresh | Phase::JoinOnly { .. }) => true,
@@ -152,11 +156,12 @@ fn clear(folder: &Path) -> Result<(), BackupError> {
 
 /// Moves the files of a committed restore into the data directory.
 fn move_up(directory: &Path) -> io::Result<()> {
-    let whole = directory.join(COMMITTED);
-    if !whole.try_exists()? {
+    let committed = directory.join(COMMITTED);
+    if !committed.try_exists()? {
         return Ok(());
     }
-    let mut names = fs::read_dir(&whole)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let mut names = fs::read_dir(&committed)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    // Move only the files of the store.
     names.retain(|name| name.to_str().and_then(stores::split).is_some());
     // A program without backups may have begun a store of its own since a crash.
     if let Some(name) = names.iter().find(|name| directory.join(name).exists()) {
@@ -166,17 +171,18 @@ fn move_up(directory: &Path) -> io::Result<()> {
     }
     // Each step is durable before the next one: the commit, the moved files, and the removal of `restore.begun`.
     File::open(directory)?.sync_all()?;
-    names.iter().try_for_each(|name| fs::rename(whole.join(name), directory.join(name)))?;
+    names.iter().try_for_each(|name| fs::rename(committed.join(name), directory.join(name)))?;
     File::open(directory)?.sync_all()?;
     unless_missing(fs::remove_file(directory.join(BEGUN)))?;
     File::open(directory)?.sync_all()?;
-    fs::remove_dir_all(whole)
+    fs::remove_dir_all(committed)
 }
 
 fn open(directory: &Path) -> Result<Arc<dyn Disk>, BackupError> {
     Ok(Arc::new(StdDisk::open(directory).map_err(at(directory))?))
 }
 
+/// Returns a function that adds `path` to an I/O error.
 fn at(path: &Path) -> impl Fn(io::Error) -> BackupError {
     |source| BackupError::Open { path: path.display().to_string(), source }
 }

@@ -55,7 +55,7 @@ pub enum Flaw {
     Behind { last: Index, needed: Index },
     #[error("is ahead of the log, which lacks its entry {0}")]
     Ahead(Index),
-    #[error("was being replaced by that of another node")]
+    #[error("was being replaced by a copy from another node when this node stopped")]
     InTransfer,
 }
 
@@ -104,6 +104,7 @@ pub(crate) fn examine(
     Ok(states)
 }
 
+/// Whether the label has more than the record of a recovery.
 fn describes_state(label: &Label) -> bool {
     label.damage.is_some() || LogId::from(label.last) != LogId::default()
 }
@@ -116,6 +117,7 @@ fn flaw(
     log: &LogSummary,
     receives_snapshot: bool,
 ) -> io::Result<Option<Flaw>> {
+    // A part is an image that is still arriving. A whole image waits for its import.
     let has_part = files.part().try_exists()?;
     let has_image = files.image().try_exists()?;
     let present = files_in(files.folder())?;
@@ -143,6 +145,7 @@ fn flaw(
     })
 }
 
+/// Checks that the state's `last` command is at least the `needed` one of the snapshot, and that the log has it.
 fn flaw_of_position(last: LogId, needed: LogId, log: &LogSummary) -> Option<Flaw> {
     if last < needed {
         return Some(Flaw::Behind { last: last.index, needed: needed.index });
@@ -165,7 +168,8 @@ impl StateOnDisk {
         };
     }
 
-    /// Prepares the state for a log that ends with `last`, and continues in `term`.
+    /// Prepares the state for a log that ends with `last`, and continues in `term`. A rebuildable state is moved aside.
+    /// For any other, the label records which entries are lost, so that the node refuses a state that includes one.
     pub(crate) fn prepare(&self, last: LogId, term: Term) -> Result<(), DiskError> {
         let prepared = if self.agreement == Agreement::Rebuildable {
             self.files.give_up()

@@ -21,6 +21,7 @@ pub struct StdDisk {
     directory: File,
     path: PathBuf,
     access: OFlags,
+    /// Frees the space of removed files gradually, so that the log's syncs do not wait.
     removals: Removals,
 }
 
@@ -58,19 +59,20 @@ impl StdDisk {
     fn open_file(&self, name: &str, more: OFlags) -> io::Result<Arc<dyn DiskFile>> {
         let file = match self.open_at(name, self.access | more) {
             Err(rustix::io::Errno::LOOP) => {
-                return Err(io::Error::other("it is a symbolic link, which a data directory must not hold"));
+                return Err(io::Error::other("it is a symbolic link: replace it by the file that it leads to"));
             }
             file => file?,
         };
+        // A removed file is shrunk in steps. This lock delays that for as long as the file is open here.
         removal::protect(&file);
         let metadata = file.metadata()?;
-        // The file may have been removed before it was protected. Some file systems count no links, so look again.
+        // The file may have been removed before it was locked. Some file systems count no links, so look again.
         if metadata.nlink() == 0 {
             rustix::fs::statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         }
         // A pipe or a device would block, or would not store anything.
         if !metadata.is_file() {
-            return Err(io::Error::other("it is no regular file"));
+            return Err(io::Error::other("it is not a regular file: move it out of the data directory"));
         }
         Ok(Arc::new(StdFile(file)))
     }
@@ -146,6 +148,7 @@ impl Disk for StdDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.refuse_changes()?;
+        // Keep the file open across its removal, so that its space can be freed gradually.
         let file = self.open_at(name, OFlags::RDWR);
         rustix::fs::unlinkat(&self.directory, name, AtFlags::empty())?;
         if let Ok(file) = file {

@@ -1,4 +1,5 @@
-//! The storage traits of the core, implemented by the log.
+//! Implements the storage traits of the core for the write-ahead log. Each method only forwards to the method of
+//! [`Wal`] or [`WalReader`] that documents it, and converts the error.
 
 use slimcluster_core::storage::{
     Baseline, Fetched, KnownPeer, LatentDamage, StorageError, StorageReader, StorageWriter, Stored, Write,
@@ -12,11 +13,13 @@ impl StorageWriter for Wal {
         Ok(Wal::write(self, batch)?)
     }
 
+    // Preallocates the next file of the log.
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.prepare_segment()?;
         Ok(())
     }
 
+    // An idle log gets an empty record, so that damage to its last data cannot look like a torn write.
     fn needs_idle(&self) -> bool {
         self.needs_idle_record()
     }
@@ -48,6 +51,7 @@ impl StorageWriter for Wal {
         Ok(Wal::free_log(self, baseline)?)
     }
 
+    // Moves the files that a repair has replaced into a folder.
     fn give_up_damaged(&mut self) -> Result<(), StorageError> {
         Ok(Wal::give_up_damaged(self)?)
     }
@@ -59,6 +63,7 @@ impl StorageWriter for Wal {
 
 impl StorageReader for WalReader {
     fn fetch(&self, group: GroupId, first: Index, last: Index, bytes_max: usize) -> Result<Fetched, StorageError> {
+        // The usual text promises a repair at the next start, but a running node repairs the damage at once.
         WalReader::fetch(self, group, first, last, bytes_max)
             .map_err(|error| StorageError::Failed(error.without_remedy()))
     }

@@ -76,7 +76,8 @@ impl Stores {
 
     pub fn of(directory: &Directory) -> Result<Stores, WalError> {
         let names = directory.list_all()?;
-        // An older build leaves these behind when it gives a store up.
+        // The machines' folder and the recycled log files do not make a store, because an older build leaves them
+        // behind when it gives a store up.
         let files = names
             .iter()
             .filter_map(|name| split(name))
@@ -115,7 +116,8 @@ pub(crate) fn folder(store: &Directory) -> String {
     format!("{GIVEN_UP}{}", store.store)
 }
 
-/// Describes a damaged store for the node. Also returns the phase in which a new store beside it begins.
+/// Describes a damaged store for the node. Also returns the phase (the state of the bootstrap) in which a new store
+/// beside it begins: a node that knew its cluster may only join that one again.
 pub(crate) fn describe(store: &Directory, damage: &Damage) -> (Damaged, Phase) {
     let identity = IdentityFile::read(store).ok().map(|file| file.identity);
     let phase = match identity.as_ref().map(|identity| &identity.phase) {

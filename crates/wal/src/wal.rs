@@ -23,9 +23,8 @@ use slimcluster_core::snapshots::LOG_PER_SNAPSHOT;
 use slimcluster_core::storage::{Baseline, Identity, KnownPeer, LogSummary, Recovered, Stored, StoredLog, Write};
 use slimcluster_core::{GroupId, HardState, Index, Run};
 
-use crate::directory::{
-    Directory, StoreFile, is_forbidden, is_missing, lacks_descriptor, retryable_if_full, retryable_if_full_or_denied,
-};
+use crate::directory::{Directory, StoreFile};
+use crate::error_kinds::{is_forbidden, is_missing, lacks_descriptor, retryable_if_full, retryable_if_full_or_denied};
 use crate::hard_state::HardStateFile;
 use crate::identity::IdentityFile;
 use crate::index::Location;
@@ -41,7 +40,8 @@ use crate::{
 
 /// The next segment is filled with zeros in steps of at least 1 MiB. Such a step takes 1-2 ms.
 const PREPARE_BYTES_MIN: u64 = 1 << 20;
-/// Written zeros save each sync a change of the file system's metadata. From this size of a batch on, they cost more.
+/// A new segment is filled with zeros, which saves each later sync a change of the file system's metadata. With batches
+/// of this size, writing the zeros costs more than it saves, so the space is only reserved.
 const LARGE_BATCH_BYTES: u64 = 128 << 10;
 /// The write buffer keeps at most this capacity between batches, so that a large batch does not hold memory forever.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
@@ -76,18 +76,22 @@ pub(crate) struct StoreState {
     pub format: u32,
     pub hard_state: HardStateFile,
     pub log: LogSummary,
+    /// The checksum and batch of the last record, which the next record continues.
     pub link: ChainLink,
     pub current: CurrentSegment,
     pub next: Option<NextSegment>,
+    /// The files of freed segments, which are reused for later ones.
     pub spares: spare::Spares,
     /// The segments before the current one, oldest first.
     pub closed: VecDeque<ClosedSegment>,
+    /// The index and the open files, which readers use too.
     pub shared: Arc<Shared>,
     /// The snapshots that count.
     pub kept: KeptSnapshots,
     pub newest_snapshot: NewestSnapshot,
     /// No empty batch follows the newest data yet; see [`Wal::idle`].
     pub needs_idle_record: bool,
+    /// The background check of the files for damage.
     pub scrub: Scrub,
 }
 
@@ -166,6 +170,7 @@ enum Destination {
     NextSegment,
 }
 
+/// The contents of a record: log entries, which replace those from their first index on, or nothing.
 enum Body<'a> {
     Splice(&'a Run),
     Empty,
@@ -246,8 +251,8 @@ impl Wal {
     }
 
     /// Once the current segment is half full, prepares the next one in small steps, so that no commit waits long. The
-    /// caller does this after each write, and about every second while the disk is full. A full disk is no error. It
-    /// counts as full until the whole segment fits, so that takes one step.
+    /// caller does this after each write, and about every second while the disk is full. A full disk is no error. The
+    /// disk counts as full until the whole segment fits, so each attempt then allocates all of it.
     pub fn prepare_segment(&mut self) -> Result<Space, WalError> {
         self.check_poison()?;
         let current = &self.parts.current;
@@ -273,6 +278,7 @@ impl Wal {
     /// Whether the log may grow. The answer dates from the last write or [`Wal::prepare_segment`].
     pub fn space(&self) -> Space {
         let bytes = self.log_bytes();
+        // The limit grows with the snapshots, because the log is kept back to the older of two.
         let bytes_max = self.parts.options.log_bytes_max.max(LOG_PER_SNAPSHOT * self.parts.kept.largest());
         if let Some(why) = &self.full {
             Space::Full { why: why.clone() }
@@ -318,6 +324,7 @@ impl Wal {
         let raised = self.raise_format(self.snapshots().version_of_unfinished(baseline.last.index));
         self.poison_on_error(raised)?;
         let parts = &mut self.parts;
+        // A snapshot whose last entry the log lacks comes from the leader, and replaces the log.
         let is_ahead = parts.log.term_at(baseline.last.index) != Some(baseline.last.term);
         let completed = snapshots::complete(&parts.directory, baseline, is_ahead);
         let completed =
