@@ -44,8 +44,8 @@ impl Allowance {
         })
     }
 
-    /// Spends a permit, or returns the time until the next one. `None` if the process must ask the cluster. With
-    /// `waits`, the caller stays until it has a permit.
+    /// Spends a permit, or returns the time until the next one. `None` if the process must ask the cluster. `waits`
+    /// says that the caller will wait for its permit, so that a later time slot may be reserved for it.
     pub fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
         match &mut self.0 {
             Strategy::PermitCache(cache) => cache.take(now),
@@ -94,7 +94,7 @@ struct PermitCache {
     expires_at: Instant,
     /// The cluster has said that there is no permit before this time.
     empty_until: Instant,
-    /// How many permits were spent since the last question to the cluster, and when that was.
+    /// How many permits were spent since the last request to the cluster, and when that was.
     spent: u32,
     asked: Instant,
 }
@@ -111,6 +111,7 @@ impl PermitCache {
 
     /// How many permits to ask for: one per caller, or as many as the process will soon spend at its present rate.
     fn wanted(&self, now: Instant, callers: u32) -> u32 {
+        // Cached permits expire after this time.
         let within = permit_lifetime(self.per).as_secs_f64();
         let soon = f64::from(self.spent) * within / now.since(self.asked).as_secs_f64().max(1e-6);
         // An expired permit is lost for all processes. So a process risks at most an eighth of what the budget gains in

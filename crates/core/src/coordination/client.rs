@@ -12,7 +12,7 @@ use crate::{Instant, MachineId};
 
 pub(crate) struct Client {
     pub(crate) holder: Holder,
-    /// The id of the state machine. `None` until the log says which of its commands this build can read.
+    /// The id of the built-in state machine. It is `None` until the log has this node's announcement of that machine.
     machine: Option<MachineId>,
 }
 
@@ -28,7 +28,8 @@ impl Client {
         self.machine = found.map(|(_, id)| *id).or(self.machine);
     }
 
-    /// Takes the next command, with its number for [`Client::on_outcome`].
+    /// Takes the next command, with its number for [`Client::on_outcome`]. Until the machine has an id, the command is
+    /// refused as if there were no leader, and the holder treats that as temporary.
     pub(crate) fn poll_proposal(&mut self) -> Option<(u64, Result<Commands, Refused>)> {
         let (number, command) = self.holder.poll_command()?;
         let proposal = self.machine.ok_or(Refused::NoLeader).and_then(|machine| {
@@ -49,6 +50,7 @@ impl Client {
             },
             Outcome::Unknown { .. } | Outcome::Forgotten { .. } => self.holder.on_unknown(now, number),
             Outcome::NotCommitted(refused) => {
+                // After these refusals, the node accepts no later command either.
                 let is_final = matches!(refused, Refused::Failed | Refused::ShuttingDown);
                 return Some((self.holder.on_refused(now, number, is_final)?, refused));
             }

@@ -31,8 +31,8 @@ fn id_of(lock: &str, owner: &str) -> Owner {
 pub(super) const CLAIMED_WITHIN: Duration = Duration::from_secs(10);
 /// A node repeats the command of a waiting client this often.
 pub const WAIT_RENEWED_EVERY: Duration = Duration::from_secs(3);
-/// One command keeps a client in the queue for at most this time. So the waits of all clients of a dead node end
-/// together (rule 45).
+/// One command keeps a client in the queue for at most this time. It is a little longer than [`WAIT_RENEWED_EVERY`]. So
+/// the waits of all clients of a dead node end together (rule 45).
 pub const WAIT_AT_ONCE: Duration = Duration::from_millis(3_500);
 
 impl Coordination {
@@ -56,6 +56,8 @@ impl Coordination {
         let Some(presence) = self.presences.get(&id).cloned() else { return reply };
         // The client holds the lock: it was free, or was granted earlier.
         if token_of(&presence).is_some() {
+            // `confirm` reports the grant as new if `waits_until` is set. So set it for a client that got the lock at
+            // once.
             let waits_until = presence.client.as_ref().map_or(Some(cx.log_time()), |client| client.waits_until);
             return self.confirm(cx, id, presence, ClientLock { owner, lasts, since: cx.index(), waits_until });
         }
@@ -66,6 +68,7 @@ impl Coordination {
         if client.as_ref().is_none_or(|client| client.waits_until < Some(until)) {
             client = Some(ClientLock { owner, lasts, since, waits_until: Some(until) });
         }
+        // The presence outlasts the wait, so that a grant at the last moment can still be claimed.
         let until = presence.until.max(until + CLAIMED_WITHIN);
         self.presences.put(id, Presence { until, client, ..presence });
         Reply::ClientLock { token: None, since, is_new: false }
@@ -120,8 +123,10 @@ impl Coordination {
         let queue = self.locks.get(lock)?;
         let holder = self.presences.get(&queue.holders().next()?.owner)?;
         let ClientLock { owner: gone, lasts, since, .. } = holder.client.as_ref()?;
-        // An unclaimed lock ends a fixed time after its grant, so `holder.until` shows when that was.
+        // An unclaimed lock ends a fixed time after its grant, so `holder.until` shows when that was. A wait is over if
+        // it ended more than one renewal period before the grant.
         let is_over = |until: LogTime| until + WAIT_RENEWED_EVERY + CLAIMED_WITHIN.min(*lasts) < holder.until;
+        // A `Seat` is one waiter's entry in the lock's queue.
         let has_gone = |seat: &&Seat| {
             let client = self.presences.get(&seat.owner).and_then(|presence| presence.client.as_ref());
             client.is_none_or(|client| client.waits_until.is_some_and(is_over))

@@ -64,13 +64,14 @@ pub enum Command {
     /// Asks for a client lock, or renews it. The client waits in the queue for at most `wait`.
     #[serde(rename = "Lease")]
     AcquireForClient { lock: String, owner: String, lasts: Duration, wait: Duration },
-    /// Renews a client lock, if it still has this token. A client that has waited claims its lock with this command.
+    /// Renews a client lock, if it still has this fencing token. A client that has waited claims its lock with this
+    /// command.
     Extend { lock: String, owner: String, token: Index },
     /// Releases a client lock, if it still has this token.
     Return { lock: String, owner: String, token: Index },
     /// Removes a client that has gone, if its last command is the entry `since`. A later command shows that it is back.
     GiveUp { lock: String, owner: String, since: Index },
-    /// Asks for the time of the log.
+    /// Asks for the current log time, which only a new entry can tell.
     TellTime,
     /// Ends the presences of all earlier processes of this node. They are gone, because `owner` has their data
     /// directory.
@@ -92,6 +93,7 @@ pub struct LockRequest {
     pub is_share: bool,
 }
 
+/// The change of one key within a [`Command::Write`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyWrite {
@@ -102,6 +104,7 @@ pub struct KeyWrite {
     pub lifetime: Lifetime,
 }
 
+/// The state that a key must have for the write to succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     Absent,
@@ -109,6 +112,7 @@ pub enum Condition {
     Revision(Index),
 }
 
+/// When a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Lifetime {
@@ -162,5 +166,6 @@ pub enum Reply {
         /// This is the first reply that tells the client that it holds the lock.
         is_new: bool,
     },
+    /// The reply to [`Command::TellTime`].
     Time(LogTime),
 }

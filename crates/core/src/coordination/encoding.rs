@@ -1,4 +1,5 @@
-//! The encoding of the built-in state machine: only MessagePack, with the same bytes as for the machine of a user.
+//! The encoding of the built-in state machine, which holds the locks and keys: only MessagePack, with the same bytes as
+//! for the machine of a user.
 //!
 //! Its types refuse unknown fields by `deny_unknown_fields`. The machines of users get a generic check for such fields
 //! instead, which would triple the generated code of these types and slow the build. These functions are not generic,
@@ -17,6 +18,7 @@ use crate::machine::{
 };
 use crate::storage;
 
+/// The table of serde functions. Each `u8` argument is the id of a codec.
 pub(super) const ENCODING: Encoding<Coordination> = Encoding {
     encode_command,
     write_command,

@@ -82,11 +82,11 @@ struct SentCommand {
 #[derive(Debug)]
 pub struct Holder {
     owner: Owner,
-    /// The usual length of the presence.
+    /// The usual length of the presence. It is renewed after each quarter.
     lasts: Duration,
     /// The length that the next command asks for. It is longer in a slow cluster.
     next_lasts: Duration,
-    /// The locks end this much earlier, because some clocks have coarse ticks.
+    /// The locks end this much earlier than two thirds of the lease, because some clocks have coarse ticks.
     margin: Duration,
     waiters: BTreeMap<u64, (LockRequest, WaiterStage)>,
     /// The commands that wait for their outcome, by number.
@@ -142,7 +142,7 @@ impl Holder {
         }
     }
 
-    /// How long a presence lasts without a renewal.
+    /// How long a presence lasts without a renewal: long enough to outlast several elections.
     pub fn lasts(election_timeout_max: Duration) -> Duration {
         election_timeout_max * 15
     }
@@ -169,7 +169,7 @@ impl Holder {
     }
 
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let has_work = self.has_presence() || self.own_locks.has_predecessor;
+        let has_work = self.needs_presence() || self.own_locks.has_predecessor;
         let check = if has_work { Some(self.next_check) } else { None };
         if self.waiters.is_empty() && self.moving.is_none() {
             return check;
@@ -191,6 +191,7 @@ impl Holder {
         }
     }
 
+    /// A delay of up to about 4 s that differs between the nodes, because their ids are random.
     fn stagger(&self) -> Duration {
         Duration::from_millis((self.owner.node.0 % 4_096) as u64)
     }
@@ -215,7 +216,7 @@ impl Holder {
 
     /// Asks for a lock. The application numbers its waiters, and never uses a number again.
     pub fn acquire(&mut self, now: Instant, waiter: u64, request: LockRequest) {
-        let was_idle = !self.has_presence();
+        let was_idle = !self.needs_presence();
         self.waiters.insert(waiter, (request, WaiterStage::Waiting));
         self.reconcile(now, waiter);
         if was_idle {
@@ -248,7 +249,7 @@ impl Holder {
         if is_new_presence && self.own_locks.presence.is_some() {
             self.until = None;
         }
-        let was_present = self.has_presence();
+        let had_needed_presence = self.needs_presence();
         let has_predecessor = own_locks.has_predecessor && !self.own_locks.has_predecessor;
         self.own_locks = own_locks;
         // Keep the time at which the surplus began, for as long as there is one.
@@ -258,7 +259,7 @@ impl Holder {
             self.next_check = now + self.lasts / 4;
             self.end_older(now, self.owner);
         }
-        if self.has_presence() && !was_present {
+        if self.needs_presence() && !had_needed_presence {
             self.next_check = now + self.lasts / 4;
         }
         if is_new_presence {
@@ -289,6 +290,7 @@ impl Holder {
         }
         if let Some(waiter) = waiter {
             self.in_flight.remove(&waiter);
+            // Any other reply refuses the request, because the lock is busy or the queues are full.
             if reply != Reply::Done
                 && let Some((_, stage)) = self.waiters.remove(&waiter)
             {
@@ -349,7 +351,7 @@ impl Holder {
         // In a slow cluster, the first renewal must follow the command that opens the presence, not its outcome.
         let is_opened =
             self.own_locks.presence.is_some() || self.sent.values().any(|sent| sent.renews && sent.waiter.is_some());
-        if self.has_presence() && !is_leaving && is_opened {
+        if self.needs_presence() && !is_leaving && is_opened {
             self.send(now, None, true, Command::Renew { owner: self.owner, lasts: self.next_lasts });
         }
         self.reconcile_all(now);
@@ -384,7 +386,7 @@ impl Holder {
     }
 
     /// Whether the process needs its presence: for a lock, or for a key that lives as long as the process.
-    fn has_presence(&self) -> bool {
+    fn needs_presence(&self) -> bool {
         let has_keys = self.own_locks.presence.as_ref().is_some_and(|presence| !presence.keys.is_empty());
         !self.waiters.is_empty() || has_keys && !self.has_ended_presence
     }
@@ -478,6 +480,7 @@ impl Holder {
         self.own_locks.presence.as_ref().is_some_and(|presence| presence.waiters.contains_key(&waiter))
     }
 
+    /// Sends the command that ends the presences of this node's processes before `owner`.
     fn end_older(&mut self, now: Instant, owner: Owner) {
         self.send(now, None, false, Command::EndOlder { owner });
     }

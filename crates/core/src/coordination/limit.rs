@@ -6,11 +6,13 @@ use std::time::Duration;
 use super::rates::Permits;
 use super::state::Coordination;
 
-/// A shorter period is multiplied, and so are its permits, because one commit can take this long.
+/// The shortest period, because one commit can take this long. A shorter period is multiplied up to it, and so are its
+/// permits.
 const PER_MIN: Duration = Duration::from_millis(10);
 /// A longer period counts as this one.
 const PER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+/// A rate limit: `permits` in each period `per`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit {
     pub permits: u32,
@@ -33,12 +35,14 @@ impl Limit {
         format!("{name}\0{}/{}/{}", self.permits, self.per.as_nanos(), self.burst.unwrap_or(0))
     }
 
-    /// Whether this limit should keep using a budget of release 0.1.1, whose name has no parameters.
+    /// Whether this limit should keep using a budget of release 0.1.1, whose name has no parameters. A name with a zero
+    /// byte is excluded, because it could be that of a budget with parameters.
     pub fn continues_plain_budget(&self, name: &str, state: &Coordination) -> bool {
         !name.contains('\0') && state.has_budget(name) && !state.has_budget(&self.budget(name))
     }
 
-    /// Whether the wait in `answer` is possible under this limit. If not, a limit with other parameters has used the
+    /// Whether the wait in `answer`, the cluster's reply to a request for permits, is possible under this limit: at
+    /// most the time between two permits, plus 2 µs for rounding. If not, a limit with other parameters has used the
     /// same budget.
     pub fn explains(&self, answer: Permits) -> bool {
         let Limit { permits, per, .. } = self.normalized();

@@ -18,8 +18,9 @@
 //! begins later, even if clocks run up to 20 % too fast or too slow.
 //!
 //! **Waiters.** Each request for a lock becomes a waiter in the queue of that lock. The entry that frees a lock also
-//! grants it to the first waiter. The fencing token is the index of that entry plus the base of [`crate::recovery`].
-//! The holder compares its waiters with those in the log, and sends commands until both agree.
+//! grants it to the first waiter. The fencing token is the index of that entry plus the *recovery base*, an offset that
+//! keeps tokens rising after a disaster recovery (see [`crate::recovery`]). The holder compares its waiters with those
+//! in the log, and sends commands until both agree.
 //!
 //! **Shares.** A share is a lock that stands for one of many tasks. It goes to the waiting process with the fewest
 //! shares, and a process with too many gives some back.
@@ -32,6 +33,9 @@
 //!   `fences`;
 //! * the locks of one process: `observer`, `holder`, `client`;
 //! * its other decisions: `notifier` and `watch`; `limit`, `allowance` and `turns`; `schedule`; `shards`.
+//!
+//! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
+//! counts a rare situation for the simulator.
 
 mod allowance;
 mod client;

@@ -1,6 +1,9 @@
 //! Distributes the changes of the key-value store to the watchers on this node. The [`Notifier`] reads each change from
 //! the replicated state once, and groups the changes into batches. Each watcher takes the part of a batch that has its
 //! prefix.
+//!
+//! A *revision* numbers the write of one log entry, and can change several keys. A [`Position`] is a revision with the
+//! number of one of its changes.
 
 use std::sync::Arc;
 

@@ -27,13 +27,16 @@ pub struct OwnLocks {
     shares_changed: Index,
 }
 
-/// Reads the state after each step of the host, and finds what has changed for one process.
+/// Reads the state after each step of the host (the apply loop), and finds what has changed for one process.
 pub struct Observer {
     machine: Typed<Coordination>,
     owner: Owner,
+    /// The own locks at the previous step.
     last: OwnLocks,
-    /// The latest change of a key, and the log entry that made it.
-    keys: (Position, Index),
+    /// The latest change of a key.
+    last_key_change: Position,
+    /// The log entry that made that change.
+    last_key_entry: Index,
     client_granted: Index,
     /// The state replaces this allocation at each change of a shard's lock, so another address shows a change.
     shards_stamp: Arc<()>,
@@ -45,6 +48,7 @@ impl Observer {
     /// Registers the state machine, and observes it for the process `owner`.
     pub fn register(host: &mut Host, owner: Owner) -> Result<Self, MachineError> {
         let machine = Typed::new();
+        // The state knows the holders of all locks, so it decides whether a command sent through a hold may be applied.
         host.judge_fences_by(Box::new(machine.clone()));
         host.register(BUILT_IN, Box::new(machine.clone()))?;
         Ok(Observer::new(machine, owner))
@@ -55,7 +59,8 @@ impl Observer {
             machine,
             owner,
             last: Default::default(),
-            keys: Default::default(),
+            last_key_change: Position::default(),
+            last_key_entry: Index(0),
             client_granted: Index(0),
             shards_stamp: Default::default(),
             shard_changes: 0,
@@ -77,7 +82,7 @@ impl Observer {
 
     /// The latest change of a key, and the log entry that made it.
     pub fn keys(&self) -> (Position, Index) {
-        self.keys
+        (self.last_key_change, self.last_key_entry)
     }
 
     /// The last entry that granted a client lock.
@@ -109,15 +114,13 @@ impl Observer {
                 self.shard_changes += 1;
             }
             self.usage = state.usage();
-            let position = state.keys().position();
-            (
-                own_locks,
-                (position, Index(position.revision.0.saturating_sub(state.keys().base()))),
-                state.client_granted,
-            )
+            self.last_key_change = state.keys().position();
+            // A revision is the index of its log entry plus a base.
+            self.last_key_entry = Index(self.last_key_change.revision.0.saturating_sub(state.keys().base()));
+            self.client_granted = state.client_granted;
+            own_locks
         };
-        let own_locks;
-        (own_locks, self.keys, self.client_granted) = self.machine.read(read).ok()?;
+        let own_locks = self.machine.read(read).ok()?;
         let is_new = !own_locks.is_same(&self.last);
         self.last.clone_from(&own_locks);
         if is_new { Some(own_locks) } else { None }

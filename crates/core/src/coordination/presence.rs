@@ -48,7 +48,9 @@ pub struct Presence {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientLock {
+    /// The name that the client has given itself.
     pub owner: String,
+    /// The time to live of the lock.
     pub lasts: Duration,
     /// The entry with the latest command of the client.
     pub since: Index,

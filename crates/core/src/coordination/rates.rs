@@ -20,7 +20,7 @@ pub(super) const RATES_MAX: usize = 65_536;
 /// Each request removes up to this many budgets that are full again.
 const CLEANUP_BATCH: usize = 2;
 
-/// A process may spend its permits for this time after it has asked for them.
+/// A process may spend its permits for this time after it has asked for them. `per` is the period of the limit.
 pub(super) fn permit_lifetime(per: Duration) -> Duration {
     (per / 8).min(Duration::from_secs(1))
 }
@@ -43,7 +43,7 @@ pub struct Booking {
     pub interval: Duration,
     /// The booking takes no turn that is further ahead than this.
     pub ahead_max: Duration,
-    /// The next booking begins this much later than usual.
+    /// The next booking begins this much later than usual, because slow commits have made this one's turns longer.
     pub pause: Duration,
 }
 
@@ -91,6 +91,7 @@ impl Rates {
     pub(super) fn book(&mut self, now: LogTime, name: &str, booking: Booking) -> Option<Permits> {
         self.forget_full(now);
         let Booking { wanted, interval, ahead_max, pause } = booking;
+        // For bookings, the stored time is the beginning of the next free turn.
         let ahead = self.full_at.get(name).map_or(Duration::ZERO, |full| full.since(now));
         let free = ahead_max.checked_sub(ahead).map_or(0, |free| free.as_micros() / interval.as_micros().max(1) + 1);
         let count = wanted.min(u32::try_from(free).unwrap_or(u32::MAX));

@@ -4,7 +4,7 @@
 //! A revision is the index of a log entry plus an offset, the *base*. Each recovery raises the base above all revisions
 //! that may have been lost. There are two ways to compute it:
 //!
-//! * The usual base is that of [`crate::recovery`]. It stays below [`NUMBERS_END`].
+//! * The usual base is that of [`crate::recovery`]. It has at most 14 digits: it stays below [`NUMBERS_END`].
 //! * Release 0.1.2 derived a larger base, with 16 digits, from the time that a recovery writes into the cluster's uuid.
 //!   A cluster that already has such a base must keep that method, or its revisions would go back.
 
@@ -18,7 +18,7 @@ const NEW_BASE_MARKER: u64 = 1 << 36;
 /// numbers of JavaScript end.
 const ENTRIES_PER_SECOND: u64 = 1 << 20;
 
-/// The time for the uuid of a cluster that is recovered now.
+/// The value that a recovery stores in the time field of the cluster's new uuid: the time, with the marker.
 pub fn time_of_recovery(unix_seconds: u64) -> u64 {
     NEW_BASE_MARKER + unix_seconds
 }

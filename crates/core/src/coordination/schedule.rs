@@ -12,13 +12,13 @@ use crate::mutants::mutant;
 
 /// A waiting schedule reads the clock this often, because the clock may be set.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// A note that is further in the future than this comes from a node with a wrong date.
+/// A stored time that is further in the future than this comes from a node with a wrong date.
 const AHEAD_MAX: Duration = Duration::from_secs(3_600);
-/// The dates of two nodes may differ by this time without a report.
+/// The wall clock must go back by at least this time to be reported. The dates of two nodes may differ by less.
 const SET_BACK_MIN: Duration = Duration::from_secs(5);
 /// A due time of a changed expression may pass while the leader changes. It still runs if it is no older than this.
 const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(30);
-const MICROS: u64 = 1_000_000;
+const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// The due times of a schedule, in whole seconds.
 pub trait DueTimes {
@@ -43,7 +43,7 @@ pub struct Schedule {
     stage: RunStage,
     /// `None` if only release 0.1.1 has run the schedule.
     plan: Option<Plan>,
-    /// The date of the last step.
+    /// The wall clock at the last step, for noticing that it was set back.
     date: WallTime,
 }
 
@@ -128,7 +128,7 @@ impl Schedule {
         times.next(if self.handled_through() > now + AHEAD_MAX { now } else { now.max(self.handled_through()) })
     }
 
-    /// `is_requested`: an operator wants a run now.
+    /// The next thing to do. `is_requested` says that an operator wants a run now.
     pub fn step(&mut self, times: &impl DueTimes, now: WallTime, is_requested: bool) -> Step {
         let set_back = std::mem::replace(&mut self.date, now).since(now);
         if set_back >= SET_BACK_MIN {
@@ -153,7 +153,7 @@ impl Schedule {
             // Release 0.1.1 did not note its expression. It counts as unchanged if the last run is one of its due
             // times.
             let is_same = self.plan.is_none() && self.was_due(times, self.due) || mutant!(ChangedScheduleCatchesUp);
-            let lately = WallTime(now.0.saturating_sub(FAILOVER_ALLOWANCE.as_secs() * MICROS));
+            let lately = WallTime(now.0.saturating_sub(FAILOVER_ALLOWANCE.as_secs() * MICROS_PER_SECOND));
             // Without a plan, the expression may also be unchanged, and wait for its first run.
             let changed = if self.plan.is_none() { lately } else { times.known_since().clamp(lately, now) };
             let since = if is_same { self.due } else { whole_second(changed) };
@@ -181,6 +181,7 @@ impl Schedule {
         self.plan.as_ref().map_or(self.due, |plan| plan.since.max(self.due))
     }
 
+    /// Whether `time` is exactly one of the due times. A new schedule has had none.
     fn was_due(&self, times: &impl DueTimes, time: WallTime) -> bool {
         self.stage != RunStage::New && times.last(time) == Some(time)
     }
@@ -194,10 +195,11 @@ impl Schedule {
     fn note(&mut self, due: WallTime, stage: RunStage, ends_request: bool) -> Step {
         self.due = due;
         self.stage = stage;
-        let progress = format!("{} {}", due.0 / MICROS, if stage == RunStage::Done { "done" } else { "begun" });
+        let progress =
+            format!("{} {}", due.0 / MICROS_PER_SECOND, if stage == RunStage::Done { "done" } else { "begun" });
         let plan = self.plan.as_ref().map(|Plan { text, since, last_run }| {
-            let last_run = last_run.map_or("-".to_owned(), |last| (last.0 / MICROS).to_string());
-            format!("{} {last_run} {text}", since.0 / MICROS)
+            let last_run = last_run.map_or("-".to_owned(), |last| (last.0 / MICROS_PER_SECOND).to_string());
+            format!("{} {last_run} {text}", since.0 / MICROS_PER_SECOND)
         });
         Step::Note(Notes { progress, plan: plan.unwrap_or_default(), ends_request })
     }
@@ -214,11 +216,11 @@ fn read_plan(note: &[u8]) -> Option<Plan> {
 }
 
 fn read_time(seconds: &str) -> Option<WallTime> {
-    Some(WallTime(seconds.parse::<u64>().ok()?.checked_mul(MICROS)?))
+    Some(WallTime(seconds.parse::<u64>().ok()?.checked_mul(MICROS_PER_SECOND)?))
 }
 
 fn whole_second(time: WallTime) -> WallTime {
-    WallTime(time.0 - time.0 % MICROS)
+    WallTime(time.0 - time.0 % MICROS_PER_SECOND)
 }
 
 #[cfg(test)]
@@ -242,7 +244,7 @@ mod tests {
         }
 
         fn last(&self, now: WallTime) -> Option<WallTime> {
-            Some(at(now.0.checked_sub(at(0, self.0).0)? / (HOUR * MICROS), self.0))
+            Some(at(now.0.checked_sub(at(0, self.0).0)? / (HOUR * MICROS_PER_SECOND), self.0))
         }
 
         fn next(&self, time: WallTime) -> Option<WallTime> {
@@ -251,11 +253,11 @@ mod tests {
     }
 
     fn at(hour: u64, minute: u64) -> WallTime {
-        WallTime((hour * HOUR + minute * 60) * MICROS)
+        WallTime((hour * HOUR + minute * 60) * MICROS_PER_SECOND)
     }
 
     fn note(due: WallTime, state: &str) -> String {
-        format!("{} {state}", due.0 / MICROS)
+        format!("{} {state}", due.0 / MICROS_PER_SECOND)
     }
 
     /// The notes in the cluster, and what the leaders have done.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Reply;
 use super::state::Coordination;
 
-/// A secret is never deleted, and a program needs only a few.
+/// The most secrets. A secret is never deleted, and a program needs only a few.
 pub const SECRETS_MAX: usize = 1_024;
 
 /// Bytes that no log line shows.
@@ -27,7 +27,7 @@ impl Coordination {
         self.secrets.iter().find(|(known, _)| known == name).map(|(_, value)| value)
     }
 
-    /// The first value wins. The reply does not repeat it, because sessions store their replies.
+    /// The first value wins. The reply does not repeat it, because every node stores replies for answering retries.
     pub(super) fn keep_secret(&mut self, name: String, value: Hidden) -> Reply {
         if self.secret(&name).is_none() {
             if self.secrets.len() >= SECRETS_MAX {

@@ -18,7 +18,7 @@ use crate::Index;
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes};
 
-/// After each change, every process reads all shards of the set.
+/// The most shards of one set. The limit is low because every process reads all shards of the set after each change.
 pub const SHARDS_MAX: u32 = 4_096;
 /// The names of the locks of all sets begin with this.
 pub(super) const PREFIX: &str = "slimcluster/shards/";
@@ -36,7 +36,7 @@ pub enum Part {
     Shard(u32),
     /// The holders of this semaphore want shards.
     Candidates,
-    /// The holders of this semaphore get shards only if there is no candidate.
+    /// The holders of this semaphore are drained nodes, which get shards only if there is no candidate.
     Reserves,
 }
 
@@ -52,7 +52,7 @@ pub struct Owners {
     candidates: Vec<Owner>,
 }
 
-/// The shard of a key. All releases must agree on this function.
+/// The shard of a key. All releases must agree on this function. It scales the 64-bit hash to the range `0..count`.
 #[inline]
 pub fn shard_of(key: &[u8], count: u32) -> u32 {
     ((u128::from(xxh3_64(key)) * u128::from(count)) >> 64) as u32
@@ -76,11 +76,13 @@ impl ShardSet {
         }
     }
 
+    /// Reads the owners of this set from the locks in the replicated state.
     pub fn owners(&self, state: &Coordination) -> Owners {
         let parse =
             |Held { lock, owner, token, .. }| self.parse(&lock).map(|(count, part)| (token, count, part, owner));
         let mut held: Vec<_> = state.held_with_prefix(&self.prefix).filter_map(parse).collect();
         held.sort_unstable_by_key(|(token, count, _, owner)| (*token, *count, *owner));
+        // The oldest shard decides the count in force. Without any shard, the oldest candidate or reserve does.
         let mut shards = held.iter().filter(|(_, _, part, _)| matches!(part, Part::Shard(_)));
         let in_force = shards.next().or(held.first()).map_or(self.count, |(_, count, ..)| *count);
         let mut owners = Owners::none(in_force);
@@ -143,6 +145,7 @@ impl ShardSet {
 }
 
 impl Owners {
+    /// A set of `count` shards without owners.
     pub fn none(count: u32) -> Self {
         Owners { holders: vec![None; count as usize], lowest_conflicting_token: None, candidates: Vec::new() }
     }

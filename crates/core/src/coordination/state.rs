@@ -62,7 +62,8 @@ pub struct Coordination {
     /// Older releases refuse this field, so only a state of format 7 has it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) secrets: Vec<(String, Hidden)>,
-    /// Each change of a lock of shards replaces this value, and so does a restore. Only its address matters.
+    /// A change marker for the `Observer`, which wakes the users of shards. Each change of a shard's lock replaces this
+    /// allocation, and so does a restore. Only its address matters.
     #[serde(skip)]
     pub(super) shards_stamp: Arc<()>,
 }
@@ -210,6 +211,8 @@ impl Coordination {
         locks.flat_map(|(name, lock)| lock.holders().filter_map(|seat| self.held(name, seat)))
     }
 
+    /// Describes the holder in `Seat`, the entry of a waiter in a lock's queue. Returns `None` if its presence has
+    /// ended.
     fn held(&self, lock: &str, Seat { owner, opened, waiter, .. }: &Seat) -> Option<Held> {
         let presence = self.presences.get(owner).filter(|presence| presence.opened == *opened)?;
         let client = presence.client.as_ref().map(|client| client.owner.clone());
@@ -364,6 +367,7 @@ impl Coordination {
         for Seat { owner, waiter: number, is_share, .. } in granted {
             let Some(presence) = self.presences.get_mut(&owner) else { continue };
             if let Some(waiter) = presence.waiters.get_mut(&number) {
+                // The fencing token. The base keeps it rising, although a disaster recovery reuses log indices.
                 let token = Index(cx.recovery_base() + cx.index().0);
                 waiter.token = Some(token);
                 presence.granted.insert_mut((token, number));
@@ -385,7 +389,8 @@ impl Coordination {
 
 /// The keys.
 impl Coordination {
-    /// Applies all writes or none. The fence, the conditions and the memory limit are checked first.
+    /// Applies all writes or none. The fence (a lock or leadership that the writer must still have), the conditions and
+    /// the memory limit are checked first.
     fn write(&mut self, cx: &ApplyContext, writes: Vec<KeyWrite>, fence: Option<Fence>) -> Reply {
         if fence.is_some_and(|fence| !self.holds(cx, &fence)) && !mutant!(FenceIgnored) {
             sometimes(Situation::WriteAfterTheHold);

@@ -17,13 +17,15 @@ use crate::mutants::mutant;
 
 /// A caller that waits books a turn at most this far ahead. The turn is lost if the caller leaves.
 const BOOKED_AHEAD: Duration = Duration::from_secs(1);
-/// A turn lasts for a sixteenth of the period, but at most this time. An election takes less.
+/// A turn lasts for a sixteenth of the period, but at most this time. That is enough even if an election delays the
+/// reply to the booking.
 const LENGTH_MAX: Duration = Duration::from_secs(60);
 /// A timer may fire this late.
 const TIMER_MARGIN: Duration = Duration::from_millis(4);
 
 #[derive(Clone, Debug)]
 pub(super) struct Turns {
+    /// The permits in each period of the limit.
     permits: u32,
     /// The time between the beginnings of two turns.
     interval: Duration,
@@ -59,7 +61,8 @@ impl Turns {
         Turns { permits, interval, burst, usual_length: length, length, booked: None, empty_until: now }
     }
 
-    /// See [`Allowance::take`](super::Allowance::take). Turns that have ended unused are skipped.
+    /// Spends a permit, or returns the time until the next one. Returns `None` if the process must book more turns.
+    /// `waits` says that the caller will wait for its permit. Turns that have ended unused are skipped.
     pub(super) fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
         while let Some(booked) = self.booked.as_mut().filter(|booked| booked.left > 0) {
             let delay = booked.ahead.saturating_sub(self.burst);
@@ -76,6 +79,7 @@ impl Turns {
         if wait.is_zero() { None } else { Some(Err(wait)) }
     }
 
+    /// The request for the turns of this many callers.
     pub(super) fn booking(&self, callers: u32, waits: bool) -> Booking {
         Booking {
             // The pause comes after the last turn, so the turns of one booking must fit into one period.
@@ -92,7 +96,8 @@ impl Turns {
         if count == 0 {
             self.empty_until = now + ahead.saturating_sub(self.burst);
         }
-        // One slow answer, as during an election, must not cause a long pause. So the length at most doubles.
+        // A turn should last for two round trips, because it loses one. But one slow answer, as during an election,
+        // must not cause a long pause. So the length at most doubles.
         self.length = (2 * now.since(asked) + TIMER_MARGIN).min(2 * self.length).max(self.usual_length);
     }
 }

@@ -9,6 +9,9 @@
 //!
 //! Once it has caught up, the watcher no longer reads the state. It *hears* batches of new changes from the notifier,
 //! which serves all watchers of the node (`notifier.rs`).
+//!
+//! A *revision* numbers the write of one log entry, and can change several keys. A [`Position`] is a revision with the
+//! number of one of its changes.
 
 use std::collections::VecDeque;
 
@@ -25,6 +28,7 @@ const PAGE_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub struct Watcher {
     prefix: String,
+    /// The most keys or changes in one page.
     page: usize,
     stage: WatchStage,
     pending: VecDeque<Seen>,
@@ -107,8 +111,8 @@ impl Watcher {
     }
 
     /// A revision from which a later watcher can continue: all changes up to it were returned. It is 0 while the list
-    /// of the present keys is incomplete. `told` is the position of the notifier. `has_heard_all` says that the watcher
-    /// has got every batch up to there.
+    /// of the present keys is incomplete. `told` is the last change that the notifier has passed on. `has_heard_all`
+    /// says that the watcher has got every batch up to there.
     pub fn revision(&self, told: Position, has_heard_all: bool) -> Index {
         let complete_through = match self.stage {
             WatchStage::Live if has_heard_all => self.complete_through.max(told.revision),

@@ -33,6 +33,7 @@ pub(super) struct Admission<'a> {
     info: Option<&'a MachineInfo>,
     /// The log time at which each node announced the first state machine of its application.
     nodes: &'a VecMap<NodeId, LogTime>,
+    /// `Postcard` means a log of release 0.1.0, which has no announcements.
     format: LogFormat,
     /// Some build has announced the names of its variants. Otherwise all commands of the run get the same answer.
     has_variants: bool,
@@ -54,7 +55,8 @@ impl<'a> Admission<'a> {
         Admission { header, info, nodes, format, has_variants, admitted: SmallVec::new(), has_engine_free: false }
     }
 
-    /// The version under which the admitted commands are applied.
+    /// The version of the state machine under which the admitted commands are applied: the lowest one that a node has
+    /// announced. Release 0.1.0 announced none, so its commands keep the version of their sender.
     pub(super) fn version(&self) -> u32 {
         match self.info {
             Some(info) if self.format != LogFormat::Postcard => info.version,
@@ -84,7 +86,7 @@ impl<'a> Admission<'a> {
         if self.format == LogFormat::Postcard {
             return Ok(());
         }
-        // Without any build there is no version in force.
+        // No node announces the machine any more, so it has no version under which the command could be applied.
         if info.readable_by.is_empty() {
             return Err(Vec::new());
         }

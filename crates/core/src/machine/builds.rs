@@ -36,9 +36,9 @@ pub(super) const FOUNDERS_JOIN_TIME: LogTime = LogTime(0);
 pub struct Builds {
     /// The versions of the application's state machines on each node.
     pub versions: Vec<Versions>,
-    /// The nodes that cannot apply fenced commands.
+    /// The nodes that cannot apply fenced commands, which are those that are submitted through a hold.
     pub without_fences: Vec<NodeId>,
-    /// This node has a machine on disk, which must know how far the log is durable.
+    /// This node has an on-disk state machine, which must know how far the log is durable.
     pub has_disks: bool,
     /// The format version and the recovery base of the log.
     pub era: Era,
@@ -57,7 +57,7 @@ pub(super) struct KnownNode {
     pub(super) id: NodeId,
     pub(super) name: String,
     pub(super) is_voter: bool,
-    /// Its build counts when a command is admitted.
+    /// The node has announced a machine of its application, so the check of each command includes its build.
     pub(super) is_counted: bool,
     /// The log time at which the node joined. It is `None` if this process has not applied that entry, or if the node
     /// has since withdrawn the announcement of a machine.
@@ -154,11 +154,11 @@ impl Builds {
     /// announced its build.
     pub(crate) fn cannot_follow(&self, node: NodeId) -> bool {
         let is_needed = |machine: &&MachineBuilds| machine.is_registered && machine.info.is_used();
-        self.machines.iter().filter(is_needed).any(|machine| !machine.is_on(node))
-            || self.era.is_raised()
-                && !self.built_in.readable_by.is_empty()
-                && !self.reads_format(node, self.era.raised_to)
-            || self.runs_another_program(node)
+        let lacks_machine = self.machines.iter().filter(is_needed).any(|machine| !machine.is_on(node));
+        // The format says nothing about a node while no node has announced its build, as right after a recovery.
+        let needs_new_format = self.era.is_raised() && !self.built_in.readable_by.is_empty();
+        let lacks_format = needs_new_format && !self.reads_format(node, self.era.raised_to);
+        lacks_machine || lacks_format || self.runs_another_program(node)
     }
 
     /// Whether the program of `node` is still unknown, although most voters have announced theirs.
@@ -168,6 +168,7 @@ impl Builds {
             && self.is_majority(|voter| self.has_machines(voter))
     }
 
+    /// Whether `node` has announced any machine besides the built-in one.
     fn has_machines(&self, node: NodeId) -> bool {
         self.machines.iter().any(|machine| machine.is_on(node))
     }
@@ -200,9 +201,9 @@ impl Builds {
     /// The machines whose first command the node `own` must hold back, each with the nodes that would halt at that
     /// command.
     ///
-    /// Admission ignores a node that has just started or has no machine, because nodes attach their machines at
-    /// different times. The first command of a machine could halt such a node. So it waits if the machine belongs to
-    /// the library, if no voter has the machine, or if `own` runs a different program.
+    /// The check of each command (`admission.rs`) ignores a node that has just started or has no machine, because nodes
+    /// attach their machines at different times. The first command of a machine could halt such a node. So it waits if
+    /// the machine belongs to the library, if no voter has the machine, or if `own` runs a different program.
     pub(crate) fn awaited_by(&self, own: NodeId) -> VecMap<MachineId, Vec<NodeId>> {
         let is_held_back = |machine: &&MachineBuilds| {
             let is_on_no_voter = !self.voters().any(|voter| machine.is_on(voter));
@@ -228,6 +229,9 @@ impl Builds {
         self.nodes().filter(|node| !self.reads_format(*node, version) && !self.cannot_follow(*node)).collect()
     }
 
+    /// Whether `node` has announced that it reads this format version, which is 6 or higher. An announcement has no
+    /// field for that. So the codec list of the built-in machine has a marker for version 6 (`MARK_RAISED`), and one
+    /// for version 8.
     fn reads_format(&self, node: NodeId, version: u32) -> bool {
         let Some(build) = self.built_in.build_of(node) else { return false };
         // The builds that read version 7 are those that know its command.

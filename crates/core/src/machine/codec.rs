@@ -135,8 +135,9 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     })
 }
 
-/// Fails if a round trip has lost byte strings. `written` summarises the original encoding, and `again` the encoding of
-/// the decoded value. Other changes are legal, because `#[serde(skip)]` and `deserialize_with` make them on purpose.
+/// Fails if a round trip has lost byte strings. `written` counts the byte strings of the original encoding, and `again`
+/// those in the encoding of the decoded value. Other changes are legal, because `#[serde(skip)]` and `deserialize_with`
+/// make them on purpose.
 pub(super) fn check_byte_strings(written: Summary, again: Summary) -> Result<(), CodecError> {
     if again.byte_strings < written.byte_strings {
         return Err(CodecError("its bytes would be read as text, or as another variant".to_owned()));
@@ -220,7 +221,8 @@ fn check_end<'de, R: ReadSlice<'de>>(deserializer: &mut rmp_serde::Deserializer<
 }
 
 /// Refuses a field that `T` does not have. A newer build has written it, and serde alone would drop it silently. This
-/// does not work inside types that serde buffers: `#[serde(untagged)]`, `tag` and `flatten`.
+/// does not work inside types that serde buffers: `#[serde(untagged)]`, `tag` and `flatten`. The outer error is such a
+/// field, and the inner one is any other failure of the decoding.
 fn without_unknown_fields<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Result<T, D::Error>, CodecError> {

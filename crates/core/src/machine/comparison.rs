@@ -1,5 +1,6 @@
 //! Detects diverged state machines. It compares the [samples](super::sample) of this node with those of its peers. A
-//! sample has a digest (a hash) of each state at one log index.
+//! sample has a digest (a hash) of each state. It is valid for the entries `first` through `last`, during which no
+//! state changed.
 //!
 //! A node sends each new sample to its peers, which answer with their own samples of the same log index. So the node
 //! that comes last starts the comparison, and both learn the result. No node keeps the samples of another one.
@@ -13,6 +14,7 @@ use crate::{Index, NodeId};
 /// A peer that is this many samples behind finds no match. Its next sample gets another chance.
 const SAMPLES_KEPT: usize = 16;
 
+/// The samples of this node, and the latest verdict on each peer.
 #[derive(Debug, Default)]
 pub struct StateComparison {
     /// The latest samples of this node. The newest is last.

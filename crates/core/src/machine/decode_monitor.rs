@@ -37,7 +37,8 @@ impl DecodeFindings {
     }
 }
 
-/// Any part of serde's decoding. It wraps the parts that it hands out, so that it sees nested values, too.
+/// Any part of serde's decoding, with the findings that it adds to. It wraps the parts that it hands out, so that it
+/// sees nested values, too.
 struct Watched<'a, X>(X, &'a DecodeFindings);
 
 /// `IS_UNTYPED`: the visitor has not said which type it expects.

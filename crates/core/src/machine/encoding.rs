@@ -24,7 +24,8 @@ const HUMAN_READABLE_STATE: [u8; 2] = [0xc1, CODEC_HUMAN_READABLE];
 /// A large state is scanned in pieces of this size.
 const SCANNED_BYTES: usize = 64 << 10;
 
-/// A `u8` is the id of one of the library's codecs. A state is never JSON.
+/// The serde functions of the state machine `S`. Each `u8` argument is the id of one of the library's codecs. A state
+/// is never JSON.
 #[expect(clippy::type_complexity, reason = "each field is a signature")]
 pub struct Encoding<S: StateMachine> {
     pub encode_command: fn(u8, &S::Command) -> Result<Bytes, CodecError>,
@@ -51,6 +52,7 @@ impl<S: StateMachine> Encoding<S> {
         write_command: |codec, command, out| codec::write(codec, out, command),
         check_command,
         decode_command: |format, codec, bytes| match format {
+            // Release 0.1.0 wrote this part of the log, in another encoding.
             LogFormat::Postcard => decode_release_0_1_0(codec, bytes),
             _ => codec::decode(codec, bytes).map(|decoded| decoded.value),
         },
@@ -61,7 +63,7 @@ impl<S: StateMachine> Encoding<S> {
         read_state: |state| read_state(state).map(|decoded| decoded.value),
     };
 
-    /// The codec of the machine, once the log has the format for it.
+    /// The codec that the machine asks for. The human-readable one is used only once the log has format version 8.
     pub const CODEC: u8 = if S::HUMAN_READABLE { CODEC_HUMAN_READABLE } else { CODEC_MESSAGE_PACK };
 
     /// The remedy for a value that was written, and does not come back.
@@ -85,13 +87,15 @@ fn read_state<S: StateMachine>(state: &dyn EncodedState) -> Result<Decoded<S>, C
     read_message_pack(codec, || {
         let mut deserializer = open_state(state);
         if codec == CODEC_HUMAN_READABLE {
-            // If this fails, so does the next read.
+            // Skip the marker. If this fails, so does the next read.
             let _ = deserializer.get_mut().read_exact(&mut HUMAN_READABLE_STATE.clone());
         }
         deserializer
     })
 }
 
+/// Decodes the state. If serde may have read a byte string as text, this also encodes the state again, and fails if the
+/// second encoding has fewer byte strings.
 fn check_state<S: StateMachine>(state: &dyn EncodedState) -> Result<(), CodecError> {
     let Decoded { value, has_untyped_bytes, .. } = read_state::<S>(state)?;
     if !has_untyped_bytes {

@@ -14,11 +14,12 @@ use crate::{Generation, NodeId, SessionId};
 /// The payload of a `RunKind::Session` entry. A session tracks the commands of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEntry {
-    /// Opens the session of one process start of one node. Its id is the index of this entry plus the base of
-    /// [`crate::recovery`].
+    /// Opens the session of one process start of one node. Its id is the index of this entry plus the recovery base, an
+    /// offset that keeps ids unique after a disaster recovery (see [`crate::recovery`]).
     Open {
         /// The owner of the session.
         node: NodeId,
+        /// The number of the node's process start.
         generation: Generation,
     },
     Close {
@@ -41,7 +42,10 @@ pub struct MachineEntry {
 
 /// An unreadable payload. In a committed entry, it halts apply, because skipping the entry would make replicas differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the payload cannot be read: {0}")]
+#[error(
+    "its contents cannot be decoded ({0}): if a newer release wrote it, upgrade this node; otherwise report this as a \
+     bug"
+)]
 pub struct EntryError(&'static str);
 
 impl SessionEntry {
@@ -59,7 +63,8 @@ impl SessionEntry {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let record = SessionRecord::decode(bytes).map_err(|_| EntryError("not a session entry"))?;
+        let record = SessionRecord::decode(bytes)
+            .map_err(|_| EntryError("it is not a session entry, although its header says so"))?;
         match (record.open, record.close) {
             (Some(open), None) => {
                 let node = open.node.try_into().map_err(|_| EntryError("its node id does not have 16 bytes"))?;
@@ -87,7 +92,8 @@ impl MachineEntry {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let record = MachineRecord::decode(bytes).map_err(|_| EntryError("not a machine entry"))?;
+        let record = MachineRecord::decode(bytes)
+            .map_err(|_| EntryError("it is not the announcement of a state machine, although its header says so"))?;
         if record.name.is_empty() {
             return Err(EntryError("it announces a state machine without a name"));
         }

@@ -7,8 +7,9 @@
 //! codec u8 | fence length u16, little-endian | fence | command
 //! ```
 //!
-//! The host asks [`Fences`] at the command's place in the log, so all replicas decide alike. A refusal is kept in the
-//! session like a reply, so that every copy of the command and every snapshot gives the same answer.
+//! The host (the apply loop) asks [`Fences`] at the command's place in the log, so all replicas decide alike. A refusal
+//! is kept like a reply in the sender's session, which deduplicates its commands, so that every copy of the command and
+//! every snapshot gives the same answer.
 
 use super::state_machine::ApplyContext;
 use super::typed::Command;

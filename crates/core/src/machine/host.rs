@@ -49,14 +49,18 @@ use crate::{CommandId, Generation, Index, LogTime, MachineId, NodeId, Opening, R
 pub struct Host {
     /// The id of this node.
     owner: NodeId,
+    /// The number of this process start.
     generation: Generation,
     /// The last session of this process. Kept after the session is closed, so that its late commands get an answer.
     own_session: Option<SessionId>,
     /// The machines of this process by name, each with the commands that it can read.
     registered: VecMap<String, (Arc<dyn Machine>, ReadableCommands)>,
+    /// The command queues of the registered on-disk state machines.
     disks: DiskBacklogs,
-    /// Checks the fences of fenced commands. Without it, all such commands are refused.
+    /// Checks that the sender of a fenced command still has its lock or leadership. Without it, all such commands are
+    /// refused.
     fences: Option<Box<dyn Fences>>,
+    /// The sessions, the ids of the machines and the announcements, which are equal on all nodes.
     replicated: Replicated,
     /// The kinds of commands that each machine has recently applied.
     usage: VecMap<MachineId, CommandUsage>,
@@ -99,10 +103,12 @@ pub struct Host {
     halted: Option<String>,
     /// Whether this build, or what the log says about builds, has changed since the last step.
     readable_changed: bool,
+    /// Whether `usage` has changed, or a machine has got its first command, since the last step.
     usage_changed: bool,
     /// The state was restored since the last step.
     is_restored: bool,
-    /// The node has given up an id with a session since the last step.
+    /// Since the last step, the node has changed its id while it had a session. The outcomes of that session's commands
+    /// are lost.
     has_lost_session: bool,
 }
 
@@ -175,6 +181,7 @@ impl Host {
                 self.halted = Some(format!("the state of {name:?} cannot be restored: {error}"));
                 return Err(error);
             }
+            // Tell subscribers that the events up to the snapshot are lost.
             machine.continue_after(self.restored_at);
             self.unregistered_states.remove(&name);
             self.sampling.plan(self.log_time());
@@ -195,10 +202,12 @@ impl Host {
             }
         };
         readable.codecs.extend(self.fences.is_some().then_some(CODEC_FENCED));
-        // The announcement of the built-in machine also says which format versions this build reads.
+        // The announcement of the built-in machine also says which format versions this build reads. These two codec
+        // ids stand for versions 6 and 8.
         if name == BUILT_IN {
             readable.codecs.extend([MARK_RAISED, CODEC_HUMAN_READABLE]);
         }
+        // Tell the machine the log's format version, which decides the encodings that it may write.
         machine.follow_era(self.replicated.era);
         self.registered.insert(name, (Arc::from(machine), readable));
         self.readable_changed = true;
@@ -405,9 +414,8 @@ impl Host {
         applied: &mut Applied,
     ) -> Result<(), Waiting> {
         if first.command.is_none() {
-            return Err(
-                self.halt(first.index, "it is a command without a session id, which no correct node writes".to_owned())
-            );
+            return Err(self
+                .halt(first.index, "it is a command that does not name its sender: report this as a bug".to_owned()));
         }
         let id = run.header().machine;
         // The builds of release 0.1.0 announced nothing, so its commands say nothing about later ones.
@@ -436,11 +444,14 @@ impl Host {
         let Progress { applied: last, cursor, last_change } = commands.progress();
         self.replicated.applied = last;
         self.cursor = cursor;
+        // A command whose effect does not depend on the version of SQLite or a similar library raises the format
+        // version of the snapshots.
         self.replicated.has_engine_free |= has_engine_free;
         if let (Some(info), Some(LastChange { version, deadline })) =
             (self.replicated.machines.get_mut(&id), last_change)
         {
             self.usage_changed |= !info.is_used();
+            // A snapshot holds the state of a machine in memory, but only the last command of a machine on disk.
             match self.disks.last(&info.name) {
                 None => {
                     info.note_change(version, deadline);
@@ -453,9 +464,8 @@ impl Host {
         // deadlines count as run for that entry, too.
         self.deadlines_run_through = if result.is_ok() { last } else { last.next() };
         match result {
-            Ok(()) if last < first.index => {
-                Err(self.halt(first.index, "its state machine returned without applying it".to_owned()))
-            }
+            Ok(()) if last < first.index => Err(self
+                .halt(first.index, "its state machine returned without applying it: report this as a bug".to_owned())),
             Ok(()) => Ok(()),
             Err(Some(error)) => Err(self.halt_for(id, last.next(), &error)),
             Err(None) => Err(Waiting::Unregistered(self.name_of(id).to_owned())),
@@ -467,14 +477,17 @@ impl Host {
     /// wait for its end.
     fn on_noop(&mut self, entry: &EntryRef<'_>, applied: &mut Applied) {
         let Some(Opening { tenure, is_handed_over }) = Opening::decode(entry.payload) else { return };
+        // After an orderly leadership transfer, the tasks of the earlier leader have ended.
         let before = if is_handed_over { Duration::ZERO } else { self.replicated.tenure };
         applied.opened = Some((entry.index, before));
         self.replicated.tenure = before.max(tenure);
     }
 
+    /// Applies an entry that opens or closes the session of a process.
     fn on_session(&mut self, entry: &EntryRef<'_>, applied: &mut Applied) -> Result<(), Waiting> {
         match SessionEntry::decode(entry.payload) {
             Ok(SessionEntry::Open { node, generation }) if self.is_configured(node) => {
+                // The base keeps the ids unique, although a disaster recovery reuses log indices.
                 let id = SessionId(self.replicated.era.base + entry.index.0);
                 let opened = self.replicated.sessions.open(id, node, generation);
                 if opened.is_some() && (node, generation) == (self.owner, self.generation) {

@@ -111,6 +111,7 @@ pub struct Missed;
 #[doc(alias = "event buffer")]
 #[derive(Debug, Default)]
 pub struct Journal {
+    /// The events up to this place are forgotten, or were never emitted here.
     begin: Place,
     events: VecDeque<(Place, UntypedEvent)>,
     bytes: usize,
@@ -140,7 +141,8 @@ impl Journal {
         Ok(None)
     }
 
-    /// A deadline and the command after it have the same index, so the numbers continue.
+    /// Appends an event of the entry `index`. A timer of the state machine (`on_deadline`) and the command after it
+    /// have the same index, so the numbers continue.
     pub(super) fn push(&mut self, index: Index, event: UntypedEvent) {
         let end = self.end();
         let number = if end.index == index { end.number.saturating_add(1) } else { 0 };

@@ -8,6 +8,13 @@
 //! * A *session* deduplicates the commands of one process, so that a retry is not applied twice.
 //! * An *announcement* is a log entry in which a node says which commands of a machine its build can read.
 //! * *Admission* is the check that all nodes have announced that they can read a command.
+//! * A *fence* names the lock or leadership that the sender of a command must still have when it is applied.
+//! * A *deadline* is a timer of a machine, in log time.
+//! * The *version in force* of a machine is the lowest `StateMachine::VERSION` that a node has announced.
+//! * The *built-in machine* is the library's own state machine for locks and keys. Every node has it.
+//! * An *era* is the format version of the log, with the *recovery base*: an offset that keeps ids and fencing tokens
+//!   rising after a disaster recovery. See [`crate::format`] and [`crate::recovery`].
+//! * A *generation* counts the starts of a node's process.
 //! * Apply *halts* if it must not continue. The node reports the reason, and skips no entry.
 //!
 //! # How entries are applied
@@ -48,6 +55,9 @@
 //! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/incompatible_nodes.rs`),
 //! `sample` and `comparison`. The bytes are in `encoding`, `codec` and `reply`, which `decode_monitor` and `scan`
 //! check.
+//!
+//! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
+//! counts a rare situation for the simulator.
 
 mod admission;
 mod builds;

@@ -34,12 +34,12 @@ pub struct Applied {
     pub unannounced: Option<Vec<MachineEntry>>,
     /// The builds of all nodes; `None` if nothing has changed.
     pub builds: Option<Box<Builds>>,
-    /// The earliest deadline of the machines.
+    /// The earliest timer of the machines, in log time.
     pub deadline: Option<LogTime>,
     /// The last entry in which a leader stated its *tenure*: how long it may run leader tasks without contact to a
     /// majority. The duration is how long the tenure of an earlier leader may still last.
     pub opened: Option<(Index, Duration)>,
-    /// The format of the log at `through`.
+    /// How the commands at `through` are encoded.
     pub format: LogFormat,
     /// Why apply has stopped before the next entry, if it has.
     pub waiting: Option<Waiting>,
@@ -47,9 +47,11 @@ pub struct Applied {
     pub has_disk_trouble: bool,
 }
 
+/// The result of one command of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandOutcome {
-    /// The command was applied, now or earlier. For a fenced command, the reply may also be a refusal.
+    /// The command was applied, now or earlier. For a command that was submitted through a hold, the reply may instead
+    /// say that the hold was lost.
     Applied(Reply),
     /// The command is a duplicate whose reply is no longer kept, or its sender has stopped waiting for it. It was not
     /// applied now.
@@ -81,11 +83,12 @@ pub enum Waiting {
     Halted(String),
 }
 
-/// A snapshot that has waited for the machines on disk.
+/// A snapshot that no longer waits. It had to wait until the files of the on-disk state machines included its commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unblocked {
-    /// A snapshot of this node has ended, with its baseline or with the reason of its failure.
+    /// A snapshot of this node has ended, with its baseline (its position in the log, and the configuration there) or
+    /// with the reason of its failure.
     Taken(Result<Baseline, String>),
-    /// The snapshot from the leader at this index can be used now.
+    /// The snapshot from the leader at this index can be used now. [`Received`] says how many pieces it has.
     Received(Index, Received),
 }

@@ -20,7 +20,7 @@ const VARIANTS_MAX: usize = 1_000;
 const VARIANT_BYTES_MAX: usize = 255;
 /// An announced "variant" that begins with this character names the engine. It sorts before all real variants.
 const ENGINE: char = '\0';
-/// A variant that begins with this byte has the same effect with every engine.
+/// A variant whose name begins with this byte is *engine-free*: it has the same effect with every engine.
 const ENGINE_FREE: u8 = 1;
 
 /// A codec id that no command has. In an announcement, it says that the build reads format version 6.
@@ -67,10 +67,12 @@ impl ReadableCommands {
         if engine.is_empty() {
             return;
         }
-        // The leader ignores an announcement beyond the limits.
+        // The leader ignores an announcement beyond the limits. So if the engine does not fit, announce no real
+        // variants.
         if self.variants.len() == VARIANTS_MAX {
             self.variants.clear();
         }
+        // A name that is too long is replaced by its hash.
         self.variants.push(match engine.len() {
             ..VARIANT_BYTES_MAX => format!("{ENGINE}{engine}"),
             _ => format!("{ENGINE}{:016x}", xxh3_64(engine.as_bytes())),
@@ -78,8 +80,10 @@ impl ReadableCommands {
         self.variants.sort_unstable();
     }
 
+    /// The engine that `set_engine` has recorded. Only a machine on disk has one.
     pub(super) fn engine(&self) -> Option<&str> {
-        self.variants.first()?.strip_prefix(ENGINE).filter(|_| self.codecs.contains(&CODEC_DISK))
+        let is_on_disk = self.codecs.contains(&CODEC_DISK);
+        if is_on_disk { self.variants.first()?.strip_prefix(ENGINE) } else { None }
     }
 
     /// A copy that the leader writes on behalf of a node with an incompatible build. It admits the same commands as the

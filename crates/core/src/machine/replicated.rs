@@ -39,9 +39,11 @@ pub(super) struct Replicated {
     /// leaders since the last orderly leadership transfer.
     pub(super) tenure: Duration,
     pub(super) format: LogFormat,
-    /// The format version and the recovery base of the log.
+    /// The format version of the log, and the *recovery base*: the offset that keeps ids and fencing tokens rising
+    /// after a disaster recovery.
     pub(super) era: Era,
-    /// An engine-free command (rule 56) was admitted, so release 0.1.2 cannot use the states on disk any more.
+    /// An engine-free command was accepted: one whose effect does not depend on the version of SQLite or a similar
+    /// library (rule 56). So release 0.1.2 cannot use the states on disk any more.
     pub(super) has_engine_free: bool,
 }
 
@@ -75,8 +77,8 @@ impl Replicated {
             }
             self.format = LogFormat::Converted { at: index };
         }
-        // A node counts for admission only once it announces a machine of its application. A process that crashes
-        // before it attaches one must not block the commands of the others.
+        // The check that all nodes can read a command includes a node only once it announces a machine of its
+        // application. A process that crashes before it attaches one must not block the commands of the others.
         if name != BUILT_IN {
             self.nodes.get_or_insert_with(node, || log_time);
         }
@@ -102,6 +104,7 @@ impl Replicated {
         }
     }
 
+    /// Forgets the sessions and announcements of all other nodes.
     pub(super) fn keep_nodes(&mut self, is_kept: impl Fn(NodeId) -> bool) {
         self.sessions.keep_nodes(&is_kept);
         self.nodes.retain(|node, _| is_kept(*node));
@@ -119,8 +122,9 @@ impl Replicated {
         }
     }
 
-    /// The nodes whose builds do not apply fenced commands. A node renews the announcement of the built-in machine at
-    /// each start, so that one decides. The others may be left over from a later build.
+    /// The nodes whose builds do not apply fenced commands (those submitted through a hold). A node renews the
+    /// announcement of the built-in machine at each start, so that one decides. The others may be left over from a
+    /// later build.
     pub(super) fn nodes_without_fences(&self) -> Vec<NodeId> {
         let (built_in, others): (Vec<_>, Vec<_>) = self.machines.values().partition(|info| info.name == BUILT_IN);
         let builds = others.into_iter().chain(built_in).flat_map(|info| info.readable_by.iter());
@@ -184,11 +188,13 @@ pub(super) struct MachineInfo {
 }
 
 impl MachineInfo {
+    /// Whether a command was applied to this machine.
     pub(super) fn is_used(&self) -> bool {
         self.has_state || self.last_on_disk.is_some()
     }
 
-    /// The announcement that `node` has made itself.
+    /// The announcement that `node` has made itself. A *stand-in*, which the leader wrote on behalf of a node with an
+    /// incompatible build, does not count.
     pub(super) fn build_of(&self, node: NodeId) -> Option<&ReadableCommands> {
         self.readable_by.get(&node).filter(|readable| !readable.is_stand_in())
     }

@@ -14,7 +14,7 @@ use crate::storage::Reply;
 
 /// The first byte of a reply that could not be encoded. The reason follows. Earlier releases call it an unknown codec.
 const FAILED: u8 = 0;
-/// Sessions keep replies, and the reason may quote a large value.
+/// The reason is cut to this length. It may quote a large value, and every node stores replies for answering retries.
 const REASON_CHARS_MAX: usize = 300;
 
 /// Encodes the reply to a command. Replies to JSON commands are JSON too, because their types may need text. Those to
@@ -66,6 +66,7 @@ pub fn decode_reply<R: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<R, 
     }
 }
 
+/// Builds a reply from the byte `codec` and the output of `write`.
 fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecError>) -> Result<Reply, CodecError> {
     let mut writer = ReplyWriter { short: Default::default(), length: 1, long: Vec::new() };
     writer.short[0] = codec;
@@ -73,7 +74,7 @@ fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecE
     if writer.long.is_empty() {
         return Ok(Reply::from_buf_and_len(writer.short, writer.length));
     }
-    // Sessions keep replies, and their limit counts only the lengths.
+    // Every node stores replies for answering retries, and the limit on them counts only their lengths.
     writer.long.shrink_to_fit();
     Ok(Reply::from_vec(writer.long))
 }
@@ -81,6 +82,7 @@ fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecE
 /// Collects a reply, without an allocation if it is short. Writing to a [`Reply`] directly is slower, because it calls
 /// `memmove` and `memcpy` even for one byte.
 struct ReplyWriter {
+    /// As large as the inline buffer of a [`Reply`].
     short: [u8; 24],
     length: usize,
     /// All bytes, once they no longer fit into `short`.

@@ -17,7 +17,7 @@ use super::scan::Scanner;
 use super::typed::{Machine, MachineError};
 use crate::Index;
 
-/// A larger state is sampled only on request, because all nodes stop at the same place while they encode it.
+/// A larger state is sampled only on request, because all nodes pause at the same log entry while they encode it.
 pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
 /// Nodes send this to each other, so only additive changes are allowed.
@@ -54,6 +54,8 @@ pub struct NewSample {
     sample: Sample,
     /// Tells this build of the application from others.
     program: u64,
+    /// A state with a longer encoding is left out. Only a sample that an operator has requested exceeds
+    /// [`SMALL_BYTES_MAX`].
     bytes_max: usize,
     states: Vec<(String, Arc<dyn Machine>, Captured)>,
 }
@@ -66,7 +68,9 @@ enum Captured {
     Encoded(Encoded),
 }
 
+/// The result of encoding one state.
 enum Encoded {
+    /// The scanner computes the digest, and also keeps the bytes of a small state.
     Scanned(Scanner),
     TooLarge,
     Failed(MachineError),
@@ -75,7 +79,7 @@ enum Encoded {
 /// The result of [`NewSample::finish`].
 pub struct Sampled {
     pub sample: Sample,
-    /// The sample has the large states, too.
+    /// An operator has requested the sample, so it has the large states, too.
     pub is_requested: bool,
     /// For each small state, whether it can be written and loaded again.
     pub checks: Vec<(String, Result<(), MachineError>)>,

@@ -19,7 +19,8 @@ use crate::sorted::VecMap;
 use crate::storage::Reply;
 use crate::{CommandId, Generation, Index, NodeId, SessionId};
 
-/// A session remembers this many consecutive command numbers. Its owner never has more commands in flight.
+/// The size of a session's *window*: it remembers this many consecutive command numbers. Its owner never has more
+/// commands in flight.
 pub const WINDOW_NUMBERS: u64 = 65_536;
 /// The most bytes of replies that a session keeps for duplicates.
 pub const REPLIES_BYTES_MAX: usize = 4 << 20;
@@ -38,6 +39,7 @@ pub(super) struct Sessions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session {
     pub(super) node: NodeId,
+    /// The number of the node's process start.
     pub(super) generation: Generation,
     /// The start of the window. Commands with lower numbers are forgotten, and never applied.
     pub(super) acked_below: u64,
@@ -275,7 +277,7 @@ impl Session {
     }
 }
 
-/// `None` if the reply says that the command was refused.
+/// `None` if the reply says that the command was refused, because its sender had lost the hold that it required.
 fn applied_at(index: Index, reply: &Reply) -> Option<Index> {
     (!is_refusal(reply)).then_some(index)
 }

@@ -5,6 +5,10 @@
 //!
 //! Each record is prefixed with its length. The length of a state is not known before it is written. So a state is
 //! written in chunks, each after its length, and a length of 0 ends the state.
+//!
+//! A *session* remembers the applied commands of one process, so that a retry is not applied twice. The storage keeps a
+//! snapshot in *pieces* of a fixed size, which are unrelated to the chunks. A snapshot *counts* once it may replace the
+//! log.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -146,6 +150,7 @@ fn read_record<M: Message + Default>(snapshot: &mut PieceReader) -> Result<M, Ma
     M::decode(&bytes[..]).map_err(|_| MachineError::Malformed("one of its records cannot be decoded"))
 }
 
+/// The error for a snapshot that cannot be written.
 pub(super) fn unwritable(error: io::Error) -> MachineError {
     MachineError::Codec { what: "snapshot", done: "written", error: CodecError(error.to_string()) }
 }
@@ -163,6 +168,7 @@ pub(super) enum Source {
 
 /// A snapshot that is still to be written.
 pub struct NewSnapshot {
+    /// The position of the snapshot in the log, and the configuration there.
     pub(super) baseline: Baseline,
     pub(super) replicated: Replicated,
     pub(super) sources: Result<VecMap<MachineId, Source>, MachineError>,
@@ -210,6 +216,7 @@ impl NewSnapshot {
         let bytes = sources.and_then(|sources| {
             let mut writer = PieceWriter::new(&*store, baseline.last.index);
             let written = write(&mut writer, &replicated, &sources);
+            // Prefer the storage's own error. The encoder of a state would report it as a failure of the codec.
             writer.failure.take().map_or(written, |failure| Err(unwritable(io::Error::other(failure))))?;
             writer.finish().map_err(unwritable)
         });
@@ -259,6 +266,7 @@ impl Written {
     }
 }
 
+/// A snapshot that was read, with the locations of its states.
 pub(super) struct Contents {
     pub(super) replicated: Replicated,
     /// Only machines to which a command was applied have a state.
@@ -340,7 +348,8 @@ fn write_head(out: &mut dyn Write, replicated: &Replicated, has_state: impl Fn(M
 
 /// The format version of the snapshot that begins with this piece. Returns `None` if the bytes name no version.
 pub fn version_of_snapshot(first_piece: &[u8]) -> Option<u32> {
-    // The head follows its length, and begins with field 1. It may be longer than the piece.
+    // A piece begins with a hash of `LINK_BYTES` bytes. The head follows its 4 bytes of length, and begins with field
+    // 1, whose Protobuf key is 0x08. It may be longer than the piece.
     let mut head = first_piece.get(LINK_BYTES + 4..)?.strip_prefix(&[0x08])?;
     prost::encoding::decode_varint(&mut head).ok()?.try_into().ok()
 }
@@ -414,6 +423,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let nodes = head.nodes.into_iter().map(|NodeRecord { node, since }| Ok((decode_node(node)?, LogTime(since))));
     let nodes = nodes.collect::<Result<_, _>>()?;
     let tenure = Duration::from_millis(head.tenure);
+    // These facts have no field of their own, because the format version implies them (see `format.rs`).
     let has_engine_free = head.version >= FORMAT_ENGINE_FREE;
     if head.base > COUNTER_MAX {
         return Err(MachineError::Malformed("its recovery base is out of range"));
@@ -464,10 +474,11 @@ struct HeadRecord {
     /// How long an earlier leader may still run its leader tasks, in milliseconds.
     #[prost(uint64, tag = "5")]
     tenure: u64,
-    /// In version 2, the log continues with Postcard commands if this is missing.
+    /// The entry from which a log of release 0.1.0 has MessagePack commands. In version 2, the log continues with
+    /// Postcard commands if this is missing.
     #[prost(uint64, optional, tag = "6")]
     converted_at: Option<u64>,
-    /// The base of [`crate::recovery`]. Needs version 6.
+    /// The offset that keeps ids rising after a disaster recovery (see [`crate::recovery`]). Needs version 6.
     #[prost(uint64, tag = "7")]
     base: u64,
 }
@@ -496,7 +507,7 @@ struct MachineRecord {
     /// The version of the machine that was in force when it returned `deadline`.
     #[prost(uint32, tag = "6")]
     deadline_version: u32,
-    /// Needs version 4.
+    /// The last command of an on-disk state machine. Needs version 4.
     #[prost(message, optional, tag = "7")]
     last_on_disk: Option<LogIdRecord>,
 }
@@ -515,6 +526,7 @@ impl From<LogIdRecord> for LogId {
     }
 }
 
+/// The commands of one machine that one node can read.
 #[derive(Clone, PartialEq, prost::Message)]
 struct BuildRecord {
     #[prost(bytes = "vec", tag = "1")]
@@ -531,6 +543,8 @@ struct SessionRecord {
     node: Vec<u8>,
     #[prost(uint64, tag = "3")]
     generation: u64,
+    /// The process no longer waits for commands with lower numbers. The stored ones are the `WINDOW_NUMBERS` numbers
+    /// from here on.
     #[prost(uint64, tag = "4")]
     acked_below: u64,
     #[prost(message, repeated, tag = "5")]

@@ -189,6 +189,7 @@ pub struct ApplyContext {
     pub(super) machine: MachineId,
     pub(super) command: CommandId,
     pub(super) version: u32,
+    /// How the command is encoded. It differs from the default only in a log of release 0.1.0.
     pub(super) format: LogFormat,
     /// The format version and the recovery base of the log.
     pub(super) era: Era,
@@ -282,7 +283,7 @@ impl ApplyContext {
         self.emitted.borrow().iter().filter_map(UntypedEvent::typed).collect()
     }
 
-    /// The context for the golden scripts of our own state machines. A log with a base has format 6.
+    /// The context for the scripted tests of our own state machines. With a recovery `base`, the log has format 6.
     #[doc(hidden)]
     pub fn for_script(index: u64, log_time: LogTime, wall_time: WallTime, base: Option<u64>) -> Self {
         ApplyContext {
@@ -330,7 +331,7 @@ impl ApplyContext {
         self.era.base
     }
 
-    /// Whether the log has format 6, so that no node of release 0.1.2 applies this command.
+    /// Whether the log has format version 6 or later, so that no node of release 0.1.2 applies this command.
     pub fn has_format_6(&self) -> bool {
         self.era.is_raised()
     }

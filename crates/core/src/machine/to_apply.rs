@@ -5,6 +5,9 @@
 //!
 //! Each entry is finished before the next one begins. So the state does not depend on how the log is cut, and after an
 //! error or a panic, all earlier commands count as applied.
+//!
+//! A *session* remembers the applied commands of one process by their numbers. Each entry has `acked_below`: the sender
+//! no longer waits for lower numbers. A *slice* is the bounded work of one step of the apply loop.
 
 use super::admission::Admission;
 use super::fenced::{self, CODEC_FENCED, Fences};
@@ -27,9 +30,11 @@ pub struct ToApply<'a> {
     /// The context of the current command.
     cx: ApplyContext,
     sessions: &'a mut Sessions,
+    /// Checks that all nodes can read a command.
     admission: Admission<'a>,
     fences: Option<&'a dyn Fences>,
     slice: &'a mut Slice,
+    /// The session of this process.
     own_session: Option<SessionId>,
     outcomes: &'a mut Vec<(CommandId, Index, CommandOutcome)>,
     /// All nodes have the machine, so its deadlines (timers in log time) can run.
@@ -134,6 +139,7 @@ impl<'a> ToApply<'a> {
             };
             if let Some(session) = &mut session {
                 self.cx.move_to(entry.index, id);
+                // This becomes `None` if the command's fence no longer holds.
                 let mut command = Some(Command { codec: self.codec, bytes: entry.payload });
                 if self.codec == CODEC_FENCED {
                     command = within_fence(self.fences, &self.cx, entry.payload);

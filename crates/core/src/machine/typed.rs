@@ -1,6 +1,6 @@
-//! The bridge between the user's types and the host, which sees only bytes. [`Machine`] is the type-erased interface
-//! that the host calls. [`Typed`] implements it for a [`StateMachine`]: it decodes commands, encodes replies and
-//! states, and keeps the state behind one lock.
+//! The bridge between the user's types and the host (the apply loop), which sees only bytes. [`Machine`] is the
+//! type-erased interface that the host calls. [`Typed`] implements it for a [`StateMachine`]: it decodes commands,
+//! encodes replies and states, and keeps the state behind one lock.
 
 use std::any::Any;
 use std::io;
@@ -57,10 +57,10 @@ pub enum MachineError {
     #[error("it panicked: {0}")]
     Panicked(String),
     /// Nothing was read, and the machine goes on.
-    #[error("`apply` has tried to read its own state machine")]
+    #[error("`apply` has tried to read its own state machine through a handle: use `self` there")]
     ReadInApply,
     /// Nothing was restored.
-    #[error("the snapshot cannot be read: {0}")]
+    #[error("the snapshot cannot be read: {0}. No correct node writes such a snapshot: report this as a bug")]
     Malformed(&'static str),
     /// Nothing was restored.
     #[error("the snapshot {0}")]
@@ -87,6 +87,7 @@ impl MachineError {
 
 /// A state machine without its types. Its methods take the lock: apply and restore exclusively, the others shared.
 pub trait Machine: Send + Sync {
+    /// Whether `apply` is always so fast that the node's event loop may run it.
     fn inline(&self) -> bool;
 
     /// The commands that this build can read.
@@ -100,7 +101,7 @@ pub trait Machine: Send + Sync {
     /// Tells the machine the format version of the log (in the [`Era`]), which decides the encodings that it may write.
     fn follow_era(&self, _era: Era) {}
 
-    /// The backlog of a machine on disk.
+    /// The queue of unapplied commands, if this machine keeps its state on disk.
     fn backlog(&self) -> Option<Arc<Backlog>> {
         None
     }
@@ -110,8 +111,8 @@ pub trait Machine: Send + Sync {
     /// Panics if the user's code does. The host catches the panic, and the state cannot be read any more.
     fn apply(&self, cx: &ApplyContext, command: Command<'_>) -> Result<Reply, MachineError>;
 
-    /// Applies the commands of a run: it calls [`ToApply::apply_each`] once. The host applies commands only this way.
-    /// Errors and panics are treated like those of [`Machine::apply`].
+    /// Applies the commands of a run (consecutive log entries for this machine): it calls [`ToApply::apply_each`] once.
+    /// The host applies commands only this way. Errors and panics are treated like those of [`Machine::apply`].
     ///
     /// The default takes the lock for each command. It suits a wrapper that looks at the state between two commands.
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
@@ -156,14 +157,16 @@ pub trait Machine: Send + Sync {
     /// Replaces the state; `None` is the state before the first command. After an error the old state is unchanged.
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError>;
 
-    /// The host has restored the state after the entry `index`, so the events up to there are lost.
+    /// The host has restored the state from a snapshot at the entry `index`, so subscribers cannot get the events up to
+    /// there.
     fn continue_after(&self, _index: Index) {}
 }
 
 /// The user's state machine behind one lock. Clones share it.
 pub struct Typed<S: StateMachine> {
     state: Arc<StateLock<S>>,
-    /// Events are added under the lock of the state. Subscribers take only this lock, so they never delay a run.
+    /// The buffer of the latest events. They are added under the lock of the state. Subscribers take only this lock, so
+    /// they never delay apply.
     journal: Arc<RwLock<Journal>>,
     codecs: Arc<Vec<Box<dyn Codec<S::Command>>>>,
     /// The log does not have the format version for [`CODEC_HUMAN_READABLE`] yet, so some node may be unable to read
@@ -209,7 +212,8 @@ impl<S: StateMachine> Typed<S> {
         codec < CODEC_USER_MIN || self.codecs.iter().any(|known| known.id() == codec)
     }
 
-    /// The library's codec that takes the place of `usual` at the present end of the applied log.
+    /// The library's codec to write with now: the human-readable one if the machine wants it and the log allows it, and
+    /// otherwise `usual`.
     #[inline]
     pub fn codec_for(&self, usual: u8) -> u8 {
         if S::HUMAN_READABLE && !self.is_log_too_old.load(Ordering::Relaxed) { CODEC_HUMAN_READABLE } else { usual }
@@ -243,7 +247,8 @@ impl<S: StateMachine> Typed<S> {
         result
     }
 
-    /// Like [`Machine::apply_run`]. `enter` is called before each command, and its result lives until the command ends.
+    /// Like [`Machine::apply_run`]. `enter` is called before each command, and its result, such as an entered tracing
+    /// span, lives until the command ends.
     pub fn apply_run_within<G>(
         &self,
         commands: &mut ToApply<'_>,

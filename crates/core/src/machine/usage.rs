@@ -22,7 +22,7 @@ pub(super) struct CommandUsage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct UsedKind {
     codec: u8,
-    /// The version in force.
+    /// The version of the state machine under which the command was applied.
     version: u32,
     variant: Option<Box<[u8]>>,
     /// Where this kind was last seen in the log.

@@ -1,4 +1,6 @@
 //! The versions of the application's state machines, for operators who watch a deployment.
+//!
+//! A node "with an application" has announced at least one state machine besides the library's built-in one.
 
 use super::replicated::{BUILT_IN, MachineInfo, Replicated};
 use crate::NodeId;

@@ -14,6 +14,7 @@ use crate::wire::{Announcement, cluster_tag, encode_announcement};
 /// A new node announces itself often, so that it is found quickly. Later, announcements only help newer nodes.
 const ANNOUNCE_FIRST: Duration = Duration::from_millis(500);
 const ANNOUNCE_LATER: Duration = Duration::from_secs(5);
+/// A node counts as new for this long after the start of its process, which is `Instant::ZERO`.
 const NEW_FOR: Duration = Duration::from_secs(15);
 /// How often the host names of a static list of members are resolved again. SWIM asks for addresses by itself.
 const RESOLVE_EVERY: Duration = Duration::from_secs(2);
@@ -44,6 +45,7 @@ impl Discovery {
         let pause = if now.since(Instant::ZERO) < NEW_FOR { ANNOUNCE_FIRST } else { ANNOUNCE_LATER };
         self.next_announce = Some(now + rng.duration(pause / 2, pause));
         let announcement = Announcement { node: identity.node, port: self.port };
+        // A hash of the cluster id, by which the nodes of other clusters ignore the announcement.
         let tag = cluster_tag(&identity.cluster_id);
         Some(Output::Announce(encode_announcement(tag, identity.generation, &announcement)))
     }

@@ -18,8 +18,10 @@ const MEMBERS_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Flaps(VecMap<NodeId, Flap>);
 
+/// The suspicions of one member in the current period.
 #[derive(Debug)]
 struct Flap {
+    /// The member as its last event described it.
     member: Member,
     period_ends: Instant,
     suspicions: u32,
@@ -51,6 +53,7 @@ impl Flaps {
         }
     }
 
+    /// Ends the periods that are over. Reports the members that still flap, and forgets the others.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> impl Iterator<Item = Event> {
         self.0.retain(|_, flap| flap.period_ends > now || (flap.is_flapping && flap.suspicions > 0));
         self.0.values_mut().filter(move |flap| flap.period_ends <= now).map(move |flap| flap.report(now))
@@ -62,6 +65,7 @@ impl Flaps {
 }
 
 impl Flap {
+    /// Starts a new period, and returns the event with the count of the old one.
     fn report(&mut self, now: Instant) -> Event {
         self.is_flapping = true;
         self.period_ends = now + PERIOD;

@@ -28,10 +28,13 @@ use crate::{ClusterUuid, Instant, NodeId};
 
 pub(crate) struct Members {
     protocol: Protocol,
+    /// The nodes that the Raft configuration no longer has, which are shown as having left.
     removed: Removed,
+    /// Damps the events of members that are suspected again and again.
     flaps: Flaps,
+    /// The peers that have a link, although SWIM does not see them.
     missing: Missing,
-    /// This node has said goodbye, and no member has acknowledged that yet.
+    /// This node has told the members that it stops, and no member has acknowledged that yet.
     awaits_goodbye: bool,
     /// The metadata has changed since this node sent its greetings, so a peer without gossip does not know it.
     is_greeting_outdated: bool,
@@ -107,6 +110,7 @@ impl Members {
 
     /// A peer as its greeting describes it, if it has a link although SWIM does not know it or counts it as dead.
     pub(crate) fn only_linked(&self, peer: NodeId, links: &Links) -> Option<Member> {
+        // `proven` is the greeting on the link that the peer has dialled.
         if self.swim()?.misses(peer) { Some(member_from_greeting(links.proven(peer)?, Instant::ZERO)) } else { None }
     }
 
@@ -175,7 +179,7 @@ impl Members {
         Ok(())
     }
 
-    /// Fails with the reason why the announcement is dropped.
+    /// Handles the multicast datagram by which a node makes its address known. Fails with the reason why it is dropped.
     pub(crate) fn on_announcement(
         &mut self,
         now: Instant,
@@ -229,10 +233,12 @@ impl Members {
         if !swim.misses(peer) {
             return self.missing.on_found(peer);
         }
-        let Some(Contact { name, address, .. }) = links.contacts().get(&peer).filter(|_| links.is_up(peer)) else {
+        if !links.is_up(peer) {
             return;
-        };
+        }
+        let Some(Contact { name, address, .. }) = links.contacts().get(&peer) else { return };
         let Some(step) = self.missing.on_heard(now, peer) else { return };
+        // SWIM answers an announcement with one ping of at most `bytes`.
         swim.handle(now, swim::Input::Announced { address: *address, bytes: swim::QUESTION_BYTES_MIN });
         if step == Step::PingAndWarn {
             let text = format!(
@@ -240,7 +246,7 @@ impl Members {
                 address.port()
             );
             outbox.warn_of(now, Subject::Refused, text);
-            // No gossip reaches that peer, so it needs a new greeting.
+            // No gossip reaches that peer, so it needs a new greeting. `restart` closes all links and dials again.
             if std::mem::take(&mut self.is_greeting_outdated) {
                 links.restart(now);
             }
@@ -265,6 +271,7 @@ impl Members {
 
     /// Tells the members that this node leaves the cluster, or when it will be back.
     pub(crate) fn say_goodbye(&mut self, now: Instant, options: &NodeOptions, is_leaving: bool) {
+        // `options.returns` says that this node keeps its data across a stop.
         let returns = options.returns && !is_leaving;
         let goodbye =
             if returns { swim::Input::Restarting { for_: options.restart_within } } else { swim::Input::Leave };

@@ -52,6 +52,7 @@ impl Removed {
         members.retain(|member| {
             let is_missing =
                 member.state == MemberState::Dead || member.restarting && member.state != MemberState::Left;
+            // A member that takes no part in consensus was never in the configuration.
             is_missing && member.meta.consensus && member.id != own && !raft.configuration().contains(member.id)
         });
         for member in &members {

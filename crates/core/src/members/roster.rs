@@ -42,8 +42,8 @@ pub(super) fn member_from_greeting(hello: &Hello, now: Instant) -> Member {
 }
 
 impl Roster {
-    /// Up to `strangers_max` nodes outside the Raft configuration may have a link in each direction. The rest of the
-    /// room is for the nodes of the configuration.
+    /// Up to `strangers_max` nodes outside the Raft configuration may have a link in each direction. The further 256
+    /// places are for the nodes of the configuration.
     pub(super) fn new(strangers_max: usize) -> Self {
         Roster { members_max: 2 * strangers_max + 256, ..Roster::default() }
     }

@@ -9,8 +9,8 @@
 //! member table is as long as a page. Only the first request to a member that has never answered stays short. Its
 //! answer proves the address, and a second request gets the page.
 //!
-//! Probes and gossip to the host of a member are limited only by their rate. Without a key, an attacker can invent
-//! such members.
+//! Probes and gossip to the host of a member are limited only by their rate. Without a cluster key, an attacker can
+//! invent such members.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -41,6 +41,7 @@ pub(super) struct AmplificationLimit {
 }
 
 impl AmplificationLimit {
+    /// Whether this address has answered, and so has no limit.
     pub(super) fn contains(&self, address: SocketAddr) -> bool {
         self.addresses.contains(&address)
     }
@@ -76,10 +77,13 @@ impl AmplificationLimit {
         } else if self.source == Some(to) {
             self.reply_budget
         } else {
+            // A datagram may cause one to a third address, such as the ping for a ping request. It gets the room of one
+            // ping at most.
             self.relay_budget.min(QUESTION_BYTES_MIN)
         }
     }
 
+    /// Subtracts a sent datagram from the budget for its address.
     pub(super) fn spend(&mut self, to: SocketAddr, bytes: usize) {
         let room = if self.source == Some(to) { &mut self.reply_budget } else { &mut self.relay_budget };
         *room = room.saturating_sub(bytes);

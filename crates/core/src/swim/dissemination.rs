@@ -25,6 +25,7 @@ pub(super) struct GossipQueue {
     slots: VecMap<NodeId, Slot>,
     /// Sorted by the number of transmissions, then by age. Invariant: one entry per slot.
     order: BTreeSet<(u32, u64, NodeId)>,
+    /// The number of updates that were ever queued.
     pushed: u64,
     /// The earliest time for the next round of gossip.
     gossip_at: Instant,
@@ -110,9 +111,10 @@ impl Swim {
     /// `None` without news, or without a member to tell it.
     pub(super) fn gossip_deadline(&self) -> Option<Instant> {
         let has_news = !self.queue.slots.is_empty() && self.table.present() > 0 && !mutant!(GossipSkipped);
-        has_news.then(|| self.queue.gossip_at.max(self.now))
+        if has_news { Some(self.queue.gossip_at.max(self.now)) } else { None }
     }
 
+    /// Sends the waiting updates to a few random members, if a round of gossip is due.
     pub(super) fn on_gossip_timeout(&mut self) {
         if self.gossip_deadline().is_none_or(|at| at > self.now) {
             return;
@@ -132,6 +134,7 @@ impl Swim {
     pub(super) fn compose(&mut self, body: Body, priority: PriorityUpdates, bytes_max: usize) -> (Message, usize) {
         let mut message = Message { body, updates: Vec::new() };
         let bytes_max = if mutant!(DatagramUnbounded) { 60_000 } else { bytes_max };
+        // The sizer measures the encoded parts of a datagram.
         let mut left = bytes_max.saturating_sub((self.sizer.head)(&message.body));
         let count_max = self.options.piggyback_updates_max.unwrap_or(usize::MAX);
         let limit = self.options.retransmits_max(self.present());

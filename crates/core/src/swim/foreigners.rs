@@ -36,6 +36,7 @@ impl Swim {
         }
         self.own.record.version += 1;
         self.queue.push(self.own.id, true);
+        // The former foreigners may be members of the new cluster, so look for them at once.
         if before.is_some() {
             self.foreigners.0.clear();
             self.sync.reconnect_now(self.now);
@@ -88,7 +89,7 @@ impl Swim {
         let body = Body::Apart { cluster: own, version: self.own.record.version };
         let bytes = (self.sizer.head)(&body);
         // Tell the foreigner, so that it forgets this node, too. An `Apart` gets no answer, or the exchange would never
-        // end.
+        // end. The size limit keeps a forged source address from amplifying traffic.
         if matches!(message.body, Body::Ping { .. } | Body::SyncRequest { .. })
             && bytes <= self.amplification.room(from)
         {
@@ -100,8 +101,8 @@ impl Swim {
     }
 
     /// Handles the statement that node `id` belongs to `stated.cluster`. If that cluster was founded separately, the
-    /// node becomes a foreigner, unless this node has a later record of it. Also reports a cluster that has replaced
-    /// this one by a recovery.
+    /// node becomes a foreigner, unless this node has a later record of it. Also reports a *successor*: a cluster that
+    /// has replaced this one by a disaster recovery.
     fn on_cluster_stated(&mut self, id: NodeId, stated: Foreigner) {
         let Some(own) = self.own.record.cluster.filter(|own| *own != stated.cluster) else { return };
         if stated.cluster.succeeds(own) {
@@ -109,9 +110,11 @@ impl Swim {
         }
         let record = self.table.get(id).and_then(|entry| entry.known.record.as_ref());
         let held = record.map(super::Record::order).or(self.foreigners.0.get(&id).map(|known| known.order));
-        if !own.is_foreign_to(stated.cluster) || held > Some(stated.order) || mutant!(ForeignersAdmitted) {
+        let is_outdated = held > Some(stated.order);
+        if !own.is_foreign_to(stated.cluster) || is_outdated || mutant!(ForeignersAdmitted) {
             return;
         }
+        // The application sees a member that was alive or suspect leave.
         if let Some(member) = self.member(id).filter(|member| member.state <= MemberState::Suspect) {
             sometimes(Situation::ForeignerForgotten);
             self.outputs.push_back(Output::Event(Event::Left(Member { state: MemberState::Left, ..member })));

@@ -13,6 +13,7 @@ use crate::{Instant, NodeId};
 pub(super) struct Goodbye {
     /// The members that are told directly.
     told: Vec<NodeId>,
+    /// The receiver of each ping, by the number that its ack repeats.
     pings: VecMap<Seq, NodeId>,
     acknowledged: VecSet<NodeId>,
     resend_at: Instant,
@@ -28,6 +29,7 @@ impl Goodbye {
 impl Swim {
     /// Leaves the cluster. Only a later start of this node, which has a higher generation, can join again.
     pub(super) fn on_leave(&mut self) {
+        // The key is the state that this node gossips about itself.
         self.own.key = self.own.key.seen_as(MemberState::Left);
         self.own.left_at = Some(self.now);
         self.say_goodbye();
@@ -42,6 +44,7 @@ impl Swim {
 
     fn say_goodbye(&mut self) {
         mutant!(LeaveUnsaid => return self.outputs.push_back(Output::GoodbyeAcknowledged));
+        // Gossip the news too, with this node's record.
         self.queue.push(self.own.id, true);
         self.goodbye = Some(Goodbye {
             told: self.probe.order.sample(TOLD_MAX, &mut self.rng),

@@ -1,4 +1,7 @@
 //! Invariants that must hold after every input. Tests and the simulator check them.
+//!
+//! A member's *key* is the latest opinion about it, whose `rank` is alive, suspect, dead or left. Its *record* is the
+//! data that it publishes. The *probe order* lists the members that this node pings in turn.
 
 use super::{MemberState, Swim};
 use crate::NodeId;

@@ -9,6 +9,9 @@
 //!
 //! One answer ends the isolation. If the node had given up all members, they now return to their previous state.
 //! Suspicions are extended by the length of the isolation, because no refutation could arrive.
+//!
+//! `answered_at` is when this node last got an answer. A member's `rank` is its gossiped state, and it is `visible`
+//! once the application knows it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -70,8 +73,8 @@ impl Swim {
         self.change(id, |entry| entry.unreachable = true);
     }
 
-    /// Restores a sender that was given up. If all members were given up, the sender must first answer a sync
-    /// request of this node.
+    /// Handles any message of a member. Tells the application if it ends an isolation, and restores a sender that was
+    /// given up. If all members were given up, the sender must first answer this node's request for its member table.
     pub(super) fn on_heard(&mut self, from: SocketAddr, sender: NodeId) {
         if std::mem::take(&mut self.unanswered_probes) >= self.options.suspicion_mult {
             self.outputs.push_back(Output::Event(Event::Reconnected));
@@ -120,6 +123,7 @@ impl Swim {
             }
             if !was_given_up {
                 let now = self.now;
+                // The part of the isolation that overlaps the suspicion does not count against the member.
                 self.table.note(id, |entry| entry.silence += now.since(entry.since.max(silence_began)));
                 self.arm_suspicion(id);
             }

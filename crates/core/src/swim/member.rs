@@ -92,7 +92,8 @@ pub struct Record {
     pub meta: Meta,
     /// If the member has announced a restart, the time until it is back.
     pub restarting: Option<Duration>,
-    /// The formed cluster of the member. Release 0.1.1 does not state it, and drops it from the records of others.
+    /// The cluster that the member belongs to, if it has formed or joined one. Release 0.1.1 does not state it, and
+    /// drops it from the records of others.
     pub cluster: Option<ClusterUuid>,
 }
 
@@ -163,6 +164,7 @@ pub struct Update {
 pub const NAME_BYTES_MAX: usize = 128;
 /// The longest advertised HTTP address, in bytes.
 pub const HTTP_BYTES_MAX: usize = 200;
+/// The longest time that a member may announce for its restart.
 pub const RESTARTING_MAX: Duration = Duration::from_secs(600);
 
 /// Whether a member can have this address. Port 0 and unspecified, multicast and broadcast addresses are refused.

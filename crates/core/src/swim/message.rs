@@ -45,7 +45,8 @@ pub enum Body {
     /// sender.
     Apart {
         cluster: ClusterUuid,
-        /// The version of the sender's record.
+        /// The version of the sender's record, the data that it publishes about itself. A later record overrules this
+        /// message.
         version: u64,
     },
     /// Carries only updates, and gets no answer.

@@ -52,7 +52,8 @@
 //! # Joining and rejoining
 //!
 //! A node joins by reading a seed's table, page by page ([`Body::SyncRequest`]). Later reads of other tables find news
-//! that gossip has missed, and heal partitions. If two tables disagree about a member, the node asks that member.
+//! that gossip has missed, and heal partitions. If two tables disagree about a member, the node asks that member. Such
+//! a read is called a *sync*. A member is *present* while it is alive or suspect.
 //!
 //! # The files, in reading order
 //!
@@ -66,6 +67,9 @@
 //!
 //! Lifeguard's nacks, suspicion times that shrink with independent accusers, adapted probe timeouts, digests instead of
 //! whole tables, network coordinates.
+//!
+//! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
+//! counts a rare situation for the simulator.
 
 mod amplification;
 mod dissemination;

@@ -19,7 +19,7 @@ pub struct Options {
     /// The most updates in one datagram; `None` means as many as fit.
     pub piggyback_updates_max: Option<usize>,
     /// The longest datagram in bytes. The default is the 1,280 bytes that IPv6 carries everywhere, less 48 for headers.
-    /// With a key, encryption needs 52 of them.
+    /// With a cluster key, encryption needs 52 of them.
     pub datagram_bytes_max: usize,
     /// The mean time between two reads of a random member's whole table.
     pub sync_interval: Duration,
@@ -142,7 +142,8 @@ impl Options {
         self.probe_interval * self.suspicion_mult
     }
 
-    /// A member reaches a seed that has just started within this time, unless it has many dead seeds.
+    /// A member reaches a seed that has just started within this time, unless it has many dead seeds. The random wait
+    /// between two attempts is at most 1.5 times `reconnect_interval`.
     pub fn finds_seed_within(&self) -> Duration {
         self.reconnect_interval * 3 / 2 + self.probe_timeout
     }
@@ -152,6 +153,7 @@ impl Options {
         self.probe_interval / 5
     }
 
+    /// How often each update is gossiped in a cluster of this size.
     pub(super) fn retransmits_max(&self, members: usize) -> u32 {
         // ceil(log10(n + 1)) is the number of decimal digits of n.
         self.retransmit_mult * members.checked_ilog10().map_or(1, |log| log + 1)

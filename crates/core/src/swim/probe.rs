@@ -1,5 +1,8 @@
 //! The probe: a node pings one member per interval. Without an answer, it asks others to ping the member. If they get
 //! no answer either, it suspects the member (SWIM paper, 3.1 and 4.3).
+//!
+//! The nodes that ping on behalf of another one are its *relays*. A *round* is the probe of one member. A *generation*
+//! counts the starts of a member's process, so a ping that names it detects a restart.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -108,7 +111,8 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Pings for other members need no timer, because the next `PingReq` removes the expired ones.
+    /// The next timer of the probe. Pings for other members need none, because the next `PingReq` removes the expired
+    /// ones.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let Some(round) = &self.round else { return self.next_at };
         let indirect = if round.is_answered { None } else { round.indirect_at };
@@ -232,9 +236,11 @@ impl Swim {
         } else {
             self.probe.awareness = (self.probe.awareness + 1).min(AWARENESS_MAX);
             self.suspect(round.target, round.generation);
+            // Many failures may mean that this node itself is cut off (see `isolation.rs`).
             self.count_failed_probe(round.target);
             self.review_isolation();
         }
+        // They may also mean that most members have died (see `roll_call.rs`).
         self.advance_roll_call();
     }
 
@@ -250,7 +256,9 @@ impl Swim {
         entry.address().filter(|address| *address != self.own.record.address)
     }
 
-    /// The `Ack` may answer a probe, a relayed probe, a ping to a newly announced address, a roll call, or a good-bye.
+    /// Passes an `Ack` to the sender of the ping: a probe, a relayed probe, the check of an address from a multicast
+    /// announcement (`sync.rs`), the mass ping after many failures (`roll_call.rs`), or this node's shutdown
+    /// (`goodbye.rs`).
     pub(super) fn on_ack(&mut self, sender: NodeId, seq: Seq) {
         let is_ours = |round: &&mut Round| {
             let is_asked = round.target == sender || round.relays.contains(&sender);
@@ -260,6 +268,7 @@ impl Swim {
             let is_first = !std::mem::replace(&mut round.is_answered, true);
             let target = round.target;
             self.mark_seen(target);
+            // An answer proves that this node is not isolated.
             if is_first {
                 self.on_answer();
             }
@@ -318,6 +327,7 @@ impl Swim {
         let generation = entry.known.key.generation;
         let seq = self.next_seq();
         let expires_at = now + self.options.probe_interval;
+        // The later `Ack` must be no longer than this request, unless its source has proved its address.
         let room = self.amplification.room(origin);
         self.probe.relays.insert(seq, Relay { target, origin, origin_seq, room, expires_at });
         let body = Body::Ping { seq, target: Some((target, generation)) };

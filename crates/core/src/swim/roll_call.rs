@@ -77,6 +77,7 @@ impl Swim {
     }
 
     fn maybe_begin_roll_call(&mut self) -> Option<RollCall> {
+        // `awareness` is the excess of failed probes. In a small cluster, a few failures prove nothing.
         if self.probe.awareness < FAILED_PROBES_MIN || !self.has_many_others() {
             return None;
         }
@@ -91,11 +92,13 @@ impl Swim {
     /// message count, too.
     fn is_absent(&self, called: &CalledMember, since: Instant) -> bool {
         let Some(entry) = self.table.get(called.id) else { return false };
+        // Only the member itself can raise its key above the verdict Dead, by a new incarnation or a restart.
         let has_refuted = entry.known.key > called.key.seen_as(MemberState::Dead);
         let is_restarting = entry.restarting_until.is_some_and(|until| until > self.now);
         !called.is_present && entry.last_seen <= since && !has_refuted && !is_restarting
     }
 
+    /// Pings the witnesses and the absent members, and asks a random witness to ping each absent one.
     fn call_round(&mut self, absent: &[CalledMember], witnesses: &[CalledMember]) {
         for called in witnesses.iter().chain(absent) {
             if let Some(to) = self.direct_address(called.id) {

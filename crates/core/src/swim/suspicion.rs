@@ -3,6 +3,10 @@
 //!
 //! A member refutes by gossiping that it is alive, with a higher incarnation number. This file has both sides: the
 //! timers of this node's suspicions, and the refutation of accusations against this node.
+//!
+//! A [`Key`] is an opinion about a member: its *generation* (process start), its incarnation and its state (`rank`).
+//! The greater key wins. A node is *isolated* while it gets no answers at all. Its suspicions then last longer, by at
+//! most `isolation_max`.
 
 use std::time::Duration;
 
@@ -46,6 +50,7 @@ impl Swim {
         if !self.has_many_others() || mutant!(OwnFailuresIgnored) {
             return Duration::ZERO;
         }
+        // `awareness` is the excess of failed probes, and `silence` the time that an isolation has already added.
         (self.options.suspicion_time() * self.probe.awareness).min(self.isolation_max().saturating_sub(entry.silence))
     }
 
@@ -62,6 +67,7 @@ impl Swim {
         mutant!(SuspicionEndless => return self.table.set_deadline(id, Some(self.now + Duration::from_secs(3_600))));
         if self.is_isolated() {
             // The end of the isolation sets the deadline again. If the isolation lasts, the suspicion ends at `last`.
+            // The member then counts as dead on this node only.
             if self.now < last {
                 self.table.set_deadline(id, Some(last));
             } else {
@@ -121,7 +127,7 @@ impl Swim {
 
 impl super::swim::LocalMember {
     /// Raises this node's key above `accused`: to the next incarnation if that is enough, else to the next generation.
-    /// Returns false if neither is possible.
+    /// Returns false if both counters are at their limit.
     fn refute(&mut self, accused: Key) -> bool {
         let same_start = accused.generation == self.key.generation && !accused.left;
         if same_start && accused.incarnation.0 < COUNTER_MAX {

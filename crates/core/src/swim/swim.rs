@@ -60,7 +60,8 @@ pub enum Input {
     },
     /// The answer to [`Output::Discover`]. May contain addresses of this node.
     Discovered(Vec<SocketAddr>),
-    /// A node announced itself by multicast, or spoke on a link. It gets one rate-limited ping and nothing else.
+    /// A node announced itself by multicast, or sent a message on a connection of Raft. It gets one rate-limited ping
+    /// and nothing else.
     Announced {
         address: SocketAddr,
         /// The length of the datagram.
@@ -166,10 +167,15 @@ pub struct Swim {
     pub(super) table: Table,
     pub(super) queue: GossipQueue,
     pub(super) probe: Probe,
+    /// The ping of many members at once, after many probes have failed.
     pub(super) roll_call: Option<RollCall>,
+    /// The reads of other nodes' member tables, by which this node joins and heals partitions.
     pub(super) sync: Sync,
+    /// Set while this node tells the members that it leaves or restarts.
     pub(super) goodbye: Option<Goodbye>,
+    /// Limits the bytes to addresses that have never answered, because a source address can be forged.
     pub(super) amplification: AmplificationLimit,
+    /// The known members of other clusters, whose messages are ignored.
     pub(super) foreigners: Foreigners,
     /// All senders outside the table share this message limit.
     strangers: TokenBucket,
@@ -294,8 +300,8 @@ impl Swim {
     }
 
     fn on_timeout(&mut self) {
-        // If the event loop is late, unread answers may be waiting, so the probe gets more time. If the host has
-        // reported its lateness, the deadline has already moved, and there is nothing to add.
+        // If the event loop is late, unread answers may be waiting, so the probe gets more time. If the caller has sent
+        // `Input::Lateness`, the deadline has already moved, and there is nothing to add.
         let lateness = self.probe.lateness(self.now);
         if lateness > self.options.probe_timeout / 2 {
             self.delay_probe(lateness);
@@ -327,7 +333,7 @@ impl Swim {
             self.on_own_message(&message);
             return;
         }
-        if !self.allows(sender) {
+        if !self.is_within_rate_limit(sender) {
             self.refused += 1;
             return;
         }
@@ -376,6 +382,7 @@ impl Swim {
                 PriorityUpdates { to: Some(sender), urgent: urgent.clone(), ..PriorityUpdates::default() },
             );
         }
+        // These updates go first in the answer: this node's own, a correction for an outdated sender, and refutations.
         let asker = PriorityUpdates { to: Some(sender), introduce, correct: is_outdated, urgent };
         match body {
             Body::Ping { seq, target } => self.on_ping(from, seq, target, asker),
@@ -409,6 +416,7 @@ impl Swim {
         let is_target =
             mutant!(PingTargetIgnored) || target.is_none_or(|target| target == (self.own.id, self.own.key.generation));
         let body = if is_target { Body::Ack { seq } } else { Body::Gone { seq } };
+        // Describe this node if the asker may not know it, has expected another one, or has missed that it left.
         let introduce = asker.introduce || !is_target || target.is_none() || self.own.key.left;
         self.answer(from, body, PriorityUpdates { introduce, ..asker });
     }
@@ -472,7 +480,7 @@ impl Swim {
         }
         let was_present = entry.is_some_and(Entry::is_present);
         // An unknown live member is useless without its record, which has its address.
-        if entry.is_none() && ((key.rank == MemberState::Alive && update.record.is_none()) || !self.has_room()) {
+        if entry.is_none() && ((key.rank == MemberState::Alive && update.record.is_none()) || !self.make_room()) {
             return false;
         }
         let changed = self.table.merge(self.now, update);
@@ -526,7 +534,7 @@ impl Swim {
     }
 
     /// Makes room in a full table by forgetting a Dead or Left member. False if there is none.
-    fn has_room(&mut self) -> bool {
+    fn make_room(&mut self) -> bool {
         if self.table.len() + 1 < self.options.members_max {
             return true;
         }
@@ -537,7 +545,7 @@ impl Swim {
     }
 
     /// Whether `sender` is within its rate limit. This takes one token.
-    fn allows(&mut self, sender: NodeId) -> bool {
+    fn is_within_rate_limit(&mut self, sender: NodeId) -> bool {
         let now = self.now;
         let mut allowed = None;
         self.table.note(sender, |entry| allowed = Some(entry.rate_limit.take(now)));

@@ -5,6 +5,10 @@
 //! datagram. A lost page is requested again, and a repeated one changes nothing. A node joins by a sync with a seed.
 //! Later, a sync with a random member sometimes finds news that gossip has missed. Syncs with dead members and missing
 //! seeds heal partitions. They never stop, because nothing else heals a partition.
+//!
+//! A *page* is as many entries as fit into one datagram. An address that has never answered gets no datagram that is
+//! longer than its own, because it may be forged (`amplification.rs`). So requests are padded. An *announcement* is a
+//! multicast datagram by which a node makes its address known.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -57,6 +61,7 @@ pub(super) struct Sync {
     members_synced: usize,
     /// Whether this node has read a whole member table.
     has_joined: bool,
+    /// The warning of `compare_observed` was given.
     has_warned: bool,
 }
 
@@ -104,7 +109,7 @@ impl Swim {
         });
         let stated: Vec<Option<ClusterUuid>> = records.map(|record| record.cluster).collect();
         let is_alone = *has_seeds && seeds.iter().all(|seed| *seed == self.own.record.address || self.is_own(*seed));
-        (is_alone || !stated.is_empty()).then(|| stated.into_iter().flatten().collect())
+        if is_alone || !stated.is_empty() { Some(stated.into_iter().flatten().collect()) } else { None }
     }
 
     pub(super) fn on_sync_timeout(&mut self) {
@@ -166,7 +171,9 @@ impl Swim {
             .filter_map(|(id, entry)| Some((id, entry.address()?)))
             .filter(|(_, address)| !present.contains(address))
             .collect();
-        if let Some((id, to)) = self.rng.pick(&lost).copied().filter(|_| !mutant!(LostNeverAsked)) {
+        if let Some((id, to)) = self.rng.pick(&lost).copied()
+            && !mutant!(LostNeverAsked)
+        {
             self.start_sync(to, Some(id));
         }
     }
@@ -237,7 +244,9 @@ impl Swim {
         };
         let now = self.now;
         self.sync.own_addresses.retain(|_, met_at| now.since(*met_at) < OWN_ADDRESS_KEPT);
-        if let Some(address) = own.filter(|_| self.sync.own_addresses.len() < SEEDS_MAX) {
+        if let Some(address) = own
+            && self.sync.own_addresses.len() < SEEDS_MAX
+        {
             self.sync.own_addresses.insert(address, now);
         }
     }
@@ -273,6 +282,8 @@ impl Swim {
         self.request_page(bytes_max, exchange)
     }
 
+    /// Sends the request for one page in at most `bytes_max` bytes, where `usize::MAX` means no limit. Returns the
+    /// bytes that it has used, or 0 if the request did not fit.
     fn request_page(&mut self, bytes_max: usize, exchange: SyncExchange) -> usize {
         let seq = self.next_seq();
         let to = exchange.to;
@@ -347,6 +358,7 @@ impl Swim {
         }
         // If the answer came from another address, it proves nothing about the address that was asked.
         let has_answered = exchange.member.is_none() || self.amplification.contains(exchange.to);
+        // The short request left no room for a page, but its answer has proved the address. Ask again at full length.
         if exchange.is_short && page.is_empty() && has_answered {
             self.request_page(usize::MAX, SyncExchange { tries: PAGE_TRIES_MAX, is_short: false, ..exchange });
             return;
@@ -404,6 +416,7 @@ impl Swim {
         }
         let held = entry.known.key;
         let Some(to) = update.record.as_ref().map(|record| record.address).or(entry.address()) else { return };
+        // Pass the other table's accusation on, so that the member can refute it.
         let urgent = (told > held).then(|| Update { record: None, ..update.clone() }).into_iter().collect();
         self.table.note(id, |entry| entry.verified_at = Some(now));
         self.probe.order.prefer(id);

@@ -16,6 +16,7 @@ use crate::{Generation, Instant, NodeId};
 /// A member, a tombstone (a member that is Dead or Left), or a node whose record has not arrived yet.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
+    /// The latest opinion (`key`, whose `rank` is the state) and the latest record.
     pub(super) known: MemberKnowledge,
     /// The application knows the member. A member that was already dead when this node first heard of it stays hidden.
     pub(super) visible: bool,
@@ -35,6 +36,7 @@ pub(super) struct Entry {
     pub(super) age: Duration,
     /// When to handle the suspicion or forget the tombstone. Invariant: `Table::deadlines` has the same time.
     pub(super) deadline: Option<Instant>,
+    /// The member has announced a restart, and expects to be back by this time.
     pub(super) restarting_until: Option<Instant>,
     /// When the member was last asked to settle a disagreement about it.
     pub(super) verified_at: Option<Instant>,
@@ -70,8 +72,9 @@ impl Entry {
         }
     }
 
+    /// The part of the entry whose changes cause events. `None` if the application does not know the member.
     fn view(&self, now: Instant) -> Option<View> {
-        let record = self.known.record.as_ref().filter(|_| self.visible)?;
+        let record = self.visible_record()?;
         Some(View {
             state: self.state(),
             generation: self.known.key.generation,
@@ -81,9 +84,13 @@ impl Entry {
         })
     }
 
+    fn visible_record(&self) -> Option<&Record> {
+        if self.visible { self.known.record.as_ref() } else { None }
+    }
+
     /// `None` if the node was never a member.
     pub(super) fn member(&self, id: NodeId, now: Instant) -> Option<Member> {
-        let record = self.known.record.as_ref().filter(|_| self.visible)?;
+        let record = self.visible_record()?;
         Some(Member {
             id,
             generation: self.known.key.generation,
@@ -116,9 +123,9 @@ impl TokenBucket {
             self.tokens = self.tokens.saturating_add(u32::try_from(earned).unwrap_or(u32::MAX)).min(BURST_MAX);
             self.filled_at = now;
         }
-        let some = self.tokens > 0;
+        let has_token = self.tokens > 0;
         self.tokens = self.tokens.saturating_sub(1);
-        some
+        has_token
     }
 }
 
@@ -261,8 +268,9 @@ impl Table {
     fn update_derived_fields(&mut self, id: NodeId, now: Instant) {
         let before = self.touched.get(&id).cloned().flatten();
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        let here = entry.known.record.is_some() && matches!(entry.state(), MemberState::Alive | MemberState::Suspect);
-        if here && (!entry.visible || before.is_some_and(|view| view.state >= MemberState::Dead)) {
+        let is_live =
+            entry.known.record.is_some() && matches!(entry.state(), MemberState::Alive | MemberState::Suspect);
+        if is_live && (!entry.visible || before.is_some_and(|view| view.state >= MemberState::Dead)) {
             entry.visible = true;
             entry.joined_at = now;
             entry.last_seen = now;
@@ -281,7 +289,7 @@ impl Table {
         }
         for (id, Entry { known: MemberKnowledge { key, record }, deadline, unreachable, visible, .. }) in self.iter() {
             if key.left != (key.rank == MemberState::Left) {
-                return Err(format!("{id} `left` and `rank` disagree"));
+                return Err(format!("the fields `left` and `rank` in the key of {id} disagree"));
             }
             if record.as_ref().is_some_and(|record| record.generation > key.generation) {
                 return Err(format!("the record of {id} has a higher generation than its key"));
@@ -321,8 +329,9 @@ impl Entry {
     pub(super) fn update(&self, id: NodeId, with_record: bool, now: Instant) -> Update {
         let MemberKnowledge { key, record } = &self.known;
         let remaining = self.restarting_until.map(|until| until.since(now)).filter(|remaining| !remaining.is_zero());
-        let is_excused = key.rank == MemberState::Suspect && remaining.is_some();
-        let record = record.as_ref().filter(|_| with_record || is_excused || key.rank == MemberState::Alive);
+        let is_restarting_suspect = key.rank == MemberState::Suspect && remaining.is_some();
+        let needs_record = with_record || is_restarting_suspect || key.rank == MemberState::Alive;
+        let record = if needs_record { record.as_ref() } else { None };
         let age = if is_tombstone(*key) { self.age + now.since(self.since) } else { Duration::ZERO };
         Update { id, key: *key, record: record.map(|record| Record { restarting: remaining, ..record.clone() }), age }
     }

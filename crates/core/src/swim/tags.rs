@@ -3,7 +3,8 @@
 use super::is_plain;
 use crate::sorted::VecMap;
 
-/// The most bytes of all tags of a member, written as `rack=7,zone=a`. They travel in every record of the member.
+/// The most bytes of all tags of a member, written as `rack=7,zone=a`. They are gossiped with the member's name and
+/// address, which must fit into one datagram.
 pub const TAGS_BYTES_MAX: usize = 256;
 
 /// The tags of a member in the form in which they travel.
@@ -11,7 +12,7 @@ pub const TAGS_BYTES_MAX: usize = 256;
 pub struct Tags(String);
 
 impl Tags {
-    /// `None` if a member cannot have sent this text.
+    /// `None` if a member cannot have sent this text: it is too long, or has quotes, backslashes or control characters.
     pub fn from_text(text: String) -> Option<Self> {
         is_plain(&text, TAGS_BYTES_MAX).then_some(Tags(text))
     }

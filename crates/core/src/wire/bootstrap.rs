@@ -16,8 +16,8 @@ use crate::{ClusterUuid, Durability, NodeId};
 
 /// The most ids in one list. No cluster starts with that many nodes.
 const IDS_MAX: usize = 1_024;
-/// The most abandoned ids in one message. These are earlier ids of a node, which it no longer uses. A node remembers
-/// fewer.
+/// The most abandoned ids in one message. These are earlier ids of a node, which it gave up because their cluster did
+/// not form. A node remembers fewer.
 const ABANDONED_MAX: usize = 64;
 
 /// The Protobuf tags of the lists in a [`BootstrapRecord`], for the check in `lists.rs`.
@@ -43,20 +43,25 @@ pub(super) struct BootstrapRecord {
     #[prost(message, optional, tag = "3")]
     #[serde(skip_serializing_if = "Option::is_none")]
     abandoned: Option<AbandonedListRecord>,
+    /// The encoded first configuration of the sender's cluster, which the receiver may join.
     #[prost(bytes = "vec", tag = "4")]
     #[serde(with = "hex", skip_serializing_if = "Vec::is_empty")]
     invitation: Vec<u8>,
 }
 
+/// How a node describes itself.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct HelloRecord {
     #[prost(string, tag = "1")]
     name: String,
+    /// How many nodes the sender expects; 0 if it only joins an existing cluster.
     #[prost(uint32, tag = "2")]
     node_count: u32,
+    /// The sender keeps its state only in memory.
     #[prost(bool, tag = "3")]
     ephemeral: bool,
+    /// Rises with each change, so that an older hello never replaces a newer one.
     #[prost(uint64, tag = "4")]
     revision: u64,
     /// How far the sender is with the bootstrap: 1 has promised nothing, 2 has promised to form a cluster with certain
@@ -67,17 +72,20 @@ pub(super) struct HelloRecord {
     #[prost(bytes = "vec", tag = "6")]
     #[serde(with = "hex")]
     uuid: Vec<u8>,
+    /// With claim 3: the nodes that formed the cluster.
     #[prost(message, repeated, tag = "7")]
     members: Vec<IdRecord>,
+    /// With claim 4: the sender keeps its state in memory, and no node of that cluster has answered for a long time.
     #[prost(bool, tag = "8")]
     is_alone: bool,
     #[prost(bool, tag = "9")]
     never_votes: bool,
     #[prost(bool, tag = "10")]
     is_leaving: bool,
+    /// With claim 3: a majority has formed the cluster, so it can no longer be given up.
     #[prost(bool, tag = "11")]
     is_final: bool,
-    /// Absent up to release 0.1.5.
+    /// The sender comes back with its data after a stop. Absent up to release 0.1.5.
     #[prost(bool, optional, tag = "12")]
     #[serde(skip_serializing_if = "Option::is_none")]
     returns: Option<bool>,
@@ -86,6 +94,7 @@ pub(super) struct HelloRecord {
     zone: Option<String>,
 }
 
+/// The nodes that are known to have promised to form the cluster `uuid`.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 struct PromisesRecord {
@@ -109,6 +118,7 @@ struct AbandonedRecord {
     #[prost(bytes = "vec", tag = "1")]
     #[serde(with = "hex")]
     node: Vec<u8>,
+    /// The nodes with which the abandoned id had promised to form a cluster.
     #[prost(message, repeated, tag = "2")]
     set: Vec<IdRecord>,
 }

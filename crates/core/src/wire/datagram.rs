@@ -25,6 +25,7 @@ pub struct Envelope {
     /// Identifies the cluster; see [`cluster_tag`].
     pub cluster_tag: [u8; 8],
     pub sender: NodeId,
+    /// The number of the sender's process start.
     pub generation: Generation,
 }
 

@@ -1,6 +1,6 @@
 //! The wire format of the answer to an *echo*, which is a ping on the connection between two nodes. The answer repeats
 //! the time of the request, for measuring the round trip. It also carries the peer's own latency measurements, by which
-//! the nodes find a slow one. [`Pace`] explains the fields.
+//! the nodes find a slow one. [`Pace`] holds these measurements.
 
 use std::time::Duration;
 
@@ -16,26 +16,35 @@ pub(super) struct EchoResponseRecord {
     /// When the echo was sent, by the clock of its sender.
     #[prost(uint64, tag = "1")]
     sent: u64,
+    /// The usual time until a write is durable.
     #[prost(uint32, tag = "2")]
     disk: u32,
+    /// The duration of the last write.
     #[prost(uint32, tag = "3")]
     last_write: u32,
+    /// How late the process often wakes up.
     #[prost(uint32, tag = "4")]
     lateness: u32,
+    /// The round trip within which a majority answers.
     #[prost(uint32, tag = "5")]
     to_quorum: u32,
     #[prost(uint32, tag = "6")]
     to_leader: u32,
+    /// The peer is much slower than a majority of the others.
     #[prost(bool, tag = "7")]
     is_slow: bool,
+    /// The peer has recently given up the leadership because of that.
     #[prost(bool, tag = "8")]
     has_yielded: bool,
+    /// The peer's wall clock.
     #[prost(uint64, optional, tag = "9")]
     #[serde(skip_serializing_if = "Option::is_none")]
     date: Option<u64>,
+    /// A majority of the voters has another date.
     #[prost(bool, tag = "10")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_wrong_date: bool,
+    /// The peer's last applied log entry.
     #[prost(uint64, optional, tag = "11")]
     #[serde(skip_serializing_if = "Option::is_none")]
     applied: Option<u64>,

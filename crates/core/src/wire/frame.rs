@@ -158,6 +158,7 @@ impl Assembler {
         Assembler { unfinished: None, message_bytes_max: HANDSHAKE_BYTES_MAX }
     }
 
+    /// The memory that the unfinished message takes.
     pub fn held_bytes(&self) -> usize {
         self.unfinished.as_ref().map_or(0, |message| message.len() + message.rest.capacity() - message.rest.len())
     }

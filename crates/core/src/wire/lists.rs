@@ -13,6 +13,7 @@ const ELEMENT_BYTES_MIN: usize = 18;
 /// The fields of a message that are lists or contain lists.
 pub(super) struct Lists(pub(super) &'static [Field]);
 
+/// One Protobuf field: its tag, whether it is repeated, and the lists within its message.
 pub(super) struct Field {
     pub(super) tag: u32,
     pub(super) is_list: bool,

@@ -8,6 +8,9 @@
 //! SWIM uses datagrams: `datagram` has the envelope, and `swim` the body. All other messages use *links*, the
 //! connections between nodes: `stream` and `frame` have the framing, and `peer`, `bootstrap`, `report` and `echo` the
 //! bodies. `lists` limits the memory for decoding.
+//!
+//! A *generation* counts the starts of a node's process. Counters above `COUNTER_MAX` (2^48) are malformed, so that no
+//! message can exhaust one. `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds.
 
 mod bootstrap;
 mod codec;

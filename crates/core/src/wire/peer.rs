@@ -87,6 +87,7 @@ struct Head {
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
+    /// The first message on a link. `Welcome` accepts it, and `Refused` rejects it.
     #[prost(message, tag = "1")]
     Hello(Box<HelloRecord>),
     #[prost(message, tag = "2")]
@@ -107,8 +108,10 @@ enum Kind {
     AppendEntries(AppendEntriesRecord),
     #[prost(message, tag = "10")]
     AppendEntriesResponse(AppendEntriesResponseRecord),
+    /// The leader steps down.
     #[prost(message, tag = "11")]
     Resign(ResignRecord),
+    /// Entries that another node asks the leader to append.
     #[prost(message, tag = "12")]
     Forward(ForwardRecord),
     #[prost(message, tag = "13")]
@@ -123,16 +126,21 @@ enum Kind {
     SnapshotRequest(SnapshotPieceRecord),
     #[prost(message, tag = "18")]
     SnapshotPiece(SnapshotPieceRecord),
+    /// Asks for another Raft configuration or leader.
     #[prost(message, tag = "19")]
     Change(Box<ChangeRecord>),
     #[prost(message, tag = "20")]
     ChangeRefused(Box<ChangeRecord>),
+    /// A part of a message between applications.
     #[prost(message, tag = "21")]
     Piece(PieceRecord),
+    /// Flow control: this many bytes of such pieces have arrived.
     #[prost(uint32, tag = "22")]
     Receipt(u32),
+    /// The leader's view of the cluster's health.
     #[prost(message, tag = "23")]
     Report(ReportRecord),
+    /// A ping, with the sender's time in microseconds.
     #[prost(uint64, tag = "24")]
     Echo(u64),
     #[prost(message, tag = "25")]
@@ -159,6 +167,7 @@ struct HelloRecord {
     address: String,
     #[prost(uint64, tag = "7")]
     generation: u64,
+    /// A random number of the sender's process, which tells two processes with the same generation apart.
     #[prost(uint64, tag = "8")]
     nonce: u64,
     #[prost(message, required, tag = "9")]
@@ -172,6 +181,7 @@ struct HelloRecord {
     #[prost(string, tag = "13")]
     #[serde(skip_serializing_if = "String::is_empty")]
     tags: String,
+    /// The highest format version of stored data that the sender reads.
     #[prost(uint32, optional, tag = "14")]
     #[serde(skip_serializing_if = "is_default")]
     format_max: Option<u32>,
@@ -187,6 +197,7 @@ struct RefusalRecord {
     cluster_id: String,
     #[prost(string, tag = "2")]
     reason: String,
+    /// The nonce of a process that runs on an old copy of its data directory.
     #[prost(uint64, optional, tag = "3")]
     #[serde(skip_serializing_if = "is_default")]
     outdated: Option<u64>,
@@ -210,6 +221,7 @@ struct VoteRecord {
     term: u64,
     #[prost(message, required, tag = "3")]
     last: LogIdRecord,
+    /// The previous leader chose this candidate, so the receiver may vote at once.
     #[prost(bool, tag = "4")]
     released: bool,
 }
@@ -221,6 +233,7 @@ struct VoteResponseRecord {
     group: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
+    /// The term of the pre-vote that this answers.
     #[prost(uint64, tag = "3")]
     asked: u64,
     #[prost(bool, tag = "4")]
@@ -236,10 +249,12 @@ struct AppendEntriesRecord {
     term: u64,
     #[prost(message, required, tag = "3")]
     prev: LogIdRecord,
+    /// The hash of the log up to `prev`.
     #[prost(uint64, tag = "4")]
     prev_chain: u64,
     #[prost(uint64, tag = "5")]
     leader_commit: u64,
+    /// The number of the leader's heartbeat, which the response repeats.
     #[prost(uint64, tag = "6")]
     round: u64,
 }
@@ -257,12 +272,14 @@ struct AppendEntriesResponseRecord {
     match_index: u64,
     #[prost(message, optional, tag = "5")]
     conflict: Option<ConflictRecord>,
+    /// Like `match_index`, but the entries need not be durable yet.
     #[prost(uint64, tag = "6")]
     received: u64,
-    /// A position in [`FITNESSES`].
+    /// How well the follower could lead, as a position in [`FITNESSES`].
     #[prost(uint32, tag = "7")]
     #[serde(skip_serializing_if = "is_default")]
     fitness: u32,
+    /// The follower refuses other candidates for this time.
     #[prost(uint32, tag = "8")]
     #[serde(skip_serializing_if = "is_default")]
     promise_ms: u32,
@@ -290,8 +307,10 @@ struct ResignRecord {
     group: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
+    /// The receiver should start an election immediately.
     #[prost(bool, tag = "3")]
     successor: bool,
+    /// The leader has ended the application's leader tasks, so its successor need not wait for them.
     #[prost(bool, tag = "4")]
     ends_tenure: bool,
 }
@@ -301,6 +320,7 @@ struct ResignRecord {
 struct ForwardRecord {
     #[prost(uint64, tag = "1")]
     number: u64,
+    /// The sender no longer waits for responses to lower numbers.
     #[prost(uint64, tag = "2")]
     answered_below: u64,
 }
@@ -329,6 +349,7 @@ struct ReadIndexRecord {
     group: u64,
     #[prost(uint64, tag = "2")]
     id: u64,
+    /// The leader may answer without asking a majority.
     #[prost(bool, tag = "3")]
     #[serde(skip_serializing_if = "is_default")]
     by_lease: bool,
@@ -353,6 +374,7 @@ struct ReadIndexResponseRecord {
 struct SnapshotOfferRecord {
     #[prost(uint64, tag = "1")]
     group: u64,
+    /// The encoded position of the snapshot in the log, with the configuration there.
     #[prost(bytes = "vec", tag = "2")]
     #[serde(with = "hex")]
     baseline: Vec<u8>,
@@ -396,9 +418,10 @@ struct ChangeRecord {
     /// Why the change is refused.
     #[prost(string, tag = "5")]
     reason: String,
+    /// The refusal is temporary.
     #[prost(bool, tag = "6")]
     may_pass: bool,
-    /// With `replace`: only if the majority needs it.
+    /// With `replace`: move the vote only if the other voters would be no majority.
     #[prost(bool, tag = "9")]
     #[serde(skip_serializing_if = "is_default")]
     if_needed: bool,

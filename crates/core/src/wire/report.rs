@@ -13,13 +13,16 @@ use crate::peers::message::{Hindrance, Report};
 use crate::raft::NODES_MAX;
 use crate::{GroupId, NodeId, Term};
 
-/// A hindrance on the wire is its position here, from 0.
+/// A hindrance on the wire is its position here, from 0. A node does not answer the leader, stores entries too slowly,
+/// or cannot lead (for example because it is stopping).
 const HINDRANCES: [Hindrance; 3] = [Hindrance::Silent, Hindrance::Behind, Hindrance::Unfit];
-/// The id of a node, and its hindrance.
+/// The size of one item in `hindered`: the id of a node, and its hindrance.
 const ITEM_BYTES: usize = 17;
-/// A joint configuration also has the nodes that it removes.
+/// The most nodes or zones in a report. During a change of the voters, the configuration has both the old and the new
+/// nodes.
 const ITEMS_MAX: usize = 2 * NODES_MAX;
-/// 35 years. The receiver subtracts the time from its wall clock.
+/// The limit of `leads_for_ms`, about 35 years. The receiver subtracts that time from its wall clock, so it must be
+/// bounded.
 const LEADS_FOR_MS_MAX: u64 = 1 << 40;
 
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
@@ -36,7 +39,7 @@ pub(super) struct ReportRecord {
     #[prost(bytes = "vec", tag = "4")]
     #[serde(with = "hex")]
     hindered: Vec<u8>,
-    /// Commas separate the zones.
+    /// The zones whose loss would stop the cluster, separated by commas. Absent if no voter has a zone.
     #[prost(string, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     critical_zones: Option<String>,

@@ -38,7 +38,7 @@ pub(super) fn pad(codec: Codec, body: &mut Vec<u8>, bytes_min: usize) {
     let missing = bytes_min.saturating_sub(body.len());
     match codec {
         Codec::Json => body.resize(body.len() + missing, b' '),
-        // Add a field that no message has. Its length always takes two bytes.
+        // Add a field that no message has. Its length always takes two bytes, as a varint of 7 bits per byte.
         Codec::Protobuf if missing >= 3 => {
             let length = missing - 3;
             body.extend([PADDING_KEY, length as u8 | 0x80, (length >> 7) as u8]);
@@ -74,7 +74,7 @@ pub(super) fn json_update_bytes(update: &Update) -> usize {
     json_bytes(&UpdateMirror::from(update)) + ",".len()
 }
 
-/// The key of field 14 (bytes).
+/// The Protobuf key of the padding: field 14, of wire type 2 (bytes).
 const PADDING_KEY: u8 = 14 << 3 | 2;
 
 /// Field 15, the updates, is the only list.
@@ -109,9 +109,11 @@ struct MessageMirror {
     #[prost(message, optional, tag = "3")]
     #[serde(skip_serializing_if = "Option::is_none")]
     ping_req: Option<PingReqMirror>,
+    /// The ping has reached another node, or its target has restarted.
     #[prost(message, optional, tag = "4")]
     #[serde(skip_serializing_if = "Option::is_none")]
     gone: Option<SeqMirror>,
+    /// Asks for a page of the member table.
     #[prost(message, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     sync_request: Option<SyncRequestMirror>,
@@ -121,6 +123,7 @@ struct MessageMirror {
     #[prost(bool, tag = "7")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     gossip: bool,
+    /// The sender belongs to another cluster.
     #[prost(message, optional, tag = "8")]
     #[serde(skip_serializing_if = "Option::is_none")]
     apart: Option<ApartMirror>,
@@ -142,6 +145,7 @@ struct PingMirror {
     generation: u64,
 }
 
+/// An answer, with the random number of its request.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 struct SeqMirror {
@@ -177,6 +181,7 @@ struct SyncResponseMirror {
     #[prost(bytes = "bytes", optional, tag = "2")]
     #[serde(skip_serializing_if = "Option::is_none", with = "optional_id")]
     next: Option<Bytes>,
+    /// The source address of the request, as the responder saw it.
     #[prost(bytes = "bytes", tag = "3")]
     #[serde(with = "address")]
     observed: Bytes,
@@ -210,11 +215,13 @@ struct UpdateMirror {
     #[prost(message, optional, boxed, tag = "5")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     record: Option<Box<RecordMirror>>,
+    /// How long the member has been dead or gone.
     #[prost(uint64, tag = "6")]
     #[serde(default, skip_serializing_if = "is_zero")]
     age_ms: u64,
 }
 
+/// The data that a member publishes about itself.
 #[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
 #[serde(default)]
 struct RecordMirror {
@@ -230,6 +237,7 @@ struct RecordMirror {
     #[prost(string, optional, tag = "5")]
     #[serde(skip_serializing_if = "Option::is_none")]
     http: Option<String>,
+    /// The member takes part in Raft.
     #[prost(bool, tag = "6")]
     consensus: bool,
     #[prost(uint64, optional, tag = "7")]

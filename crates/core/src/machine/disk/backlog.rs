@@ -4,6 +4,8 @@
 //! Besides the commands, the [`Backlog`] holds everything else that the threads tell each other: how far the log is
 //! durable, how far the state is synced, and requests for an *image*, which is a full copy of the state as one file.
 //! One mutex protects all of it. No call waits for a disk while it holds that mutex.
+//!
+//! A *bookmark* is the last applied command of a state, with a digest of all its changes.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
@@ -26,6 +28,7 @@ pub struct Backlog {
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
+/// An encoded command, with the context that its `apply` gets.
 pub(super) struct QueuedCommand {
     pub(super) cx: ApplyContext,
     pub(super) bytes: Box<[u8]>,
@@ -66,13 +69,14 @@ pub(super) struct BacklogState {
     pub(super) damage: Option<String>,
     /// The replica has stopped for the rest of this process.
     pub(super) failure: Option<String>,
-    /// The replica has a [`Trouble`](super::Trouble), or has just lacked room.
+    /// The replica cannot apply commands because of an error, or has recently found its disk full.
     pub(super) has_trouble: bool,
     /// The image that peers and backups can read now.
     pub(super) exported: Option<ExportedImage>,
     /// A peer has asked for an image that includes this command.
     pub(super) peer_request: Option<LogId>,
-    /// A backup wants an image at the next snapshot, for as long as it keeps its [`ImageWish`].
+    /// A backup wants an image at the next snapshot. The backup holds the strong reference, so its request ends when it
+    /// is dropped.
     pub(super) backup_request: Weak<ImageWish>,
     /// The image after the command `reserved_at` is kept while the backup `reserved_by` waits for its snapshot.
     pub(super) reserved_at: LogId,
@@ -128,7 +132,8 @@ impl Backlog {
         if state.received_image.is_some() || state.failure.is_some() {
             return None;
         }
-        // The leader's snapshot may need a command that is neither in the state nor in the backlog.
+        // The leader's snapshot may need a command that is neither in the state nor in the backlog. The last bookmark
+        // in `recent` says how far the state is.
         let is_out_of_reach =
             |command: &LogId| state.recent.back().is_some_and(|own| *command > state.last.max(own.last));
         let ahead = Some(state.to_sync[SnapshotOrigin::Leader as usize]).filter(is_out_of_reach);

@@ -9,9 +9,10 @@ use crate::machine::ApplyContext;
 use crate::machine::journal::UntypedEvent;
 use crate::storage::Reply;
 
-/// Encoded commands. Their replies and events count only once the machine has stored the whole batch.
+/// Commands that are still encoded. Their replies and events count only once the machine has stored the whole batch.
 pub struct RawBatch<'a> {
     commands: &'a [QueuedCommand],
+    /// The bookmark before the first command.
     before: Bookmark,
     pub(super) results: Vec<Applied>,
 }
@@ -35,6 +36,7 @@ impl<'a> RawBatch<'a> {
         apply: impl FnOnce(&ApplyContext, &[u8], &mut Digest) -> Result<Reply, E>,
     ) -> Result<bool, E> {
         let Some(command) = self.commands.get(self.results.len()) else { return Ok(false) };
+        // Use a fresh context, so that a command gets the same random numbers if the batch is applied again.
         let cx = command.cx.again();
         let mut digest = Digest(self.bookmark().digest);
         digest.add(&cx.index.0.to_le_bytes());

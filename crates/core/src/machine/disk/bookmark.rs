@@ -38,7 +38,10 @@ impl Bookmark {
     /// [`DiskError::Damaged`] if these are other bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DiskError> {
         let (&[term, index, digest], []) = bytes.as_chunks() else {
-            return Err(DiskError::Damaged(format!("its bookmark has {} bytes instead of 24", bytes.len())));
+            return Err(DiskError::Damaged(format!(
+                "the record of its last applied command has {} bytes instead of 24",
+                bytes.len()
+            )));
         };
         let [term, index, digest] = [term, index, digest].map(u64::from_le_bytes);
         Ok(Bookmark { last: LogId::new(Term(term), Index(index)), digest })

@@ -5,6 +5,9 @@
 //! applies the command later on its own thread, and gives the real reply.
 //!
 //! [`DiskBacklogs`] has the backlogs of all such machines, for the questions that the host asks around snapshots.
+//!
+//! A snapshot holds only the id of such a machine's last command. So it *counts* (may replace the log) only when the
+//! machine's own files durably include that command.
 
 use std::io;
 use std::sync::Arc;
@@ -27,12 +30,13 @@ pub fn is_deferred(reply: &[u8]) -> bool {
 #[doc(alias = "proxy")]
 pub struct Deferred {
     backlog: Arc<Backlog>,
+    /// The commands that this build can read, which the node announces in the log.
     readable: ReadableCommands,
 }
 
 impl Deferred {
     /// `engine` is the version of the library that executes the commands, such as SQLite, and may be empty. A command
-    /// is admitted only while all nodes announce the same engine, unless its effect does not depend on the engine.
+    /// is accepted only while all nodes announce the same engine, unless its effect does not depend on the engine.
     pub fn new(backlog: Arc<Backlog>, mut readable: ReadableCommands, engine: &str) -> Self {
         readable.codecs.push(CODEC_DISK);
         readable.set_engine(engine);
@@ -55,6 +59,7 @@ impl Deferred {
 }
 
 impl Machine for Deferred {
+    // Queueing a command is always fast, so the event loop may do it.
     fn inline(&self) -> bool {
         true
     }
@@ -113,10 +118,12 @@ impl DiskBacklogs {
         self.0.get(name).is_some_and(|backlog| backlog.is_full())
     }
 
+    /// Whether some replica cannot apply commands because of an error, such as a full disk.
     pub fn has_trouble(&self) -> bool {
         self.0.values().any(|backlog| backlog.lock().has_trouble)
     }
 
+    /// The reason why some replica has stopped for the rest of this process.
     pub fn failure(&self) -> Option<String> {
         self.0
             .iter()
@@ -136,6 +143,7 @@ impl DiskBacklogs {
         for backlog in self.0.values() {
             backlog.change(|state| {
                 if state.backup_request.strong_count() > 0 {
+                    // The replica pauses at this command to export the image, which is kept while the backup waits.
                     state.export_at = Some(state.last);
                     state.reserved_at = state.last;
                     state.reserved_by = std::mem::take(&mut state.backup_request);

@@ -13,8 +13,8 @@ use crate::LogId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiskError {
-    /// The disk has no space, or the process has no free file descriptor. Nothing has changed. The node tries again
-    /// each second.
+    /// A temporary failure: the disk has no space, the process has no free file descriptor, or another node still locks
+    /// the files. Nothing has changed. The node tries again each second.
     #[error("{0}")]
     Full(String),
     /// The files are not as they were written. The node gets the state again from another node.
@@ -25,7 +25,8 @@ pub enum DiskError {
     Failed(String),
 }
 
-/// `slimcluster::disk::DiskStateMachine` has the promises of each method.
+/// An on-disk state machine without its types. `slimcluster::disk::DiskStateMachine` has the promises of each method. A
+/// [`Bookmark`] is the last applied command, with a digest of all changes.
 pub trait DiskMachine: Send {
     /// Opens the files, and returns the last command that they include.
     fn open(&mut self) -> Result<Bookmark, DiskError>;
@@ -50,7 +51,7 @@ pub trait DiskMachine: Send {
         Ok(())
     }
 
-    /// The replica has given the state up, and waits for an image.
+    /// The node no longer uses the state, and waits for an image of another node.
     fn on_damage(&mut self, _reason: &str) {}
 }
 

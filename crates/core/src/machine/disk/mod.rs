@@ -38,6 +38,9 @@
 //!
 //! A node that can no longer get the command from the log fetches an *image*, the whole state as one file, through
 //! `machine/disk/transfer.rs` (invariants 3 and 4).
+//!
+//! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
+//! counts a rare situation for the simulator.
 
 mod backlog;
 mod batch;

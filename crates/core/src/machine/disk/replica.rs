@@ -12,6 +12,9 @@
 //! 8. Apply a batch of commands that are durable in this node's log.
 //!
 //! An error becomes a [`Trouble`], which says how the replica continues.
+//!
+//! A *bookmark* is the last applied command of the state, with a digest of all changes. The *host* is the node's main
+//! apply loop, which fills the backlog.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -41,6 +44,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct Replica {
     machine: Box<dyn DiskMachine>,
     backlog: Arc<Backlog>,
+    /// The buffer of the machine's latest events, which subscribers read.
     journal: Arc<RwLock<Journal>>,
     is_open: bool,
     /// The last command that the state includes.
@@ -51,6 +55,7 @@ pub struct Replica {
     taken: Vec<QueuedCommand>,
     trouble: Option<Trouble>,
     counts_as_full_until: Instant,
+    /// The value that the backlog's `has_trouble` was last set to.
     has_reported_trouble: bool,
     next_poll: Instant,
     /// The last step was an upkeep. The pause begins at its end, so that a long upkeep leaves time for commands.
@@ -165,6 +170,8 @@ impl Replica {
     /// Does the most urgent piece of work. Returns false if there is none.
     fn work(&mut self, now: Instant, needs_upkeep: bool, step: &mut Step) -> Result<bool, DiskError> {
         let mut state = self.backlog.lock();
+        // Copy the requests, so that the lock is free while the disk works. `covered` is the last command of the
+        // snapshot, `synced` the last durable one, and `to_sync` those that snapshots wait for.
         let received_image = state.received_image;
         let damage = state.damage.take();
         let image_must_include = state.image_must_include;
@@ -214,6 +221,7 @@ impl Replica {
         if self.bookmark.last < needed && !mutant!(MissingStateUsed) {
             return Err(state_too_old(self.bookmark.last, needed));
         }
+        // The bookmarks that are compared with other nodes begin anew.
         state.recent = [self.bookmark].into();
         drop(state);
         self.is_open = true;

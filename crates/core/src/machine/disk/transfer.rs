@@ -4,6 +4,10 @@
 //! The receiver pulls one piece at a time. Each request has the hash of what the receiver's file holds at that place,
 //! and the sender leaves out a piece that is equal. So a transfer needs no record of its progress. It continues after a
 //! crash of either side, even with a newer image, and it replaces pieces that a power loss has corrupted.
+//!
+//! The *replica* is the thread that applies the machine's commands. It exports and imports the images, and the
+//! [`Backlog`] is the state that it shares with the other threads. To *cut* an image is to export it after an exact
+//! command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +26,7 @@ const UNUSED_AFTER: Duration = Duration::from_secs(3);
 /// A response must fit into a message.
 const PIECE_BYTES_MAX: usize = 512 << 10;
 
+/// Asks a peer for one piece of an image.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PieceRequest {
     /// The image must include the command with this term and index.
@@ -142,7 +147,8 @@ impl Backlog {
         request
     }
 
-    /// Whether the replica works, and is not past this command.
+    /// Whether the replica can still export an image after exactly the command `last`: it has no error, and has not
+    /// applied a later command.
     pub fn can_cut_at(&self, last: LogId) -> bool {
         let state = self.lock();
         !state.has_trouble && state.recent.back().is_some_and(|own| own.last <= last)
@@ -179,7 +185,7 @@ pub struct Fetch {
 /// The result of one response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fetched {
-    /// Ask the same peer again.
+    /// Ask the same peer again. `bytes` of `of` bytes are here, of the image whose last command is at `index`.
     Piece { index: Index, bytes: u64, of: u64 },
     /// The peer has no image now. Ask again after a pause, and another peer if that lasts.
     Nothing,

@@ -22,6 +22,7 @@ impl Host {
     /// Applies one announcement.
     pub(super) fn on_machine(&mut self, header: &RunHeader, entry: &EntryRef<'_>) -> Result<(), Waiting> {
         self.readable_changed = true;
+        // An entry of release 0.1.0, whose commands were encoded as Postcard, only names the machine.
         if let Some(name) = MachineEntry::name_of_postcard_machine(entry.payload) {
             self.replicated.name_postcard_machine(name, entry.index);
             return Ok(());
@@ -31,6 +32,8 @@ impl Host {
         if let Some(Err(unknown)) = announced.format.map(format::check) {
             return Err(self.halt(entry.index, format!("from this entry on, the log {unknown}")));
         }
+        // From version 6 on, the replicated state records the format version. It can change how states are encoded, and
+        // so all their digests.
         if let Some(version @ FORMAT_RAISED..) = announced.format {
             self.replicated.raise_format(version, header.wall_time);
             self.pass_era_to_machines();
@@ -41,6 +44,7 @@ impl Host {
             // node that joined with a different program (see `builds.rs`).
             self.join_times.remove(&announced.node);
         }
+        // Ignore the late announcement of a node that was removed from the cluster.
         if self.is_configured(announced.node) {
             self.replicated.announce(announced, entry.index, header.log_time);
             self.note_machines(header.log_time);
@@ -51,7 +55,7 @@ impl Host {
         Ok(())
     }
 
-    /// Tells the machines the format version of the log, which decides the encodings that they may write.
+    /// Tells the machines the *era*: the format version of the log, which decides the encodings that they may write.
     pub(super) fn pass_era_to_machines(&self) {
         self.registered.values().for_each(|(machine, _)| machine.follow_era(self.replicated.era));
     }

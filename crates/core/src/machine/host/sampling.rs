@@ -53,6 +53,7 @@ pub(super) struct Sampling {
 #[derive(Clone, Copy, Default)]
 struct ClockReading {
     log_time: LogTime,
+    /// The time of this node's monotonic clock.
     reached: Instant,
 }
 
@@ -187,6 +188,7 @@ impl Host {
         Some(self.sample(is_requested))
     }
 
+    /// Captures the states of the sampled machines. A machine that the application has not registered yet is left out.
     fn sample(&self, is_requested: bool) -> NewSample {
         let Sampling { changed_at, program, large, .. } = &self.sampling;
         let bytes_max = if is_requested { usize::MAX } else { SMALL_BYTES_MAX };

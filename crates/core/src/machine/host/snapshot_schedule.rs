@@ -8,11 +8,12 @@
 use crate::Index;
 use crate::snapshots::interval;
 
-/// A node waits for its turn for at most this part of the interval.
+/// A node waits for its turn for at most the interval divided by this number. One rotation through all slots is no
+/// longer than that.
 const WAIT_DIVISOR: u64 = 4;
 
 pub(super) struct SnapshotSchedule {
-    /// The bounds of the [`interval`].
+    /// The bounds of the [`interval`]. Between them, it grows with the size of the state.
     pub(super) bytes_min: u64,
     pub(super) bytes_max: u64,
     /// The size of the last snapshot.

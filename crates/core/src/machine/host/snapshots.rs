@@ -131,20 +131,22 @@ impl Host {
         match bytes {
             Ok(bytes) => {
                 if index > self.snapshot_at {
-                    // The log is kept back to the previous snapshot, so only the commands up to that one are forgotten.
+                    // `usage` lists the kinds of commands in the log. The log is kept back to the previous snapshot, so
+                    // only the commands up to that one are forgotten.
                     for usage in self.usage.values_mut() {
                         self.usage_changed |= usage.forget_through(self.snapshot_at);
                     }
                     self.snapshot_at = index;
                     self.snapshot_schedule.state_bytes = bytes;
                 }
-                // A snapshot from before the conversion leaves Postcard commands in the log.
+                // A log of release 0.1.0 has commands in the Postcard encoding, up to the entry that converts it. They
+                // must leave the log, so demand snapshots until one covers that entry.
                 self.is_snapshot_demanded =
                     matches!(self.replicated.format, LogFormat::Converted { at } if self.snapshot_at < at);
                 Some(Ok(baseline))
             }
             Err(_) if self.receiving.as_ref().is_some_and(|(newer, _)| *newer > index) => None,
-            Err(error) => Some(Err(format!("the snapshot at {index} is given up: {error}"))),
+            Err(error) => Some(Err(format!("the snapshot at entry {index} was discarded: {error}"))),
         }
     }
 
@@ -178,7 +180,7 @@ impl Host {
         if index <= self.replicated.applied {
             // From here on, this host may write a snapshot of its own at the same index.
             return Err(format!(
-                "the snapshot at {index} is no longer needed, because this node has applied that entry"
+                "the snapshot at entry {index} is no longer needed, because this node has applied that entry"
             ));
         }
         // Continue the transfer of the same snapshot. But if a complete snapshot is offered again, the storage has lost
@@ -190,6 +192,7 @@ impl Host {
             None => Received::of(&*self.snapshots, index).map_err(|error| error.to_string())?,
         };
         if let Some((number, bytes)) = piece.filter(|(number, _)| *number == received.pieces) {
+            // Each piece begins with the hash of the piece before it.
             if received.is_next(&bytes) {
                 self.snapshots.write(index, number, &bytes).map_err(|error| error.to_string())?;
                 received.add(&bytes);
@@ -245,8 +248,10 @@ impl Host {
         let applied = baseline.last.index;
         self.baseline = baseline;
         self.last_applied_run = None;
+        // The snapshot may have another format version, which decides the encodings that the machines may write.
         self.pass_era_to_machines();
         self.sampling.on_all_changed(applied, self.log_time());
+        // The driver tells the application which machines the snapshot has.
         self.in_snapshot = Some(self.replicated.versions());
         self.snapshot_at = applied;
         self.snapshot_schedule.restart();
@@ -284,7 +289,8 @@ impl Host {
                 (Some((machine, _)), state) => {
                     info.last_on_disk.map(|last| self.disks.continue_after(&info.name, last)).transpose()?;
                     catch_panic(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
-                    // This comes second: a reader in between must not get the old state with the new journal.
+                    // This comes second: a reader in between must not get the old state with the new position of the
+                    // event buffer.
                     if state.is_some() {
                         machine.continue_after(applied);
                     }
