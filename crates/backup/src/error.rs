@@ -8,7 +8,7 @@ pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The target is full, refuses, or does not answer.
+    /// The backup target (the folder or the S3 bucket) is full, refuses, or does not answer.
     #[error("{0}")]
     #[doc(alias = "target")]
     Place(String),
@@ -31,6 +31,7 @@ impl BackupError {
         BackupError::Local(reason.to_string())
     }
 
+    /// The error for the stored object at `path`. `how` continues the sentence, as in "is missing".
     pub(crate) fn damaged(path: &str, how: &str) -> Self {
         let remedy = "find a good backup with `slimcluster backup --verify`, and give its --name to \
                       `slimcluster restore`; --at adds the log";
@@ -38,7 +39,7 @@ impl BackupError {
     }
 }
 
-/// [`slimcluster::Error::downcast_ref`] returns the original.
+/// Wraps the error as an internal error (HTTP 500). [`slimcluster::Error::downcast_ref`] returns the original.
 impl From<BackupError> for slimcluster::Error {
     fn from(error: BackupError) -> Self {
         ExtensionError::internal(error).into()

@@ -20,13 +20,15 @@ const KEY: &str = "SLIMCLUSTER_BACKUP_KEY";
 const KEY_FILE: &str = "SLIMCLUSTER_BACKUP_KEY_FILE";
 pub(crate) const VARIABLES: [&str; 8] = [TARGET, SCHEDULE, RESTORE_AFTER, START_EMPTY, KEEP, LOG, KEY, KEY_FILE];
 
-/// The number of kept backups is limited, because each backup reads the manifests of all others.
+/// The number of kept backups is limited, because each backup reads the manifests (chunk lists) of all others.
 const KEEP_MAX: usize = 1_000;
-/// The allowed recovery windows. A restore lists the objects of the log, and each day may have 86,400.
+/// The allowed recovery windows. The upper bound exists because a restore lists the objects of the shipped log, and
+/// each day may add 86,400.
 const RECOVERY_WINDOWS: RangeInclusive<Duration> = Duration::from_secs(3_600)..=Duration::from_secs(35 * 86_400);
-/// The bounds of `restore_after`. A shorter time without a heartbeat may just be an election.
-const SILENCE_MIN: Duration = Duration::from_secs(4);
-const SILENCE_MAX: Duration = Duration::from_secs(86_400);
+/// The bounds of `restore_after`. The leader regularly writes a heartbeat to the target, and a shorter time without one
+/// may just be an election.
+const RESTORE_AFTER_MIN: Duration = Duration::from_secs(4);
+const RESTORE_AFTER_MAX: Duration = Duration::from_secs(86_400);
 
 /// A target for the backups of one cluster, with its key and its schedule. All nodes need the same settings.
 #[derive(Clone)]
@@ -36,12 +38,13 @@ pub struct Backups {
     pub(crate) address: TargetAddress,
     pub(crate) schedule: String,
     pub(crate) keep: Keep,
-    /// The recovery window. `None` turns log shipping off.
+    /// The recovery window: how far back a point-in-time restore can go. `None` turns log shipping off.
     pub(crate) recovery_window: Option<Duration>,
     pub(crate) restore_after: Option<Duration>,
     pub(crate) starts_empty: bool,
+    /// Whether the settings come from variables, and not from the program's code.
     pub(crate) is_from_variables: bool,
-    /// Not empty. The first one encrypts.
+    /// The backup keys, at least one. The first one encrypts, and all of them decrypt.
     keys: Vec<Key>,
 }
 
@@ -64,14 +67,16 @@ impl Backups {
     /// # Errors
     /// A variable is missing or wrong. The error names it and the remedy.
     pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<Option<Backups>, StartError> {
+        // `settings::clean` trims a value. A blank variable counts as unset.
         let given = |name| variable(name).filter(|text| !settings::clean(text).is_empty());
         let Some(place) = given(TARGET) else {
+            // A backup setting without a target is a mistake, which would otherwise go unnoticed until a restore.
             let stray = [SCHEDULE, KEEP, LOG, RESTORE_AFTER].into_iter().find(|name| given(name).is_some());
             return stray.map_or(Ok(None), |name| Err(missing(TARGET, format!("{name} needs a folder or a bucket"))));
         };
         let keys = match (given(KEY), given(KEY_FILE)) {
             (Some(key), None) => checked_keys(KEY, Key::list(&key)),
-            (None, Some(file)) => checked_keys(KEY_FILE, keys_in(&file)),
+            (None, Some(file)) => checked_keys(KEY_FILE, read_key_file(&file)),
             (Some(_), Some(_)) => checked_keys(KEY, Err(format!("{KEY_FILE} is set too; set only one of them"))),
             (None, None) => Err(missing(KEY, "give the backup key. `slimcluster key` prints a new one".into())),
         };
@@ -81,7 +86,7 @@ impl Backups {
             backups = backups.schedule(&cron);
         }
         if let Some(text) = given(KEEP) {
-            backups = match (settings::clean(&text).parse(), ages_in(&text)) {
+            backups = match (settings::clean(&text).parse(), parse_ages(&text)) {
                 (Ok(count), _) => backups.keep(count),
                 (_, Some([hours, days, weeks])) => backups.keep_by_age(hours, days, weeks),
                 _ => {
@@ -179,7 +184,7 @@ impl Backups {
         if self.starts_empty && self.restore_after.is_some() {
             return Err(refused(START_EMPTY, true, format!("{RESTORE_AFTER} is set too; set only one of them")));
         }
-        match self.restore_after.filter(|time| !(SILENCE_MIN..=SILENCE_MAX).contains(time)) {
+        match self.restore_after.filter(|time| !(RESTORE_AFTER_MIN..=RESTORE_AFTER_MAX).contains(time)) {
             Some(time) => Err(refused(RESTORE_AFTER, format!("{time:?}"), "give a time from 4s to 24h, such as 60s")),
             None => Ok(()),
         }
@@ -214,11 +219,14 @@ pub(crate) fn starts_empty(value: Option<String>) -> Result<bool, StartError> {
 }
 
 /// Reads hours, days and weeks, such as `30d,12w`. Each unit may stand once.
-fn ages_in(text: &str) -> Option<[u32; 3]> {
+fn parse_ages(text: &str) -> Option<[u32; 3]> {
     let mut ages = [None; 3];
     for age in settings::list(&text.to_lowercase()) {
         let (unit, count) = (0..3).zip(['h', 'd', 'w']).find_map(|(at, unit)| Some((at, age.strip_suffix(unit)?)))?;
-        ages[unit].replace(count.parse().ok()?).is_none().then_some(())?;
+        let is_repeated = ages[unit].replace(count.parse().ok()?).is_some();
+        if is_repeated {
+            return None;
+        }
     }
     Some(ages.map(Option::unwrap_or_default))
 }
@@ -227,7 +235,8 @@ fn wrong_recovery_window(value: String) -> StartError {
     refused(LOG, value, "give the recovery window, which is how far back you can restore: from 1h to 35d, such as 7d")
 }
 
-fn keys_in(file: &str) -> Result<Vec<Key>, String> {
+fn read_key_file(file: &str) -> Result<Vec<Key>, String> {
+    // Check this first, because the error for a missing file would show the key as its path.
     if Key::list(file).is_ok() {
         return Err(format!("this is a key, not the path of a file: use {KEY}"));
     }

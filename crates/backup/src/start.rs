@@ -1,5 +1,6 @@
-//! Starts a node with backups. [`Backups`] is an extension of the node: before the start it guards or restores an empty
-//! data directory, and afterwards it starts the backup and log shipping tasks.
+//! Starts a node with backups. [`Backups`] is an extension of the node. If the data directory is empty, it keeps the
+//! node from bootstrapping a new cluster beside existing backups, or restores them. After the start, it runs the backup
+//! and log shipping tasks.
 
 use slimcluster::discovery::BoxFuture;
 use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, log, settings};
@@ -7,7 +8,8 @@ use slimcluster::{Cluster, ClusterBuilder, Extension, Result, StartError, log, s
 use crate::settings::{START_EMPTY, TARGET, VARIABLES, refused, starts_empty};
 use crate::{Backups, restoring, scheduling, shipping};
 
-/// `slimcluster dev` sets this if it deletes the data after each run.
+/// `slimcluster dev` sets this if it deletes the data after each run. The backups of earlier runs must then not block
+/// the start.
 const DEV_STARTS_EMPTY: &str = "SLIM_DEV_STARTS_EMPTY";
 
 /// Starts a node like [`ClusterBuilder::start`], with the backups that the environment describes:
@@ -35,7 +37,7 @@ impl Backups {
     /// Starts a node [with](ClusterBuilder::with) these backups. It takes part in them until it stops.
     ///
     /// With [`Backups::restore_after`] and an empty directory, the call waits until the node has joined its cluster or
-    /// has restored it. Without that setting, an empty node founds no cluster beside its own backups, and the call
+    /// has restored it. Without that setting, an empty node bootstraps no cluster beside its own backups, and the call
     /// waits at most 13 s for the target. Meanwhile, it answers health checks at `SLIMCLUSTER_HTTP`.
     ///
     /// # Errors
@@ -67,9 +69,11 @@ impl Extension for Backups {
                 bucket.ignored_variables().for_each(|name| log!(WARN, "{name} has no effect on backups"));
             }
             // The variable also applies to settings from code, so that an operator can start empty without a new build.
-            let is_asked = !self.is_from_variables && starts_empty(settings::variable(START_EMPTY))?;
-            let backups = if is_asked { self.clone().start_empty() } else { self.clone() };
+            let variable_asks_for_empty_start =
+                !self.is_from_variables && starts_empty(settings::variable(START_EMPTY))?;
+            let backups = if variable_asks_for_empty_start { self.clone().start_empty() } else { self.clone() };
             backups.check()?;
+            // Build the client once, only to report wrong S3 settings before the node starts.
             self.open().map_err(|error| refused(TARGET, &self.address, error))?;
             match self.restore_after {
                 Some(silence) => restoring::start(self, silence, node).await,
@@ -90,7 +94,7 @@ impl Extension for Backups {
     fn attach(&self, cluster: Cluster) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let context = scheduling::start(self.clone(), &cluster)?;
-            self.recovery_window.map_or(Ok(()), |reach| shipping::start(context, reach))
+            self.recovery_window.map_or(Ok(()), |window| shipping::start(context, window))
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the work of this crate on threads of its own, each with its own tokio runtime.
 //!
-//! Encryption keeps a core busy, and a folder may hang. On the runtime of the user's program, either would delay its
-//! requests.
+//! Encryption keeps a core busy, and a file operation on a network mount may hang. On the runtime of the user's
+//! program, either would delay its requests.
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ pub(crate) fn spawn(work: impl AsyncFnOnce() + Send + 'static) -> Result<()> {
     spawn_boxed(Box::new(|| Box::pin(work())))
 }
 
+/// The part of [`spawn`] that is not generic, so that it is compiled only once.
 fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> Result<()> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     // Keep the blocking threads alive. glibc gives each new thread the next of its arenas, and each arena keeps several
@@ -27,7 +28,9 @@ fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) ->
             runtime.block_on(work());
             runtime.shutdown_background();
         }
-        Err(error) => log!(ERROR, "backups cannot run: {error}"),
+        Err(error) => {
+            log!(ERROR, "backups cannot run until this node restarts, because their runtime has not started: {error}")
+        }
     };
     std::thread::Builder::new().name("backup".to_owned()).spawn(run).map(drop).map_err(BackupError::local)
 }
@@ -59,6 +62,7 @@ pub(crate) fn lower_priority() {
     }
 }
 
+/// Runs `work` on a blocking thread of the current runtime.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(BackupError::local)?
 }

@@ -1,5 +1,8 @@
 //! The calls behind the operator's tools: list, verify, download and restore. They read the backup target directly,
 //! need no running node, and change no backup. Each retries for five minutes if the target is down.
+//!
+//! A *base* is an extra backup from which a restore replays the shipped log. The *heartbeat* is an object in the target
+//! that a running cluster keeps rewriting; a time in which it does not change is *silence*.
 
 use std::fmt;
 use std::io::Write;
@@ -22,7 +25,8 @@ use crate::restoring::RestoreDestination;
 use crate::store::RetryPolicy;
 use crate::{Backups, restoring, thread};
 
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+/// The timeout for testing whether a former voter still accepts connections.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The choices of one [`Backups::restore`].
 #[derive(Clone, Debug)]
@@ -38,6 +42,7 @@ pub struct Restore {
     progress: Progress,
 }
 
+/// The user's progress callback. `AssertUnwindSafe` keeps the public [`Restore`] unwind-safe.
 #[derive(Clone)]
 struct Progress(Arc<AssertUnwindSafe<Box<Report>>>);
 
@@ -186,7 +191,7 @@ impl Backups {
             let repository = self.open_with(RetryPolicy::for_tools())?;
             thread::run(async move || {
                 let find_plan = async || repository.plan(name.as_deref(), until).await;
-                let is_new = !directory.exists();
+                let is_new_directory = !directory.exists();
                 if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? && !replaces {
                     let remedy = "move it aside with --replace, or name an empty directory";
                     return Err(BackupError::Refused(format!(
@@ -194,10 +199,10 @@ impl Backups {
                         directory.display()
                     )));
                 }
-                let mark = |is_begun| StagedRestore::mark(&directory, is_begun).map_err(BackupError::local);
+                let set_marker = |is_set| StagedRestore::mark(&directory, is_set).map_err(BackupError::local);
                 // The marker file keeps a node from starting on this directory, and bootstrapping an empty cluster, if
                 // the restore is interrupted.
-                let was_begun = mark(true)?;
+                let had_marker = set_marker(true)?;
                 let prepared = async {
                     let plan = find_plan().await?;
                     let is_clone = cluster_id.as_ref().is_some_and(|id| *id != plan.manifest.origin.cluster_id);
@@ -209,14 +214,15 @@ impl Backups {
                     Ok((find_plan().await?, Some(silence)))
                 };
                 // A refused call removes its marker again, so that a node on this directory can join the running
-                // cluster.
+                // cluster. After an outage of the target, the marker stays: the restore is still pending.
                 let (plan, silence) = prepared.await.inspect_err(|error| {
-                    if !matches!(error, BackupError::Place(_)) && mark(was_begun).is_ok() && is_new {
+                    if !matches!(error, BackupError::Place(_)) && set_marker(had_marker).is_ok() && is_new_directory {
                         let _ = std::fs::remove_dir(&directory);
                     }
                 })?;
                 let node = &plan.manifest.origin.node;
                 let target = RestoreDestination { directory, node: node.clone(), cluster_id, is_forced };
+                // Download into the directory. The data takes effect only with `commit` or `replace` below.
                 let (staged, reached) = restoring::stage(&repository, &plan, target, &**progress.0).await?;
                 if let Some(silence) = silence {
                     silence.check_still_silent(&repository).await?;
@@ -235,7 +241,7 @@ impl Backups {
 /// also tries the last known addresses of the voters.
 async fn confirm_loss(repository: &Repository, chosen: &Manifest) -> Result<HeartbeatWatch> {
     let newest = repository.find(None).await;
-    let is_closed = async |address: &String| match timeout(ANSWERS_WITHIN, TcpStream::connect(address)).await {
+    let is_closed = async |address: &String| match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Err(BackupError::Refused(format!(
             "the cluster lives: its address {address} answers. Stop all nodes, or give --force if they have no data"
         ))),

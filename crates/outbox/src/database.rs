@@ -1,5 +1,5 @@
-//! The outbox for users of [`Database`]: the calls that add a job to a transaction, and the relay's access to the
-//! table.
+//! The outbox for users of [`Database`]: the calls that add a job to a transaction, and the access to the outbox table
+//! for the *relay*, the leader task that moves its rows to the job queues.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -39,6 +39,7 @@ pub fn statement_for_each<J>(
     let job = JobText::for_queue(queue, options).map_err(refusal)?;
     let mut params = params.to_values()?;
     params.extend([job.queue, job.options].map(Value::Text));
+    // The numbers of the two added SQL parameters, which follow those of the user.
     let queue = params.len() - 1;
     let options = params.len();
     let select = select.trim_end().trim_end_matches(';');
@@ -86,13 +87,14 @@ impl Sql for Database {
     }
 
     fn catch_up(&self) -> Boxed<'_, Result<()>> {
-        // The first run of `wait_for` is linearizable, even with a local handle.
+        // The first run of `wait_for` is linearizable, even with a local handle. This query always has a row, so the
+        // call only catches up.
         Sql::wait_for(self, "SELECT ''".to_owned(), Vec::new())
     }
 
     fn allows_downgrade(&self) -> Boxed<'_, bool> {
-        // `file` fails for a database that still has the engine of release 0.1.2. Any other error only keeps the
-        // receipts until the next batch.
+        // `file` fails for a database that still has the engine of release 0.1.2. Any other error is harmless: the
+        // relay then only postpones the deletion of its deduplication records (*receipts*).
         Box::pin(async { self.file().await.is_err() })
     }
 }

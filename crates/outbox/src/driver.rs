@@ -1,5 +1,6 @@
 //! The outbox for users of an SQLite driver (sqlx, diesel, rusqlite) on a [`DatabaseFile`]: the calls that add a job to
-//! a transaction, and the relay's access to the table.
+//! a transaction, and the access to the outbox table for the *relay*, the leader task that moves its rows to the job
+//! queues.
 //!
 //! The relay has rusqlite connections of its own, so it works beside every driver.
 
@@ -60,6 +61,7 @@ macro_rules! sqlx_push {
 /// Runs the relay's SQL on a [`DatabaseFile`].
 pub(crate) struct Driver {
     name: String,
+    /// Signals each commit to the database.
     commits: Commits,
     /// The connection for writes and linearizable reads.
     linearizable: Arc<LazyConnection>,
@@ -109,10 +111,12 @@ impl Sql for Driver {
     }
 
     fn catch_up(&self) -> Boxed<'_, Result<()>> {
+        // Any read on the linearizable connection waits until this node has all commits.
         self.execute("SELECT name FROM sqlite_schema LIMIT 1", Vec::new())
     }
 
     fn allows_downgrade(&self) -> Boxed<'_, bool> {
+        // Release 0.1.2 cannot open any database that drivers can use.
         Box::pin(async { false })
     }
 }
@@ -120,6 +124,7 @@ impl Sql for Driver {
 impl LazyConnection {
     async fn run(self: &Arc<Self>, sql: String, params: Vec<String>) -> Result<Vec<String>> {
         let lazy = Arc::clone(self);
+        // SQLite returns only an error code. The VFS leaves the real cause in a thread-local `Failure`.
         let explained = |error| Failure::take_from_thread().map_or_else(|| io::Error::other(error), io::Error::other);
         let rows = tokio::task::spawn_blocking(move || lazy.run_blocking(&sql, &params).map_err(explained));
         Ok(rows.await.map_err(io::Error::other)??)

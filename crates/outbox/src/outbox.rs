@@ -13,6 +13,7 @@ use crate::driver::{Driver, is_lock_taken};
 use crate::relay;
 use crate::table::Table;
 
+/// The pause before `ready` tries again to get the write lock.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The outbox of one database, for all queues. Clones are cheap. The relay continues if this handle is dropped.
@@ -65,7 +66,7 @@ impl Outbox {
     }
 
     fn start_relay(table: Table, queues: &Queues) -> Result<Outbox, TaskError> {
-        let name = table.source();
+        let name = table.relay_name();
         let own_table = table.clone();
         let own_queues = queues.clone();
         let task = move |hold| relay::run(own_table.clone(), own_queues.clone(), hold);

@@ -8,7 +8,8 @@
 //! 2. Delete the row.
 //! 3. Let the queue forget the receipts whose rows are gone.
 //!
-//! The task's hold fences the pushes. So the relay of a former leader cannot repeat a push after step 3.
+//! The pushes go through the task's hold, so the queue rejects them once the hold is lost. So the relay of a former
+//! leader cannot repeat a push after step 3.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use slimcluster_queue::Queues;
 use slimcluster_queue::intake::Intake;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::table::{Table, WINDOW};
+use crate::table::{BATCH_ROWS_MAX, Table};
 
 /// The pause after a failure. Each refused push costs an entry of the log.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -95,7 +96,7 @@ impl Relay {
         for queue in waiting.into_iter().map(|rows| rows.queue) {
             let last_reason = self.blocked.remove(&queue).map(|blocked| blocked.reason);
             // Retry a blocked queue with one row only, because its push will probably fail again.
-            if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { WINDOW }).await {
+            if let Err(error) = self.move_batch(&queue, if last_reason.is_some() { 1 } else { BATCH_ROWS_MAX }).await {
                 let reason = error.to_string();
                 self.note_failure(Some(&queue), &reason, last_reason.as_ref());
                 self.blocked.insert(queue, Blocked { retry_at: Instant::now() + PAUSE, reason });
@@ -104,6 +105,7 @@ impl Relay {
         Ok(())
     }
 
+    /// Waits until an unblocked queue has a row, or a blocked one is due for a retry.
     async fn wait_for_work(&self) -> slimcluster::Result<()> {
         let retry_at = self.blocked.values().map(|blocked| blocked.retry_at).min();
         tokio::select! {
@@ -113,8 +115,10 @@ impl Relay {
     }
 
     async fn move_batch(&self, queue: &str, rows_max: usize) -> Result<(), BoxError> {
-        let intake = Intake::new(&self.queues, queue, &self.table.source(), &self.hold)?;
+        // The intake is the queue's interface for pushes with receipts.
+        let intake = Intake::new(&self.queues, queue, &self.table.relay_name(), &self.hold)?;
         let rows = self.table.batch(queue, rows_max).await?;
+        // The queue takes the first `queued` rows. `refusal` says why it has rejected the next one.
         let (queued, refusal) = intake.push(&rows).await;
         if queued > 0 {
             self.table.delete(queue, &rows[..queued]).await?;
@@ -122,17 +126,19 @@ impl Relay {
         // Release 0.1.2 cannot read the command that forgets receipts. While a downgrade is possible, send it only if
         // the receipts become too many.
         if !self.table.0.allows_downgrade().await || intake.is_crowded(&rows).await? {
-            intake.forget_except(self.table.window(queue).await?).await?;
+            intake.forget_except(self.table.tokens_of_first_rows(queue).await?).await?;
         }
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
+    /// Shows the health problem with this reason, or clears it.
     fn report(&mut self, reason: Option<String>) {
         let database = self.table.0.name();
         let text = reason.map(|reason| format!("jobs stay in the outbox of {database:?}: {reason}"));
         self.problem = text.map(|it| self.queues.cluster().show_problem(Problem::new(ProblemKind::OutboxBlocked, it)));
     }
 
+    /// Counts a failure, and logs it unless it repeats the last one.
     fn note_failure(&self, queue: Option<&str>, reason: &String, last_reason: Option<&String>) {
         self.stats.failures.fetch_add(1, Relaxed);
         if last_reason != Some(reason) {

@@ -1,5 +1,5 @@
-//! The table `slimcluster_outbox`, in which committed jobs wait for the relay, and all SQL on it. Its columns are a
-//! stored format.
+//! The table `slimcluster_outbox`, in which committed jobs wait for the *relay* (the leader task that moves them to
+//! their queues), and all SQL on it. Its columns are a stored format.
 //!
 //! The rows of a queue have rising positions, in the order of their commits. Positions repeat after the queue had no
 //! row, and after an import. So only the random `token` identifies a row. A queue keeps the token of each pushed row as
@@ -38,7 +38,7 @@ const SCHEMA: [&str; 2] = [
 ];
 
 /// Lists the queues that have rows. It is a skip scan over the primary key, so its cost does not grow with their rows.
-/// A cluster has at most 1,024 queues.
+/// A cluster has at most 1,024 queues, so the `LIMIT` only guards against an endless recursion.
 const QUEUES: &str = "
     WITH RECURSIVE queues(name) AS (
         SELECT min(queue) FROM slimcluster_outbox UNION ALL
@@ -47,7 +47,7 @@ const QUEUES: &str = "
 
 /// The relay pushes only this many first rows of a queue, so only they can have receipts. A later build must not lower
 /// this: it would forget receipts whose rows still exist, and push those jobs twice.
-pub(crate) const WINDOW: usize = 256;
+pub(crate) const BATCH_ROWS_MAX: usize = 256;
 /// One batch has no further row after this many bytes of payloads.
 const BATCH_BYTES: usize = 2 << 20;
 
@@ -79,14 +79,15 @@ pub(crate) struct Waiting {
     pub oldest_seconds: u64,
 }
 
-/// The parameter of [`INSERT`]. The payload has a line of its own, because JSON escaping could double its size.
+/// The parameter of [`INSERT`]: a first line (`head`) with the queue and the options as JSON, and then the payload
+/// (`body`). The payload has a line of its own, because JSON escaping could double its size.
 pub(crate) fn param_of(job: &JobText) -> String {
     format!("{}\n{}", json!([job.queue, job.options]), job.payload)
 }
 
 impl Table {
     /// The name of the relay's task, and of its receipts.
-    pub fn source(&self) -> String {
+    pub fn relay_name(&self) -> String {
         format!("slimcluster/outbox/{}", self.0.name())
     }
 
@@ -111,6 +112,7 @@ impl Table {
         self.0.wait_for(format!("{QUEUES} {others} LIMIT 1"), vec![json!(except_queues).to_string()]).await
     }
 
+    /// The number of rows of each queue, and the age of the oldest.
     pub async fn waiting(&self) -> Result<Vec<Waiting>> {
         let rows = "FROM slimcluster_outbox WHERE queue = name";
         let count = format!("CAST((SELECT max(position) {rows}) - (SELECT min(position) {rows}) + 1 AS INTEGER)");
@@ -120,10 +122,11 @@ impl Table {
     }
 
     /// The tokens of all rows that may have a receipt.
-    pub async fn window(&self, queue: &str) -> Result<Vec<String>> {
-        self.0.query(first_rows("token", WINDOW), vec![queue.to_owned()]).await
+    pub async fn tokens_of_first_rows(&self, queue: &str) -> Result<Vec<String>> {
+        self.0.query(first_rows("token", BATCH_ROWS_MAX), vec![queue.to_owned()]).await
     }
 
+    /// The first rows of a queue: at most `rows_max`, and about [`BATCH_BYTES`].
     pub async fn batch(&self, queue: &str, rows_max: usize) -> Result<Vec<Pending>> {
         let sizes = first_rows("position, bytes", rows_max);
         let sql = format!(
@@ -136,7 +139,8 @@ impl Table {
         self.query(sql, vec![queue.to_owned()]).await
     }
 
-    /// A relay that has lost its hold may still do this: the tokens match only rows whose jobs are queued.
+    /// Deletes the pushed rows. The condition on `position` only saves a scan of the whole queue. A relay that has lost
+    /// its hold may still do this: the tokens match only rows whose jobs are queued.
     pub async fn delete(&self, queue: &str, rows: &[Pending]) -> Result<()> {
         let sql = "DELETE FROM slimcluster_outbox WHERE queue = ?1 AND token IN (SELECT value FROM json_each(?2))
                    AND position IN (SELECT position FROM slimcluster_outbox WHERE queue = ?1

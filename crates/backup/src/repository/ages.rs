@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use super::retention::{BackupFacts, DAY, GRACE, HOUR};
 
-/// A longer time between two backups is suspicious, because a running cluster makes a base backup each day, and usually
-/// a backup too.
+/// A longer time between two backups is suspicious, because a running cluster makes a base backup (for replaying the
+/// shipped log) each day, and usually a backup too.
 const LEAP_MIN: u64 = DAY + 2 * HOUR;
 
 /// A suspected forward jump of the clock: a long time between two backups, in Unix seconds. The cluster may also just
 /// have been down.
 ///
-/// Such a jump could expire all backups at once. So this time adds to no age until a week has passed. Each manifest of
-/// that week repeats the leap, because the two backups themselves may be deleted.
+/// Such a jump could expire all backups at once. So this time adds to no age until a week has passed. The manifest
+/// (stored description) of each backup in that week repeats the leap, because the two backups themselves may be
+/// deleted.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Leap {
     from: u64,
@@ -24,7 +25,8 @@ pub(crate) struct Leap {
 }
 
 impl Leap {
-    /// The leap that is still in doubt for a new backup at `time`, after the `earlier` ones.
+    /// The longest leap that is still in doubt for a new backup at `time`: the time since the last of the `earlier`
+    /// backups, or the leap that this backup has recorded, if it ended less than a week ([`GRACE`]) ago.
     pub(super) fn before(time: u64, earlier: &[BackupFacts]) -> Option<Leap> {
         let previous = earlier.iter().rfind(|it| it.time <= time)?;
         let own = Leap { from: previous.time, to: time };
@@ -41,6 +43,7 @@ impl Leap {
 /// alone expires nothing.
 pub(super) fn now(all: &[BackupFacts]) -> Option<u64> {
     let [.., previous, new] = all else { return None };
+    // Leave out the time of a leap that is still in doubt.
     let suspected = new.details.and_then(|details| details.leap).map_or(0, Leap::seconds);
     Some(previous.time.min(new.time.saturating_sub(suspected)))
 }

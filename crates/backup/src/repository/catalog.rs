@@ -2,6 +2,9 @@
 //!
 //! The catalog tells which backups are complete. It also does the mark phase of garbage collection: it finds the chunks
 //! that no manifest lists.
+//!
+//! A backup consists of *chunks*, which later backups may share, and a *manifest* that lists them. A *base backup* has
+//! the same form, and serves as the start for replaying the shipped log.
 
 use super::cipher::OVERHEAD_BYTES;
 use super::manifest::{Chunk, Contents, Manifest, Name, Series};
@@ -9,7 +12,7 @@ use super::objects::Repository;
 use super::recovery_lines::StartPoint;
 use super::retention::BackupFacts;
 use crate::error::{BackupError, Result};
-use crate::store::{Object, UNFINISHED};
+use crate::store::{Object, TEMPORARY_SUFFIX};
 
 /// One item of [`Backups::list`](crate::Backups::list).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +20,7 @@ use crate::store::{Object, UNFINISHED};
 pub struct StoredBackup {
     /// The name. It begins with a number that rises.
     pub name: String,
-    /// The facts, or why this backup cannot be restored.
+    /// The description of the backup, or why it cannot be restored.
     pub contents: Result<Contents>,
 }
 
@@ -27,6 +30,7 @@ pub(crate) struct Catalog {
     backups: Vec<Entry>,
     /// Sorted by their paths.
     chunks: Vec<Object>,
+    /// The paths of temporary files, which crashes during the write of a manifest have left behind.
     unfinished_manifests: Vec<String>,
 }
 
@@ -34,8 +38,9 @@ pub(crate) struct Catalog {
 pub(super) struct Entry {
     pub name: Name,
     contents: Result<Contents>,
-    /// `None` if the manifest cannot be read.
+    /// `None` if the manifest cannot be read. These are the values that decide when the backup expires.
     pub facts: Option<BackupFacts>,
+    /// The backup as a point from which a restore can replay the log.
     start: Option<StartPoint>,
     /// The sorted positions of its chunks in [`Catalog::chunks`]. Paths would take much memory with many backups.
     chunks: Vec<u32>,
@@ -56,7 +61,7 @@ impl Catalog {
                     Err(error) => Entry { name, contents: Err(error), facts: None, start: None, chunks: Vec::new() },
                 };
                 catalog.backups.push(entry);
-            } else if path.strip_suffix(UNFINISHED).and_then(|path| Name::of_manifest(series, path)).is_some() {
+            } else if path.strip_suffix(TEMPORARY_SUFFIX).and_then(|path| Name::of_manifest(series, path)).is_some() {
                 catalog.unfinished_manifests.push(path);
             }
         }
@@ -77,6 +82,8 @@ impl Catalog {
         self.backups.iter().filter_map(|entry| entry.start.as_ref())
     }
 
+    /// The number for a new backup. It is also above those of failed attempts, which have only chunks, so that no path
+    /// is used twice.
     pub(super) fn next_number(&self) -> u32 {
         let of_chunks = self.chunks.iter().filter_map(|chunk| Some(Name::of_chunk(self.series, &chunk.path)?.number));
         of_chunks.chain(self.backups.iter().map(|it| it.name.number)).max().unwrap_or(0).saturating_add(1)
@@ -142,6 +149,7 @@ impl Catalog {
         Entry { name, contents, facts: Some(facts), start, chunks }
     }
 
+    /// Whether the chunk's object exists, with the size that its encryption gives.
     fn is_complete(&self, chunk: &Chunk) -> bool {
         self.position_of(chunk).is_some_and(|at| self.chunks[at as usize].bytes == chunk.bytes + OVERHEAD_BYTES as u64)
     }

@@ -17,6 +17,8 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use super::key::{Key, KeyName};
 use crate::error::{BackupError, Result};
 
+/// The newest format version of a backup target, which manifests and heartbeats state in their contents. Labels may
+/// have a lower one; see [`version_of`].
 pub(super) const VERSION_MAX: u32 = 3;
 const MAGIC: &[u8; 8] = b"slimbkup";
 const TAG_BYTES: usize = 16;
@@ -36,7 +38,7 @@ pub(super) fn encrypt(key: &Key, path: &str, mut bytes: Vec<u8>) -> Result<Vec<u
     Ok(bytes)
 }
 
-/// Also returns the name of the key that fits.
+/// Returns the content, and the name (short fingerprint) of the backup key that has decrypted it.
 pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(Vec<u8>, KeyName)> {
     let damaged = || BackupError::damaged(path, "is cut off or damaged");
     let (rest, found) = bytes.split_last_chunk_mut::<LABEL_BYTES>().ok_or_else(damaged)?;
@@ -44,6 +46,7 @@ pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(V
     let (words, _) = found.as_chunks::<4>();
     let name = KeyName(words[0]);
     let version = u32::from_le_bytes(words[1]);
+    // Rebuilding the label checks both the magic and the checksum.
     if *found != *label(name, version) {
         return Err(damaged());
     }
@@ -62,6 +65,7 @@ pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(V
     Ok((bytes, name))
 }
 
+/// The SHA-256 of `bytes`, in Base64.
 pub(super) fn digest(bytes: &[u8]) -> String {
     STANDARD_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
@@ -73,7 +77,8 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
 }
 
 /// The version in the label of an object. It is the lowest possible one, because release 0.1.3 must still read the
-/// backups, and release 0.1.4 the base backups and the log.
+/// backups, and release 0.1.4 all other encrypted objects: the shipped log, and the base backups from which it is
+/// replayed.
 fn version_of(path: &str) -> u32 {
     if path.starts_with("backups/") || path.starts_with("chunks/") { 1 } else { 2 }
 }

@@ -23,7 +23,8 @@ pub(super) enum DateStep {
     Setback,
 }
 
-/// A longer step forward is a [`DateStep::Pause`]. Even an idle cluster ships its log within this time.
+/// A longer step forward is a [`DateStep::Pause`]. Even an idle cluster uploads new log entries to the backup target
+/// within this time.
 const PAUSE_MICROS: u64 = 120 * MICROS;
 /// The clocks of two leaders may differ by this much.
 pub(super) const SKEW_MICROS: u64 = MICROS;
@@ -32,7 +33,8 @@ pub(super) const SKEW_MICROS: u64 = MICROS;
 const SKIP_MICROS: u64 = 3 * MICROS;
 
 impl Date {
-    /// Whether two adjacent entries are further apart than in a running cluster.
+    /// Whether two adjacent entries are further apart than in a running cluster. Unlike a [`DateStep::Pause`], this
+    /// also catches a forward jump of a few seconds.
     pub(super) fn skips_to(self, next: Date) -> bool {
         next.0.saturating_sub(self.0) > SKIP_MICROS
     }
@@ -47,6 +49,7 @@ impl Date {
         }
     }
 
+    /// The timestamp of a run: consecutive log entries that share one header.
     pub fn of(run: &Run) -> Date {
         Date(run.header().wall_time.0)
     }
@@ -76,7 +79,7 @@ impl From<Date> for SystemTime {
     }
 }
 
-/// `--at` takes this form.
+/// RFC 3339, as `slimcluster restore --at` takes it.
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.timestamp().fmt(f)

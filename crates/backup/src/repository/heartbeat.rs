@@ -17,25 +17,30 @@ use super::manifest::unix_seconds;
 use super::objects::Repository;
 use crate::error::{BackupError, Result};
 
+/// The name and the content of a temporary object that tests whether the target accepts writes.
 const PROBE: &str = "probe";
 /// A cluster counts as gone after this many missing heartbeats.
 pub(crate) const MISSED_HEARTBEATS: u32 = 4;
 /// The longest interval between two heartbeats. It is long because S3 charges for each request.
-const PAUSE_MAX: Duration = Duration::from_secs(15);
+const INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// A heartbeat with an older date proves that its cluster is gone. No working clock is this wrong.
 const LONG_AGO_SECONDS: u64 = 600;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The content of the heartbeat object, as JSON.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     node: String,
+    /// In Unix seconds.
     time: u64,
+    /// The writer's interval between two heartbeats.
     pause_ms: u64,
     /// Makes each heartbeat differ from the one before.
     nonce: u32,
-    /// Version 1 lacks these three.
+    /// The format version of the target. Heartbeats of version 1 lack this field and the next two.
     #[serde(default)]
     version: u32,
+    /// The writer's cluster.
     #[serde(default)]
     uuid: Option<u128>,
     /// A hash of the address of a leader. A cluster on copied disks has the same names, but other addresses.
@@ -47,14 +52,16 @@ pub(crate) struct Heartbeat {
 pub(crate) struct HeartbeatWatch {
     last: Option<Vec<u8>>,
     since: Instant,
-    /// Set if this process wrote the heartbeat, and the store refused the overwrite. Older releases cannot see it then.
+    /// Set if this process wrote the heartbeat, and the store refused to overwrite the previous one. The heartbeat is
+    /// then in a fallback object (see `heartbeat_objects.rs`), which releases before 0.1.5 do not read.
     pub(super) refusal: Option<BackupError>,
 }
 
 impl Heartbeat {
-    /// The time between two heartbeats.
-    pub fn pause(restore_after: Option<Duration>) -> Duration {
-        restore_after.map_or(PAUSE_MAX, |silence| PAUSE_MAX.min(silence / MISSED_HEARTBEATS))
+    /// The time between two heartbeats. It is short enough that [`MISSED_HEARTBEATS`] of them fit into `restore_after`,
+    /// the silence that starts an automatic restore.
+    pub fn interval(restore_after: Option<Duration>) -> Duration {
+        restore_after.map_or(INTERVAL_MAX, |silence| INTERVAL_MAX.min(silence / MISSED_HEARTBEATS))
     }
 
     /// Writes a heartbeat. The returned watch notices if another one replaces it.
@@ -131,8 +138,8 @@ impl HeartbeatWatch {
         self.heartbeat().map(|heartbeat| heartbeat.node).unwrap_or_default()
     }
 
-    /// Whether the heartbeat comes from none of the `known` addresses, and its writer may still be alive. That holds
-    /// for one and a half heartbeat intervals.
+    /// Whether the heartbeat comes from none of the `known` address hashes, and its writer may still be alive. That
+    /// holds for one and a half heartbeat intervals.
     pub fn may_have_foreign_writer(&self, known: &[u32]) -> bool {
         let is_foreign = self.heartbeat().and_then(|it| it.address).is_some_and(|address| !known.contains(&address));
         is_foreign
@@ -155,9 +162,10 @@ impl HeartbeatWatch {
         self.since.elapsed() >= self.required_silence(time)
     }
 
-    /// The silence to wait for: `time`, but at least [`MISSED_HEARTBEATS`] intervals of the last writer.
+    /// The silence to wait for: `time`, but at least [`MISSED_HEARTBEATS`] intervals of the last writer, if the target
+    /// has a heartbeat.
     pub fn required_silence(&self, time: Duration) -> Duration {
-        let pause = self.heartbeat().map_or(PAUSE_MAX, |it| PAUSE_MAX.min(Duration::from_millis(it.pause_ms)));
+        let pause = self.heartbeat().map_or(INTERVAL_MAX, |it| INTERVAL_MAX.min(Duration::from_millis(it.pause_ms)));
         if self.last.is_some() { time.max(MISSED_HEARTBEATS * pause) } else { time }
     }
 

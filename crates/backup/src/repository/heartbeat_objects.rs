@@ -1,4 +1,5 @@
-//! Reads and writes the objects that store the heartbeat, also in a bucket that rejects overwrites.
+//! Reads and writes the objects that store the *heartbeat*, which the leader rewrites in the backup target to show that
+//! its cluster is alive. This also works in a bucket that rejects overwrites.
 //!
 //! Normally, each heartbeat overwrites the object `heartbeat`. If the store refuses that, the heartbeat becomes a
 //! *fallback*: a new object `heartbeats/CRC/NUMBER-RANDOM` with a rising number. `CRC` is the checksum of the frozen
@@ -48,9 +49,11 @@ impl Repository {
         let (known_folder, number) = known().clone();
         let mut found = Vec::new();
         if known_folder == folder {
+            // The bound is exclusive, so it is one below the known number.
             let names = NameRange { after: Some(format!("{:020}", number.saturating_sub(1))), before: None };
             found = self.store.collect(folder, &names, numbered).await?;
         }
+        // No fallback is known yet, or the known one was deleted: list the whole folder.
         if found.is_empty() {
             found = self.store.collect(folder, &NameRange::ALL, numbered).await?;
         }

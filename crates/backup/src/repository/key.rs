@@ -7,7 +7,8 @@ use blake2::Blake2sMac256;
 use blake2::digest::{KeyInit as _, Mac as _};
 use slimcluster::settings;
 
-/// Only values that are derived from the user's key are kept.
+/// A backup key. It holds only two values that are derived from the user's key: its fingerprint, and the secret for
+/// encryption.
 #[derive(Clone)]
 pub(crate) struct Key {
     pub(super) name: KeyName,

@@ -9,6 +9,10 @@
 //!   means that an object was lost.
 //! * The clock never jumps within a part, so the dates in the names show each jump. A backward jump also gets a marker
 //!   under `setbacks/`. Without such a marker, dates rise, and a search by date lists only a few parts.
+//!
+//! A *shipper* is the node that uploads the log. A `Run` is a group of consecutive entries with one date. Its `chain`
+//! is the hash of the whole log before it, and its `chain_end` includes the run itself. A *base backup* is a backup
+//! from which a restore replays the parts.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +24,10 @@ use slimcluster::{Index, log};
 use super::ages;
 use super::cipher::{OVERHEAD_BYTES, random};
 use super::date::{Date, DateStep};
-use super::objects::{Repository, TRANSFERS};
+use super::objects::{CONCURRENT_TRANSFERS, Repository};
 use super::retention::BackupFacts;
 use crate::error::{BackupError, Result};
-use crate::store::{NameRange, Object, UNFINISHED};
+use crate::store::{NameRange, Object, TEMPORARY_SUFFIX};
 
 const LOG: &str = "log";
 const SETBACKS: &str = "setbacks";
@@ -31,11 +35,13 @@ const SETBACKS: &str = "setbacks";
 /// Everything that the name of a part says. Parts sort by their first entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogPart {
+    /// The indexes of the first and the last entry.
     pub first: u64,
     pub last: u64,
     /// The date of the first entry, and the latest date of all.
     pub from: Date,
     pub to: Date,
+    /// The entries before this part were knowingly left out, so the hole there is no damage.
     pub follows_gap: bool,
     /// A random number, so that two nodes never write to the same path.
     pub unique: u32,
@@ -71,10 +77,13 @@ impl LogPart {
         let (uuid, name) = rest.split_once('/')?;
         let numbers: Vec<u64> = name.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
         let [last, first, from, to, gap, unique] = numbers[..] else { return None };
+        // The size is capped, so that the sum over many parts cannot overflow.
         let (follows_gap, unique, bytes) = (gap == 1, unique as u32, bytes.min(u32::MAX.into()));
         let part = LogPart { first, last, from: Date(from), to: Date(to), follows_gap, unique, bytes };
         let uuid = u128::from_str_radix(uuid, 16).ok()?;
-        ((1..=last).contains(&first) && last < u64::MAX && part.path_in(root, uuid) == path).then_some((uuid, part))
+        let has_valid_range = (1..=last).contains(&first) && last < u64::MAX;
+        let is_canonical_name = part.path_in(root, uuid) == path;
+        if has_valid_range && is_canonical_name { Some((uuid, part)) } else { None }
     }
 }
 
@@ -110,7 +119,8 @@ impl LogTail {
         let Some(newest) = parts.iter().max_by_key(|part| part.last) else {
             return Ok(LogTail { uuid, last: after, chain: None, date: Date(0), follows_gap: true });
         };
-        let chain = match repository.runs_of(uuid, newest).await {
+        // A damaged newest part counts as a gap. Only a failure of the target or of this node is an error.
+        let chain = match repository.download_part(uuid, newest).await {
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
             runs => runs.ok().and_then(|runs| runs.last().map(Run::chain_end)),
         };
@@ -165,8 +175,9 @@ impl LogTail {
         };
         // Write the marker first, so that a crash never leaves a backward jump without one.
         if self.date.step_to(part.from) == DateStep::Setback {
-            let note = LogPart { to: self.date, ..part };
-            repository.store.put(&note.path_in(SETBACKS, self.uuid), SETBACKS.into()).await?;
+            // The marker's name has the range of dates that occur twice: from the new date to the latest earlier one.
+            let marker = LogPart { to: self.date, ..part };
+            repository.store.put(&marker.path_in(SETBACKS, self.uuid), SETBACKS.into()).await?;
         }
         repository.put_unverified(&part.path(self.uuid), encoded.into()).await?;
         *self = LogTail { last: part.last, chain: Some(end.chain_end()), date: part.to, follows_gap: false, ..*self };
@@ -182,8 +193,9 @@ impl Repository {
 
     /// The ranges of dates that occur twice, each with its history.
     pub(super) async fn setbacks(&self) -> Result<Vec<(u128, Date, Date)>> {
-        let note = |object: Object| LogPart::parse(&object.path, 0).map(|(uuid, note)| (uuid, note.from, note.to));
-        self.store.collect(SETBACKS, &NameRange::ALL, note).await
+        let marker =
+            |object: Object| LogPart::parse(&object.path, 0).map(|(uuid, marker)| (uuid, marker.from, marker.to));
+        self.store.collect(SETBACKS, &NameRange::ALL, marker).await
     }
 
     /// Like [`Repository::parts`], without those that reach the entry `before`.
@@ -196,7 +208,9 @@ impl Repository {
         let mut parts = self.store.collect(&folder, &names, part).await?;
         // A list of a growing folder can miss one new file and still have the next. So list again before trusting a
         // hole. Newer parts are dropped from the second list, because it can have the same defect at its end.
-        if contiguous_after(&parts).is_some_and(|hole| hole > after && (after > 0 || hole >= parts[0].first)) {
+        // With `after == 0`, the caller asks for all parts, so missing entries before the first one are no hole.
+        let is_hole = |index: u64| index > after && (after > 0 || index >= parts[0].first);
+        if contiguous_after(&parts).is_some_and(is_hole) {
             let end = parts.iter().map(|part| part.last).max();
             parts = self.store.collect(&folder, &names, part).await?;
             parts.retain(|part| Some(part.last) <= end);
@@ -208,12 +222,16 @@ impl Repository {
     pub fn read_log(&self, uuid: u128, after: u64, parts: &[LogPart]) -> impl Stream<Item = Result<Vec<Run>>> {
         let mut next = Index(after.saturating_add(1));
         let mut chain = None;
-        let fetched = stream::iter(parts).map(move |part| async move { (part, self.runs_of(uuid, part).await) });
-        fetched.buffered(TRANSFERS).map(move |(part, runs)| {
+        let fetched = stream::iter(parts).map(move |part| async move { (part, self.download_part(uuid, part).await) });
+        fetched.buffered(CONCURRENT_TRANSFERS).map(move |(part, runs)| {
             let runs: Vec<Run> = runs?.iter().filter_map(|run| run.slice(next, run.last())).collect();
             for run in &runs {
                 if run.first() != next || chain.replace(run.chain_end()).is_some_and(|it| it != run.header().chain) {
-                    return Err(BackupError::Damaged(format!("{} belongs to another history", part.path(uuid))));
+                    return Err(BackupError::Damaged(format!(
+                        "the log object {} belongs to another history: it does not continue the entries before it, \
+                         as if the cluster's disks were copied or rolled back",
+                        part.path(uuid)
+                    )));
                 }
                 next = run.last().next();
             }
@@ -221,6 +239,7 @@ impl Repository {
         })
     }
 
+    /// The error for a shipped log that is not a prefix of this cluster's log.
     pub fn diverged_log_error(&self) -> BackupError {
         BackupError::Refused(format!(
             "{} has log entries that this cluster lacks, as if the cluster's disks were copied or rolled back: name \
@@ -229,22 +248,24 @@ impl Repository {
         ))
     }
 
-    /// Deletes the parts that are older than the recovery window, and that no remaining base backup needs. `gone` are
-    /// the base backups that were just deleted. The last one of `bases` is the new one.
+    /// Deletes the parts that are older than the recovery window (`reach_seconds`), and that no remaining base backup
+    /// needs. `gone` are the base backups that were just deleted. The last one of `bases` is the new one.
     pub(super) async fn trim_log(&self, bases: &[BackupFacts], gone: &[BackupFacts], reach_seconds: u64) -> Result<()> {
         let (Some(new), Some(now)) = (bases.last(), ages::now(bases)) else { return Ok(()) };
         // An unreadable base backup may need any part, so each part also stays for the whole recovery window.
         let old = Date::of_seconds(now.saturating_sub(reach_seconds));
+        // For each history, the last entry of its oldest remaining base backup. All later parts are needed.
         let mut needed_after = BTreeMap::new();
         for base in bases.iter().filter(|base| gone.iter().all(|it| (it.uuid, it.index) != (base.uuid, base.index))) {
             let index = needed_after.entry(base.uuid).or_insert(base.index);
             *index = base.index.min(*index);
         }
         let outdated = |Object { path, .. }| {
-            let (uuid, part) = LogPart::parse(path.strip_suffix(UNFINISHED).unwrap_or(&path), 0)?;
+            let (uuid, part) = LogPart::parse(path.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(&path), 0)?;
             let is_needed = needed_after.get(&uuid).is_some_and(|index| part.last > *index);
             // A part with a date in the future would not get old for years, so it goes with its base.
             let is_old = part.to < old || part.to.seconds() > new.time && gone.iter().any(|base| base.uuid == uuid);
+            // The log of an unrelated cluster is never deleted.
             (new.descends_from(uuid) && !is_needed && is_old).then_some(path)
         };
         let mut paths = self.store.collect(LOG, &NameRange::ALL, outdated).await?;
@@ -258,10 +279,13 @@ impl Repository {
     }
 
     /// Downloads and decodes the entries of one part.
-    pub async fn runs_of(&self, uuid: u128, part: &LogPart) -> Result<Vec<Run>> {
+    pub async fn download_part(&self, uuid: u128, part: &LogPart) -> Result<Vec<Run>> {
         let path = part.path(uuid);
-        let damaged =
-            || BackupError::Damaged(format!("the log object {path} is damaged, or belongs to another history"));
+        let damaged = || {
+            BackupError::Damaged(format!(
+                "the log object {path} is damaged, or belongs to another history (another cluster's log)"
+            ))
+        };
         let mut bytes = match self.get(&path).await {
             Err(BackupError::Damaged(_)) => return Err(damaged()),
             opened => Bytes::from(opened?.bytes),

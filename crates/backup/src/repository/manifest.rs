@@ -2,6 +2,8 @@
 //!
 //! A manifest is stored as JSON, and older releases read it. So fields may be added, but their stored names must not
 //! change. "Version" means the format version of the backup target.
+//!
+//! A *chunk* is a piece of a backup, stored as one object. Later backups may share it.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,12 +18,14 @@ use crate::error::Result;
 /// A target has two series of the same form, which share no object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Series {
+    /// The scheduled and the requested backups.
     Backups,
     /// Base backups: extra backups from which a restore replays the shipped log.
     Bases,
 }
 
-/// Such as `000042-20270101T030000Z-9f3a01c2`. The number gives the order, so that no clock has to be right.
+/// The name of a backup, such as `000042-20270101T030000Z-9f3a01c2`. The number gives the order, so that no clock has
+/// to be right.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub number: u32,
@@ -37,7 +41,7 @@ pub(crate) struct Manifest {
     pub time: u64,
     pub index: u64,
     pub chunks: Vec<Chunk>,
-    /// Version 1 lacks them.
+    /// Manifests of version 1 have no details.
     #[serde(default)]
     pub details: Option<Details>,
 }
@@ -48,21 +52,22 @@ pub(crate) struct Details {
     /// The date of the last entry.
     pub date: Date,
     pub is_scheduled: bool,
-    /// A checksum of the retention policy and the schedule.
+    /// A checksum of the retention policy and the schedule. After a change, backups expire only after a week of grace.
     pub settings: u32,
-    /// The time since which this cluster has had these settings.
+    /// The Unix time since which this cluster has had these settings.
     pub settings_since: u64,
     /// For a base backup: the recovery window (`SLIMCLUSTER_BACKUP_LOG`) when it was made.
     pub reach_seconds: u64,
-    /// Version 2 lacks these two.
+    /// Manifests of version 2 lack this field and the next.
     #[serde(default, rename = "descent")]
     pub lineage: Option<Lineage>,
+    /// A suspected forward jump of the clock, which must not make older backups expire; see `ages.rs`.
     #[serde(default)]
     pub leap: Option<Leap>,
 }
 
-/// The position of a backup or base backup among all others. After all disks were rolled back to earlier images,
-/// neither its index nor its date tells that.
+/// The position of a backup or base backup among all others. After all disks were rolled back, for example to snapshots
+/// of their volumes, neither its index nor its date tells that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename = "Descent")]
 pub(crate) struct Lineage {
@@ -79,6 +84,7 @@ pub(crate) struct Lineage {
 pub(crate) struct Origin {
     pub cluster_id: String,
     pub uuid: u128,
+    /// The number of voters. An automatic restore waits for a majority of that many nodes.
     pub voters: usize,
     /// The voters' addresses, for nodes and for HTTP. A restore checks that none of them answers.
     #[serde(default)]
@@ -92,7 +98,8 @@ pub(crate) struct Chunk {
     /// The size and the SHA-256 of the unencrypted bytes.
     pub bytes: u64,
     pub digest: String,
-    /// When the object was last read back, and its version then.
+    /// The Unix time at which the object was last read back. `version` is a checksum of its ETag or modification time
+    /// then, which shows a later change.
     pub checked: u64,
     pub version: u32,
 }
@@ -118,15 +125,23 @@ pub struct Contents {
 }
 
 impl Series {
+    /// The name in messages for operators.
+    pub fn noun(self) -> &'static str {
+        if self == Series::Backups { "backup" } else { "base backup" }
+    }
+
+    /// The folder of the manifests.
     pub fn manifests(self) -> &'static str {
         if self == Series::Backups { "backups" } else { "bases" }
     }
 
+    /// The folder of the chunks.
     pub fn chunks(self) -> &'static str {
         if self == Series::Backups { "chunks" } else { "base-chunks" }
     }
 }
 
+/// The short name. It is part of keys in the key-value store, so it must not change.
 impl fmt::Display for Series {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if *self == Series::Backups { "backup" } else { "base" })
@@ -167,7 +182,7 @@ impl Name {
         format!("{}/{self}/{number}", self.series.chunks())
     }
 
-    /// Later dates sort higher.
+    /// The date in the name. Later dates sort higher.
     pub fn date(&self) -> Option<&str> {
         self.text.split('-').nth(1)
     }
@@ -193,6 +208,7 @@ impl Manifest {
     }
 
     pub fn contents(&self) -> Contents {
+        // A chunk's path has the name of the backup that has uploaded it.
         let own = self.chunks.iter().filter(|chunk| chunk.path.contains(&self.name));
         Contents {
             name: self.name.clone(),

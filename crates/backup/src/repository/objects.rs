@@ -1,5 +1,8 @@
 //! The handle of a backup target, with the basic operations: find a backup, and read, write and delete encrypted
 //! objects. The other files of this module add their methods to [`Repository`].
+//!
+//! A backup consists of *chunks*, and a *manifest* that lists them. *Bases* are extra backups, from which a restore
+//! replays the shipped log. An object's *version* is a checksum of its ETag or modification time.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -14,7 +17,7 @@ use crate::error::{BackupError, Result};
 use crate::store::{NameRange, TargetStore};
 
 /// The number of concurrent transfers, which hides the latency of S3.
-pub(super) const TRANSFERS: usize = 4;
+pub(super) const CONCURRENT_TRANSFERS: usize = 4;
 
 pub(crate) struct Repository {
     pub(super) store: Arc<dyn TargetStore>,
@@ -29,6 +32,7 @@ pub(crate) struct Repository {
 pub(super) struct DecryptedObject {
     pub bytes: Vec<u8>,
     version: u32,
+    /// Whether the object is encrypted with the first backup key, and not with an older one.
     has_current_key: bool,
 }
 
@@ -38,13 +42,13 @@ impl Repository {
         Repository { store, address, keys, newest_fallback: Mutex::default() }
     }
 
-    /// The oldest one comes first.
+    /// The names of the backups or of the bases, the oldest first.
     pub async fn names(&self, series: Series) -> Result<Vec<Name>> {
         self.store.collect(series.manifests(), &NameRange::ALL, |object| Name::of_manifest(series, &object.path)).await
     }
 
     /// The backups, or the bases if somebody has deleted all backups.
-    pub async fn any_names(&self) -> Result<Vec<Name>> {
+    pub async fn backup_or_base_names(&self) -> Result<Vec<Name>> {
         let backups = self.names(Series::Backups).await?;
         if backups.is_empty() { self.names(Series::Bases).await } else { Ok(backups) }
     }
@@ -56,7 +60,7 @@ impl Repository {
 
     pub(super) async fn find_name(&self, wanted: Option<&str>) -> Result<Name> {
         let is_meant = |name: &Name| wanted.is_none_or(|it| it == name.as_str() || it.parse() == Ok(name.number));
-        let name = match self.any_names().await?.into_iter().rfind(is_meant) {
+        let name = match self.backup_or_base_names().await?.into_iter().rfind(is_meant) {
             None => self.names(Series::Bases).await?.into_iter().find(|name| wanted == Some(name.as_str())),
             found => found,
         };
@@ -77,7 +81,7 @@ impl Repository {
             let is_listed = digest(&bytes) == chunk.digest;
             if is_listed { Ok(bytes) } else { Err(BackupError::damaged(&chunk.path, "differs from its manifest")) }
         });
-        chunks.buffered(TRANSFERS)
+        chunks.buffered(CONCURRENT_TRANSFERS)
     }
 
     /// Like [`Repository::download`], and logs its progress.
@@ -91,7 +95,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Also returns whether the backup has the key that encrypts now.
+    /// Reads a manifest. Also returns whether it is encrypted with the current backup key.
     pub(super) async fn manifest(&self, name: &Name) -> Result<(Manifest, bool)> {
         let path = name.manifest_path();
         let opened = self.get(&path).await?;
@@ -118,7 +122,8 @@ impl Repository {
         self.store.put(path, encrypt(&self.keys[0], path, bytes)?).await
     }
 
-    /// Reads a chunk back. Returns `None` if it is missing or damaged.
+    /// Reads a chunk back, and compares it with `bytes`. Returns its updated description, or `None` if it is missing or
+    /// damaged.
     pub(super) async fn check(&self, chunk: &Chunk, bytes: &[u8], now: u64) -> Result<Option<Chunk>> {
         let version = self.version_if_equal(&chunk.path, bytes).await?;
         Ok(version.map(|version| Chunk { version, checked: now, ..chunk.clone() }))
@@ -127,11 +132,13 @@ impl Repository {
     pub(super) async fn delete(&self, paths: impl IntoIterator<Item = String>) -> Result<()> {
         stream::iter(paths)
             .map(async |path| self.store.delete(&path).await)
-            .buffer_unordered(TRANSFERS)
+            .buffer_unordered(CONCURRENT_TRANSFERS)
             .try_collect()
             .await
     }
 
+    /// The object's version, if it holds exactly `bytes`. Only a failure of the target (`Place`) or of this node is an
+    /// error.
     async fn version_if_equal(&self, path: &str, bytes: &[u8]) -> Result<Option<u32>> {
         match self.get(path).await {
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),

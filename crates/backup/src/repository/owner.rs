@@ -1,10 +1,11 @@
 //! Decides which cluster may write to a backup target.
 //!
 //! Two clusters in one target would expire each other's backups. They share no lock, so ownership works like a lease:
-//! the owner is the cluster that made the newest backup, and its leader renews the heartbeat. Any other cluster only
-//! reads.
+//! the owner is the cluster that made the newest backup, and its leader renews the *heartbeat*, an object in the
+//! target. Any other cluster only reads.
 //!
-//! A new cluster may take an empty target, and a restored cluster the target of its predecessor:
+//! A new cluster may take an empty target, and a restored cluster the target of its *predecessor*, the cluster from
+//! whose data it was restored or recovered:
 //!
 //! ```text
 //! Waiting ── the heartbeat stays silent ──► Free ── own heartbeat ──► Claimed ── first backup ──► Owner
@@ -33,8 +34,8 @@ const FOREIGN_HEARTBEATS_MAX: u32 = 1;
 pub(crate) enum Ownership {
     /// This cluster made the newest backup.
     Owner,
-    /// The newest backup has this cluster's uuid, but is newer than the recorded one. Either a node failed before it
-    /// recorded the backup, or a cloned cluster made it.
+    /// The newest backup has this cluster's uuid, but is newer than the one that the cluster has *recorded* in its
+    /// key-value store. Either a node failed before it recorded the backup, or a cloned cluster made it.
     Unrecorded,
     /// This cluster has no backup there yet, but wrote the last heartbeat.
     Claimed,
@@ -65,9 +66,10 @@ pub(crate) struct OwnershipCheck {
 pub(crate) struct HeartbeatWriter {
     began: Instant,
     /// The heartbeat that [`HeartbeatWriter::check_for_clone`] has read last.
-    heard: Option<HeartbeatWatch>,
+    last_read: Option<HeartbeatWatch>,
     /// The heartbeat that [`HeartbeatWriter::beat`] has written last.
-    last: Option<HeartbeatWatch>,
+    last_written: Option<HeartbeatWatch>,
+    /// The changes of the heartbeat that this node has seen, but not caused.
     foreign_heartbeats: u32,
 }
 
@@ -81,11 +83,13 @@ impl OwnershipCheck {
     ) -> Result<TargetState> {
         // Take the watch, so that an error restarts the silence. The same outage may have blocked a running cluster.
         let earlier = self.foreign_watch.take();
-        let names = repository.any_names().await?;
+        let names = repository.backup_or_base_names().await?;
+        // The names may be those of base backups, which the shipped log is replayed from. They are not compared with
+        // the record.
         let newest = names.last().filter(|name| name.series == Series::Backups);
         let last = recorded.and_then(|backup| Name::parse(Series::Backups, &backup.name));
         let is_lost = newest < last.as_ref();
-        if newest.is_some() && newest == last.as_ref() && recorded.is_some_and(|backup| backup.is_of(uuid)) {
+        if newest.is_some() && newest == last.as_ref() && recorded.is_some_and(|backup| backup.is_made_by(uuid)) {
             return Ok(TargetState { ownership: Ownership::Owner, is_lost: false });
         }
         if repository.has_made_newest(uuid, &names).await? {
@@ -110,7 +114,7 @@ impl OwnershipCheck {
 
 impl HeartbeatWriter {
     pub fn new() -> HeartbeatWriter {
-        HeartbeatWriter { began: Instant::now(), heard: None, last: None, foreign_heartbeats: 0 }
+        HeartbeatWriter { began: Instant::now(), last_read: None, last_written: None, foreign_heartbeats: 0 }
     }
 
     /// Checks for a cloned cluster before this node writes anything. Returns `None` if the node may go on.
@@ -118,27 +122,30 @@ impl HeartbeatWriter {
     /// A clone has the same uuid, but usually other addresses. So if the last heartbeat comes from none of the address
     /// hashes in `members`, the node waits to see whether further heartbeats follow.
     pub async fn check_for_clone(&mut self, repository: &Repository, members: &[u32]) -> Result<Option<Ownership>> {
-        let earlier = self.heard.take();
+        let earlier = self.last_read.take();
         let now = HeartbeatWatch::start(repository).await?;
         self.foreign_heartbeats += u32::from(earlier.as_ref().is_some_and(|it| !now.has_same_heartbeat(it)));
-        let heard = self.heard.insert(earlier.filter(|it| now.has_same_heartbeat(it)).unwrap_or(now));
-        if !heard.may_have_foreign_writer(members) {
+        // Keep the earlier watch while the heartbeat is unchanged, because it measures the silence.
+        let last_read = self.last_read.insert(earlier.filter(|it| now.has_same_heartbeat(it)).unwrap_or(now));
+        if !last_read.may_have_foreign_writer(members) {
             *self = HeartbeatWriter::new();
             return Ok(None);
         }
         Ok(Some(if self.foreign_heartbeats > FOREIGN_HEARTBEATS_MAX {
-            Ownership::Rival(heard.node())
+            Ownership::Rival(last_read.node())
         } else {
             Ownership::Waiting
         }))
     }
 
-    /// The store's refusal to overwrite the last heartbeat. Older releases cannot see that heartbeat.
+    /// The store's refusal to overwrite the previous heartbeat. The last one is then in a fallback object, which
+    /// releases before 0.1.5 do not read.
     pub fn refusal(&self) -> Option<&BackupError> {
-        self.last.as_ref()?.refusal.as_ref()
+        self.last_written.as_ref()?.refusal.as_ref()
     }
 
-    /// Writes a heartbeat. Returns the name of a node instead, if a cloned cluster writes heartbeats too.
+    /// Writes a heartbeat. `address` is a hash of this node's address, and `pause` the heartbeat interval. Returns the
+    /// name of a node instead, if a cloned cluster writes heartbeats too.
     ///
     /// A clone may even have the same addresses. So during its first intervals, a new leader checks that nobody has
     /// replaced its previous heartbeat.
@@ -151,7 +158,7 @@ impl HeartbeatWriter {
         pause: Duration,
     ) -> Result<Option<String>> {
         let is_new_leader = self.began.elapsed() < MISSED_HEARTBEATS * pause;
-        if let Some(last) = self.last.take()
+        if let Some(last) = self.last_written.take()
             && is_new_leader
         {
             let now = HeartbeatWatch::start(repository).await?;
@@ -160,7 +167,7 @@ impl HeartbeatWriter {
                 return Ok(Some(now.node()));
             }
         }
-        self.last = Some(Heartbeat::write(repository, uuid, node, address, pause).await?);
+        self.last_written = Some(Heartbeat::write(repository, uuid, node, address, pause).await?);
         Ok(None)
     }
 }

@@ -1,4 +1,4 @@
-//! Logs how far a long verification has come.
+//! Logs the progress of a long read of the backup target, such as `slimcluster backup --verify`.
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ impl ProgressLog {
         ProgressLog { shown: Instant::now() }
     }
 
+    /// Logs a line, at most once per [`SHOW_EVERY`]. `units` names the things that are counted, such as "objects of the
+    /// log".
     pub fn show(&mut self, done: usize, all: usize, units: &str) {
         if self.shown.elapsed() >= SHOW_EVERY {
             self.shown = Instant::now();

@@ -1,8 +1,9 @@
 //! Works out which shipped log continues which backup.
 //!
-//! A *start point* is a backup or a base backup. A *recovery line* is a start point plus the log parts that continue it
-//! without a hole. A restore can reach every entry on a line. A healthy target has one line; a gap in the log, a
-//! restore or a rollback begins another:
+//! A *start point* is a backup, or a base backup: an extra one that is made for replaying the log. A *part* is one
+//! object of the shipped log, and a *history* is the log of one cluster uuid. A *recovery line* is a start point plus
+//! the parts that continue it without a hole. A restore can reach every entry on a line. A healthy target has one line;
+//! a gap in the log, a restore or a rollback begins another:
 //!
 //! ```text
 //! base 1 ── part ── part ── backup 7 ── part      (gap)      base 2 ── part ── part
@@ -34,9 +35,13 @@ pub(super) struct StartPoint {
     pub uuid: u128,
     pub index: u64,
     pub date: Date,
-    /// Version 1 has only the time of the backup, and not the date of its last entry.
+    /// False for a manifest of format version 1, which has only the time of the backup, and not the date of its last
+    /// entry.
     pub has_exact_date: bool,
+    /// The hash of the log at this point (`chain`), and the position among all start points (`sequence`). `None` before
+    /// format version 3.
     pub lineage: Option<Lineage>,
+    /// Whether all chunks of the backup exist.
     pub is_complete: bool,
 }
 
@@ -65,7 +70,8 @@ impl StartPoint {
         }
     }
 
-    /// Whether this one was made first. Returns `None` if only their dates could tell.
+    /// Whether this one was made first. Names order the backups among themselves, and the base backups among
+    /// themselves. Returns `None` if only their dates could tell.
     pub fn precedes(&self, other: &StartPoint) -> Option<bool> {
         if self.name.series == other.name.series {
             return Some(self.name < other.name);
@@ -135,6 +141,8 @@ impl Repository {
         let mut lines: Vec<RecoveryLine> = Vec::new();
         for start in starts {
             let is_on_log = !self.is_contradicted(start, &all).await?;
+            // A start point joins a line if it has the same state as the line's first one, or if the line's log reaches
+            // it.
             let reaches_start = |line: &&mut RecoveryLine| {
                 let is_same = (line.first.index, line.first.date) == (start.index, start.date);
                 line.first.is_complete
@@ -164,7 +172,7 @@ impl Repository {
         let Some(part) = parts.iter().find(|part| (part.first - 1..=part.last).contains(&start.index)) else {
             return Ok(false);
         };
-        match self.runs_of(start.uuid, part).await {
+        match self.download_part(start.uuid, part).await {
             Ok(runs) => Ok(runs.iter().any(|run| start.contradicts(run))),
             failed => flaw(failed).map(|_| false),
         }
@@ -174,13 +182,13 @@ impl Repository {
         let (StartPoint { uuid, index, .. }, parts) = (&line.first, line.parts.clone());
         let mut read = pin!(self.read_log(*uuid, *index, &parts).enumerate());
         let mut progress = ProgressLog::new();
-        while let Some((good, runs)) = read.next().await {
-            progress.show(good, parts.len(), "objects of the log");
+        while let Some((intact_parts, runs)) = read.next().await {
+            progress.show(intact_parts, parts.len(), "objects of the log");
             if let Some(flaw) = flaw(runs)? {
                 // A part that retention has deleted meanwhile is no damage.
-                let is_there = self.parts(*uuid, *index).await?.contains(&parts[good]);
+                let is_there = self.parts(*uuid, *index).await?.contains(&parts[intact_parts]);
                 line.flaw = if is_there { Some(flaw) } else { None };
-                line.parts.truncate(good);
+                line.parts.truncate(intact_parts);
                 break;
             }
         }
@@ -203,7 +211,8 @@ fn loss_before(next: &LogPart, line: &RecoveryLine, starts: &[StartPoint]) -> Op
     )))
 }
 
-/// Separates the damage of one object, which is returned as a value, from a failure of the target or of this node.
+/// Separates a *flaw*, the damage of one object, which is returned as a value, from a failure of the target (`Place`)
+/// or of this node.
 pub(super) fn flaw<T>(result: Result<T>) -> Result<Option<BackupError>> {
     match result {
         Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),

@@ -4,7 +4,10 @@
 //! can match two states. That function then refuses and names both, because nobody would notice a restore of the wrong
 //! data.
 //!
-//! `recovery_lines.rs` defines start points, lines and parts. `timeline.rs` maps a date to a line.
+//! A *start* is a backup or a base backup, a *part* is one object of the shipped log, and a *line* is a start plus the
+//! parts that continue it without a hole (`recovery_lines.rs`). A *history* is the log of one cluster uuid; a restore
+//! or a recovery begins a new one. `timeline.rs` cuts each line into *stretches* in which the clock does not jump. A
+//! *setback* is a backward jump, after which dates repeat, and a *flaw* is a missing or damaged object.
 
 use std::pin::pin;
 
@@ -63,8 +66,8 @@ impl Repository {
             (_, Some(Until::Date(at))) => self.plan_to_date(name, at).await,
             (Some(name), Some(Until::Entry(entry))) => self.plan_to_entry(name, entry).await,
             (None, Some(Until::Entry(entry))) => Err(BackupError::Refused(format!(
-                "several histories may have the log entry {entry}: add the --name of a backup or a base backup that \
-                 was made before that entry"
+                "--entry {entry} alone is ambiguous, because entry numbers repeat after a restore or a recovery: add \
+                 the --name of a backup or a base backup that was made before that entry"
             ))),
             (Some(_), None) => {
                 let manifest = self.find(name).await?;
@@ -122,12 +125,14 @@ impl Repository {
                 let (near, before) = if is_thorough || repeats { (history, None) } else { narrow_search(history, at) };
                 lines.extend(self.lines(near, before, false).await?);
             }
-            let (mut known_ranges, mut noted) = (Vec::new(), Vec::new());
+            // The narrow pass sees only a part of the log. The dates of all starts and setbacks still let it recognize
+            // a jump of the clock.
+            let (mut known_ranges, mut setback_ranges) = (Vec::new(), Vec::new());
             if !is_thorough {
                 known_ranges.extend(starts.iter().map(|start| (start.date, start.date)));
-                noted.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
+                setback_ranges.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
             }
-            match Timeline::new(&lines, known_ranges, noted).locate(at) {
+            match Timeline::new(&lines, known_ranges, setback_ranges).locate(at) {
                 Location::In(stretch) => {
                     return self.plan_on(stretch.line, self.position(stretch, at).await?.entry).await;
                 }
@@ -149,7 +154,7 @@ impl Repository {
         Err(BackupError::Refused(format!(
             "{} does not reach {at}{flaw}. {}. Without --at and --name, you get the latest state",
             self.address,
-            self.reachable().await?
+            self.describe_restorable_times().await?
         )))
     }
 
@@ -160,7 +165,7 @@ impl Repository {
         let (mut entry, mut date) = line.after(first_later_part.unwrap_or(stretch.parts.end));
         // A part that begins later is not needed, and may be the damaged one.
         if let Some(part) = first_later_part.map(|position| &line.parts[position]).filter(|part| part.from <= at) {
-            let runs = self.runs_of(line.first.uuid, part).await;
+            let runs = self.download_part(line.first.uuid, part).await;
             let runs = runs.map_err(|error| with_restorable_range(error, line.start_for(entry).date, date))?;
             let earlier = runs.iter().filter(|run| run.last().0 > entry).take_while(|run| Date::of(run) <= at);
             if let Some(run) = earlier.last() {
@@ -192,7 +197,8 @@ impl Repository {
         let (mut starts, _) = self.starts().await?;
         newest.is_complete = starts.iter().any(|start| start.name == newest.name && start.is_complete);
         starts.retain(|start| start.uuid == newest.uuid && (start.is_complete || start.name == newest.name));
-        // Usually the log goes on from the newest start, and then no other line can be newer.
+        // Usually the log goes on from the newest start, and then no other line can be newer. That needs the start's
+        // `lineage`, whose hash proves that the log belongs to it.
         let mut lines = self.lines(std::slice::from_ref(&newest), None, false).await?;
         let passes_all_starts =
             |line: &RecoveryLine| !line.parts.is_empty() && starts.iter().all(|start| start.index <= line.end().0);
@@ -202,7 +208,7 @@ impl Repository {
         }
         let Position { line, entry, .. } = latest(&lines, &newest)?;
         match &line.flaw {
-            Some(flaw) => Err(BackupError::Damaged(format!("{flaw}. {}", self.reachable().await?))),
+            Some(flaw) => Err(BackupError::Damaged(format!("{flaw}. {}", self.describe_restorable_times().await?))),
             None => self.plan_on(line, entry).await,
         }
     }
@@ -220,6 +226,7 @@ impl Repository {
             if base.uuid == backup.uuid {
                 return Ok(if backup.is_older_than(&base) { base } else { backup });
             }
+            // This base and all earlier ones are from before the cluster was restored or recovered.
             if ClusterUuid(backup.uuid).succeeds(ClusterUuid(base.uuid)) {
                 break;
             }
@@ -227,6 +234,7 @@ impl Repository {
         Ok(backup)
     }
 
+    /// Plans to the entry `last` of a line, from the nearest start before it.
     async fn plan_on(&self, line: &RecoveryLine, last: u64) -> Result<RestorePlan> {
         let start = line.start_for(last);
         let [first, end] = [start.index + 1, last].map(|entry| line.parts.partition_point(|part| part.last < entry));
@@ -244,6 +252,7 @@ fn narrow_search(history: &[StartPoint], at: Date) -> (&[StartPoint], Option<u64
     if history.iter().any(is_old_base) || history.windows(2).any(goes_back) {
         return (history, None);
     }
+    // Begin at the last start that is before the date even if the clocks of two leaders differ a little.
     let first = history.iter().rposition(|start| start.date.0.saturating_add(SKEW_MICROS) <= at.0).unwrap_or(0);
     let end = history.iter().rposition(|start| start.date <= at).map_or(0, |last| last + 1);
     // The part with the date may reach beyond the next start, but not beyond a pause after the date.
@@ -257,18 +266,19 @@ pub(super) fn latest<'a>(lines: &'a [RecoveryLine], newest: &StartPoint) -> Resu
     let own = lines().find(|line| line.has(newest));
     let own = Position::end_of(own.ok_or_else(|| BackupError::damaged(newest.name.as_str(), "is incomplete"))?);
     let shipped = lines().filter_map(|line| Some(line.parts.last()?.last)).max();
-    let is_rival = |other: &Position<'_>| {
+    let may_be_later = |other: &Position<'_>| {
         // A living cluster may have made a further start while the target was read.
         let is_new = other.line.starts().any(|start| newest.precedes(start) == Some(true));
         // The disks may have gone back to a time before the newest start, and after the last shipped entry.
         let is_shipped_later = Some(other.entry) == shipped && other.date.step_to(own.date) == DateStep::Setback;
-        // Before version 3, a rollback and a wrong date look the same.
+        // Before format version 3, backups and base backups have no common order, so a rollback and a wrong date look
+        // the same.
         let is_last_of_series =
             |start: &StartPoint| lines().flat_map(RecoveryLine::starts).all(|it| start.precedes(it) != Some(true));
         let is_unordered = other.entry > own.entry && other.line.starts().any(is_last_of_series);
         !other.line.has(newest) && !is_new && (is_shipped_later || is_unordered)
     };
-    let mut choices: Vec<_> = lines().map(Position::end_of).filter(is_rival).collect();
+    let mut choices: Vec<_> = lines().map(Position::end_of).filter(may_be_later).collect();
     if choices.is_empty() {
         return Ok(own);
     }

@@ -1,8 +1,9 @@
-//! The retention policy: decides which backups and base backups expire. It is a pure function of their manifests, and
-//! reads no clock.
+//! The retention policy: decides which backups and base backups (the starts for replaying the shipped log) expire. It
+//! is a pure function of their manifests, the stored descriptions, and reads no clock.
 //!
 //! Scheduled backups follow the grandfather-father-son scheme: the newest few stay, and so does the first one of each
-//! recent hour, day and week. A base backup stays while the recovery window needs it.
+//! recent hour, day and week. A base backup stays while the *recovery window*, the time that a point-in-time restore
+//! can go back, needs it.
 //!
 //! A deletion cannot be undone, so several rules limit the harm of a wrong setting or clock: a week of grace after each
 //! change, a limit on the deletions per backup, and the corrected dates of `ages.rs`.
@@ -26,6 +27,7 @@ const DELETED_DIVISOR: usize = 10;
 /// The rule for scheduled backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Keep {
+    /// This many of the newest backups stay, whatever their age.
     pub newest: usize,
     /// The first backup of each hour, day and week stays for this many hours, days and weeks.
     pub ages: Option<[u32; 3]>,
@@ -47,6 +49,7 @@ pub(super) struct BackupFacts {
     /// Equal to `time`, or the date of the next backup with a valid date if `time` is wrong.
     pub corrected_time: u64,
     pub index: u64,
+    /// `None` for a manifest of format version 1.
     pub details: Option<Details>,
     /// Whether all its chunks exist.
     pub is_complete: bool,
@@ -72,7 +75,7 @@ impl Retention {
     }
 
     /// Completes the details of a new backup of the cluster `uuid` with the values that later retention needs.
-    pub(super) fn note(self, details: Details, uuid: u128, earlier: &[BackupFacts]) -> Details {
+    pub(super) fn complete_details(self, details: Details, uuid: u128, earlier: &[BackupFacts]) -> Details {
         let now = details.date.seconds();
         let details = Details { leap: Leap::before(now, earlier), ..details };
         match self {
@@ -112,18 +115,20 @@ impl Retention {
                 let candidates: Vec<usize> = ours.filter(is_candidate).collect();
                 let (scheduled, unscheduled): (Vec<_>, Vec<_>) =
                     candidates.iter().partition(|at| all[**at].is_scheduled());
-                let newer = |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_complete).count();
+                let count_newer =
+                    |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_complete).count();
 
                 // Unscheduled backups expire separately, so that they never push out a scheduled one.
                 let mut outdated = expired_by_age(all, &unscheduled, keep.ages.or(Keep::DEFAULT.ages), now);
                 let is_recent = |at: usize| {
-                    now.saturating_sub(all[at].corrected_time) < GRACE && newer(&unscheduled, at) < UNSCHEDULED_MAX
+                    now.saturating_sub(all[at].corrected_time) < GRACE
+                        && count_newer(&unscheduled, at) < UNSCHEDULED_MAX
                 };
-                outdated.retain(|at| newer(&candidates, *at) >= keep.newest && !is_recent(*at));
+                outdated.retain(|at| count_newer(&candidates, *at) >= keep.newest && !is_recent(*at));
                 if new.is_scheduled() {
                     // Delete the newest expired ones first, so that the history gets thinner before it gets shorter.
                     let old = expired_by_age(all, &scheduled, keep.ages, now).into_iter().rev();
-                    let mut old: Vec<usize> = old.filter(|at| newer(&scheduled, *at) >= keep.newest).collect();
+                    let mut old: Vec<usize> = old.filter(|at| count_newer(&scheduled, *at) >= keep.newest).collect();
                     // Wrong dates go before all others. Such a backup takes the age of its successor, and would become
                     // younger again if the successor were deleted first.
                     old.sort_by_key(|at| all[*at].time == all[*at].corrected_time);
@@ -141,6 +146,7 @@ impl BackupFacts {
         self.uuid == uuid || ClusterUuid(self.uuid).succeeds(ClusterUuid(uuid))
     }
 
+    /// A number that changes each time the disks of all nodes are rolled back. `None` before format version 3.
     pub fn branch(&self) -> Option<u64> {
         Some(self.details?.lineage?.branch)
     }
@@ -150,7 +156,7 @@ impl BackupFacts {
         self.branch().zip(earlier.branch()).map_or(self.index < earlier.index, |(own, other)| own != other)
     }
 
-    /// Version 1 did not say, so its backups count like those of the present schedule.
+    /// A manifest of format version 1 does not say, so its backup counts as scheduled.
     fn is_scheduled(&self) -> bool {
         self.details.is_none_or(|details| details.is_scheduled)
     }
@@ -203,6 +209,7 @@ fn is_needed_for_log(bases: &[BackupFacts], reach_seconds: u64, now: u64) -> boo
     later.iter().find(|it| it.is_complete).is_none_or(|next| now.saturating_sub(next.corrected_time) < reach)
 }
 
+/// Cuts the list of expired backups to those that may be deleted now; see [`DELETED_DIVISOR`].
 fn limit_deletions(mut outdated: Vec<usize>) -> Vec<usize> {
     outdated.truncate((outdated.len() / DELETED_DIVISOR).max(2));
     outdated

@@ -1,5 +1,9 @@
 //! Lists the time ranges (*spans*) that a point-in-time restore can reach, for `slimcluster backup --list`, `--verify`
 //! and error messages.
+//!
+//! A restore loads a *start* (a backup, or a *base* backup that is made for this purpose), and replays the objects of
+//! the shipped log (*parts*) after it. A start and the parts that continue it without a hole form a *line*. A *flaw* is
+//! a missing or damaged object.
 
 use std::time::SystemTime;
 
@@ -22,11 +26,12 @@ const NAMED_MAX: usize = 5;
 pub struct StoredLog {
     /// The oldest comes first.
     pub spans: Vec<Span>,
-    /// The missing and damaged objects, which no span needs. A doubt about the latest moment is listed too.
+    /// The missing and damaged objects, which no span needs. An error is listed too if several states could be the
+    /// latest one.
     pub flaws: Vec<BackupError>,
 }
 
-/// A time of which [`Restore::at`](crate::Restore::at) reaches every moment.
+/// A time range in which [`Restore::at`](crate::Restore::at) reaches every moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "time range")]
@@ -46,11 +51,13 @@ pub struct Span {
 impl Repository {
     /// Lists the spans and the damaged objects. With `verifies`, this also reads every base backup and every log part.
     pub async fn stored_log(&self, verifies: bool) -> Result<StoredLog> {
-        // Ignore an unreadable newest manifest here, because the lists of the backups and base backups report it.
+        // `flaw` passes on only a failure of the target or of this node. Ignore an unreadable newest manifest here,
+        // because the lists of the backups and base backups report it.
         let newest = self.newest_start().await;
         flaw(newest.clone())?;
         let (listed, mut flaws) = self.starts().await?;
         let mut starts = Vec::new();
+        // Backups of format version 1 lack the date of their last entry, so no span can begin at them.
         for start in listed.into_iter().filter(|start| start.is_complete && start.has_exact_date) {
             let verify = async { self.read(&self.manifest(&start.name).await?.0, |_| Ok(())).await };
             match if verifies && start.name.series == Series::Bases { flaw(verify.await)? } else { None } {
@@ -69,6 +76,7 @@ impl Repository {
                 flaws.push(flaw.clone());
             }
         }
+        // `latest` refuses if the latest state is ambiguous. Report that now, before a restore runs into it.
         if let Ok(Err(doubt @ BackupError::Refused(_))) = newest.map(|newest| latest(&lines, &newest)) {
             flaws.push(doubt);
         }
@@ -86,7 +94,7 @@ impl Repository {
     }
 
     /// Describes the restorable times, as advice within an error message.
-    pub async fn reachable(&self) -> Result<String> {
+    pub async fn describe_restorable_times(&self) -> Result<String> {
         let spans = self.stored_log(false).await?.spans;
         let text = |span: &Span| format!("from {} to {}", Date::from(span.from), Date::from(span.to));
         let newest: Vec<String> = spans[spans.len().saturating_sub(NAMED_MAX)..].iter().map(text).collect();

@@ -1,4 +1,5 @@
-//! Decides which state a date means. Both a restore and the list of spans ask [`Timeline::locate`].
+//! Decides which state a date means. Both a restore and the list of restorable time ranges (*spans*) ask
+//! [`Timeline::locate`].
 //!
 //! Dates come from the clocks of the leaders, so they can jump. The jumps cut each recovery line (a backup and the log
 //! after it) into *stretches* with steady dates. Suppose that a clock is two hours ahead for a minute:
@@ -16,16 +17,18 @@ use std::time::SystemTime;
 use super::date::{Date, DateStep};
 use super::recovery_lines::RecoveryLine;
 
-/// A part of a line: entries with steady dates, or the pause between two such stretches.
+/// A section of a line: entries with steady dates, or the pause between two such stretches.
 pub(super) struct Stretch<'a> {
     pub line: &'a RecoveryLine,
     pub from: Date,
     pub to: Date,
-    /// The positions in [`RecoveryLine::parts`] of the parts that may have entries after `from`.
+    /// The positions in [`RecoveryLine::parts`] of the log objects (*parts*) that may have entries after `from`.
     pub parts: Range<usize>,
+    /// The stretch is a step forward of more than two minutes without entries: a downtime, or a jump of the clock.
     is_pause: bool,
 }
 
+/// The stretch in which a date lies.
 pub(super) enum Location<'a> {
     Nowhere,
     In(&'a Stretch<'a>),
@@ -38,10 +41,11 @@ pub(super) struct Timeline<'a> {
     /// Date ranges that are known to have entries, plus the future. A pause that overlaps one of them was a jump of the
     /// clock, and not a downtime of the cluster.
     known_ranges: Vec<(Date, Date)>,
-    /// The date ranges that occur twice, because a clock was set back. After [`Timeline::new`], only the short ones
-    /// remain.
+    /// The date ranges that occur twice, because a clock was set back. After [`Timeline::new`], only those of up to two
+    /// minutes remain: the matching jump forward is too short to show as a pause.
     setbacks: Vec<(Date, Date)>,
-    /// Short holes within a stretch that overlap such a setback. The clock probably jumped over these dates.
+    /// Short holes (of seconds) in the dates of a stretch that overlap such a setback. The clock probably jumped over
+    /// these dates.
     skips: Vec<(Date, Date)>,
 }
 
@@ -105,6 +109,7 @@ impl<'a> Timeline<'a> {
         let mut steady = begin(line.first.date, 0);
         for (at, part) in line.parts.iter().enumerate() {
             // Skip the first date of a part that overlaps the previous one. It would look like a backward jump.
+            // `line.after(at).0` is the last entry before this part.
             let overlaps = part.first <= line.after(at).0;
             if !overlaps && steady.to.skips_to(part.from) && steady.to.step_to(part.from) == DateStep::Steady {
                 self.skips.push((steady.to, part.from));

@@ -9,6 +9,10 @@
 //! 5. Delete the expired manifests, and then the chunks that no manifest lists.
 //!
 //! A node may crash or lose the lock after any step. The next attempt collects the chunks that it leaves behind.
+//!
+//! A backup consists of *chunks*, and a *manifest* that lists them. *Base backups*, from which a restore replays the
+//! shipped log, are a second *series* with the same steps. A write that the lock *fences* fails once this node has lost
+//! the backup lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,18 +27,18 @@ use super::catalog::{Catalog, Entry};
 use super::cipher::{VERSION_MAX, digest};
 use super::date::Date;
 use super::manifest::{Chunk, Contents, Details, Lineage, Manifest, Name, Origin, Series};
-use super::objects::{Repository, TRANSFERS};
+use super::objects::{CONCURRENT_TRANSFERS, Repository};
 use super::retention::{BackupFacts, HOUR, Retention};
 use crate::error::{BackupError, Result};
 use crate::store::NameRange;
 
-/// A scheduled backup does not read a shared chunk again that was verified within this time. So a daily backup still
-/// finds bit rot, and an unscheduled backup verifies all chunks.
+/// A scheduled backup does not read a shared chunk again that was verified within this time. It is less than a day, so
+/// that a daily backup still finds bit rot. An unscheduled backup always verifies all chunks.
 const TRUSTED_SECONDS: u64 = 20 * 3_600;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const RETRIED_FOR_MAX: Duration = Duration::from_secs(180);
 
-/// The chunks of one section of an export.
+/// The chunks of one section of an export: the snapshot, or the files of one on-disk state machine.
 pub(crate) type Section = LocalBoxStream<'static, Result<Vec<u8>>>;
 
 /// The present state, with the index, the date and the hash of its last entry.
@@ -63,12 +67,14 @@ pub(crate) struct CompletedBackup {
     pub name: String,
     pub time: u64,
     pub bytes: u64,
+    /// The part of `bytes` that was uploaded, because the parent did not have it.
     pub sent_bytes: u64,
     /// The number of complete backups that remain, including this one.
     pub kept: u64,
-    /// Release 0.1.3 records neither the last entry, nor the checksum of the cluster's uuid.
+    /// The last log entry in the backup. Records of release 0.1.3 lack this field and the next.
     #[serde(default)]
     pub index: u64,
+    /// A checksum of the cluster's uuid.
     #[serde(default)]
     pub history: Option<u32>,
 }
@@ -84,7 +90,7 @@ pub(crate) struct BackupRequest<'a> {
 
 impl CompletedBackup {
     /// Whether the cluster `uuid` made this backup. A restored cluster starts with the record of its predecessor.
-    pub fn is_of(&self, uuid: u128) -> bool {
+    pub fn is_made_by(&self, uuid: u128) -> bool {
         self.history == Some(history_of(uuid))
     }
 }
@@ -94,8 +100,8 @@ fn history_of(uuid: u128) -> u32 {
 }
 
 impl Repository {
-    pub async fn back_up(&self, source: &impl BackupSource, order: BackupRequest<'_>) -> Result<()> {
-        let BackupRequest { origin, parent, retention, is_scheduled } = order;
+    pub async fn back_up(&self, source: &impl BackupSource, request: BackupRequest<'_>) -> Result<()> {
+        let BackupRequest { origin, parent, retention, is_scheduled } = request;
         let (series, uuid) = (retention.series(), origin.uuid);
         let catalog = Catalog::read(self, series).await?;
         self.check_owner(uuid).await?;
@@ -112,11 +118,13 @@ impl Repository {
         let time = date.seconds();
         let name = Name::new(series, catalog.next_number(), date)?;
         let (entries, mut all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
-        // The first backup of a target begins the schedule. The first one after a restore is not part of it.
+        // The first backup in a target counts as scheduled. The first one after a restore counts as unscheduled, so
+        // that it makes no scheduled backup expire.
         let is_scheduled = all.last().is_none_or(|previous| is_scheduled && previous.uuid == uuid);
         let knows_previous = entries.last().map(|entry| &entry.name) <= parent.as_ref();
-        // An unknown previous backup means that the disks were rolled back, which begins a new branch. The exception is
-        // a node that lost the lock between its manifest and the record. The next attempt then follows soon.
+        // An unknown previous backup means that the disks were rolled back, which begins a new *branch*: retention then
+        // keeps the last backup of the old one. The exception is a node that lost the lock between its manifest and the
+        // record. The next attempt then follows soon.
         let is_next_attempt = all.last().is_some_and(|it| it.index <= index && it.time.abs_diff(time) < HOUR);
         let branch = if knows_previous || is_next_attempt {
             all.iter().rev().find_map(BackupFacts::branch).unwrap_or(0)
@@ -125,7 +133,7 @@ impl Repository {
         };
         let lineage = Some(Lineage { chain, sequence, branch });
         let details = Details { version: VERSION_MAX, date, is_scheduled, lineage, ..Details::default() };
-        let details = Some(retention.note(details, uuid, &all));
+        let details = Some(retention.complete_details(details, uuid, &all));
         all.push(BackupFacts { uuid, time, corrected_time: time, index, details, is_complete: true });
         let outdated: Vec<&Entry> = retention.outdated(&all).into_iter().map(|at| entries[at]).collect();
         let store_chunk = async |(number, bytes): (usize, Result<Vec<u8>>)| {
@@ -151,8 +159,13 @@ impl Repository {
             let version = self.put_chunk(&path, &bytes, number).await?;
             Ok::<_, BackupError>(Chunk { path, bytes: bytes.len() as u64, digest, checked: time, version })
         };
-        let chunks =
-            stream::iter(sections).flatten().enumerate().map(store_chunk).buffered(TRANSFERS).try_collect().await?;
+        let chunks = stream::iter(sections)
+            .flatten()
+            .enumerate()
+            .map(store_chunk)
+            .buffered(CONCURRENT_TRANSFERS)
+            .try_collect()
+            .await?;
 
         let manifest = Manifest { name: name.to_string(), origin, time, index, chunks, details };
         self.check_presence(&name, &manifest).await?;
@@ -168,15 +181,16 @@ impl Repository {
     }
 
     /// Repeats the deletion of expired backups, after it has failed for the recorded backup.
-    pub async fn clean_up(&self, source: &impl BackupSource, order: BackupRequest<'_>) -> Result<()> {
-        let catalog = Catalog::read(self, order.retention.series()).await?;
-        self.check_owner(order.origin.uuid).await?;
+    pub async fn clean_up(&self, source: &impl BackupSource, request: BackupRequest<'_>) -> Result<()> {
+        let catalog = Catalog::read(self, request.retention.series()).await?;
+        self.check_owner(request.origin.uuid).await?;
         source.confirm().await?;
         let (entries, all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
-        let recorded = entries.iter().position(|entry| Some(entry.name.as_str()) == order.parent);
+        let recorded = entries.iter().position(|entry| Some(entry.name.as_str()) == request.parent);
         let Some(recorded) = recorded.filter(|at| all[*at].is_complete) else { return Ok(()) };
-        let outdated: Vec<_> = order.retention.outdated(&all[..=recorded]).into_iter().map(|at| entries[at]).collect();
-        self.remove(&catalog, &all, &outdated, &[], order.retention).await
+        let outdated: Vec<_> =
+            request.retention.outdated(&all[..=recorded]).into_iter().map(|at| entries[at]).collect();
+        self.remove(&catalog, &all, &outdated, &[], request.retention).await
     }
 
     /// Deletes the `outdated` manifests, and only then the unused chunks. For base backups, it also trims the log.
@@ -191,7 +205,7 @@ impl Repository {
         let removed = async {
             for Entry { name, .. } in outdated {
                 self.store.delete(&name.manifest_path()).await?;
-                log!(INFO, "the {} {name} in {} is outdated, and was deleted", name.series, self.address);
+                log!(INFO, "the {} {name} in {} is outdated, and was deleted", name.series.noun(), self.address);
             }
             self.delete(catalog.garbage(outdated, new)).await?;
             let Retention::Bases { reach_seconds } = retention else { return Ok(()) };

@@ -1,5 +1,8 @@
 //! The automatic restore: an empty node watches the backup target and the members until it may restore the cluster, and
 //! then downloads the latest state. `restoring/mod.rs` lists the conditions.
+//!
+//! The leader of a running cluster keeps rewriting a *heartbeat* object in the target, and *silence* is a time in which
+//! that does not change. Each waiting node announces the newest backup that it sees in a member *tag*; see `choice.rs`.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -16,7 +19,7 @@ use crate::repository::{Date, Heartbeat, HeartbeatWatch, Manifest, Repository};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after a failed download, which may have transferred gigabytes.
-const PAUSE_AFTER_DOWNLOAD: Duration = Duration::from_secs(60);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct AutoRestore {
     pub cluster: Cluster,
@@ -31,7 +34,8 @@ pub(super) struct AutoRestore {
 }
 
 impl AutoRestore {
-    /// Returns the restored store, or `None` if the target has no backup.
+    /// Returns the downloaded data, which is not yet committed to the data directory, or `None` if the target has no
+    /// backup.
     pub async fn until_restored(&self) -> Option<StagedRestore> {
         loop {
             match self.attempt().await {
@@ -55,10 +59,12 @@ impl AutoRestore {
         let needed = silence.required_silence(self.silence);
         loop {
             sleep(POLL_INTERVAL).await;
-            let is_silent_for = silence.is_silent_for(self.silence);
+            // Measure before the next read of the heartbeat, so that this read confirms the whole silence.
+            let is_silent_long_enough = silence.is_silent_for(self.silence);
             match self.reason_to_wait(&manifest, &silence).await? {
-                None if is_silent_for => break,
-                // Until a few heartbeats are missing, keep the last report. It may say that the cluster is running.
+                None if is_silent_long_enough => break,
+                // A zero duration asks for the minimum silence, a few missed heartbeats. Until then, keep the last
+                // report. It may say that the cluster is running.
                 _ if !silence.is_silent_for(Duration::ZERO) => {}
                 None => self.report(&format!("a restore needs {needed:?} without a heartbeat of the cluster")),
                 Some(reason_to_wait) => self.report(&reason_to_wait),
@@ -86,14 +92,14 @@ impl AutoRestore {
         let staged = staged.await;
         if let Err(error) = &staged {
             self.report(&error.to_string());
-            sleep(PAUSE_AFTER_DOWNLOAD.min(self.silence)).await;
+            sleep(RETRY_DELAY_MAX.min(self.silence)).await;
         }
         let (staged, reached) = staged?;
         // The download may have taken hours, so check all conditions again.
         self.check_conditions(&manifest, &silence).await?;
         // Claim the target with a heartbeat. If another group of empty nodes does the same, the later claim replaces
         // the earlier one, and the earlier group gives up.
-        let pause = Heartbeat::pause(Some(self.silence));
+        let pause = Heartbeat::interval(Some(self.silence));
         let claim = Heartbeat::write(repository, staged.uuid().0, node, None, pause).await?;
         sleep(pause).await;
         self.check_conditions(&manifest, &claim).await?;
@@ -130,7 +136,7 @@ impl AutoRestore {
     /// Returns why this node must still wait for other members. Fails if the heartbeat or the newest backup has
     /// changed.
     async fn reason_to_wait(&self, manifest: &Manifest, silence: &HeartbeatWatch) -> Result<Option<String>> {
-        let newest = self.repository.any_names().await?.pop();
+        let newest = self.repository.backup_or_base_names().await?.pop();
         silence.check_still_silent(&self.repository).await?;
         if newest.is_none_or(|newest| newest.as_str() != manifest.name) {
             return Err(BackupError::Refused(format!(
@@ -158,7 +164,7 @@ impl AutoRestore {
 }
 
 pub(super) async fn has_no_backup(repository: &Repository) -> Result<bool> {
-    let is_empty = repository.any_names().await?.is_empty();
+    let is_empty = repository.backup_or_base_names().await?.is_empty();
     if is_empty {
         log!(WARN, "{} has no backup, so this node may bootstrap an empty cluster", repository.address);
     }

@@ -5,7 +5,7 @@
 
 /// The member tag of each node that waits for a restore. Its value identifies the newest backup that the node can open.
 pub(super) const TAG: &str = "slimcluster.restore";
-/// The tag value of a node that never bootstraps a cluster.
+/// The tag value of a node that only joins. It never bootstraps or restores a cluster, so it is no candidate.
 pub(super) const ONLY_JOINS: &str = "joins";
 /// The tag value of a node that has not opened a backup.
 pub(super) const UNKNOWN: &str = "unknown";
@@ -25,17 +25,18 @@ pub(super) fn reason_to_wait(own: &str, backup: &str, others: &[PresentMember<'_
              loses less. Otherwise give it the same settings and the same backup target, or stop it"
         ));
     }
-    let founders = || others.iter().filter(|member| member.tag != Some(ONLY_JOINS));
-    if let Some(PresentMember { name, .. }) = founders().find(|member| member.tag != Some(backup)) {
+    let candidates = || others.iter().filter(|member| member.tag != Some(ONLY_JOINS));
+    if let Some(PresentMember { name, .. }) = candidates().find(|member| member.tag != Some(backup)) {
         return Some(format!("{name} does not see the same newest backup: all nodes need the same target and key"));
     }
-    let mut names: Vec<&str> = founders().map(|member| member.name).chain([own]).collect();
+    let mut names: Vec<&str> = candidates().map(|member| member.name).chain([own]).collect();
     names.sort_unstable();
     names.dedup();
     if names.len() < needed {
         return Some(format!("a restore needs {needed} empty nodes, and only these are here: {}", names.join(", ")));
     }
-    let first = founders().map(|member| member.name).min().filter(|first| *first <= own)?;
+    // An equal name also makes this node wait, so that two nodes with one name never both restore.
+    let first = candidates().map(|member| member.name).min().filter(|first| *first <= own)?;
     Some(format!("it is the turn of {first} to restore the cluster"))
 }
 

@@ -16,7 +16,7 @@ use crate::error::{BackupError, Result};
 use crate::repository::{Contents, Repository, RestorePlan};
 use crate::thread::blocking;
 
-/// Log entries go to the writer in batches of this size, so that many small parts share one fsync.
+/// Log entries go to the writer in batches of this size, so that many small objects of the shipped log share one fsync.
 const SYNCED_BYTES: u64 = 4 << 20;
 
 /// The data directory to build.
@@ -24,8 +24,9 @@ pub(crate) struct RestoreDestination {
     pub directory: PathBuf,
     /// The name of the only voter.
     pub node: String,
+    /// Another cluster id, to make a cloned cluster.
     pub cluster_id: Option<String>,
-    /// The restored node does not ask its seeds for the original cluster.
+    /// The restored node skips its check, at the first start, that its seeds know no running original cluster.
     pub is_forced: bool,
 }
 
@@ -38,6 +39,7 @@ pub(crate) async fn stage(
     progress: impl Fn(u64, u64),
 ) -> Result<(StagedRestore, Contents)> {
     let (chunk_sender, chunks) = mpsc::channel(1);
+    // A *run* is a group of consecutive log entries.
     let (run_sender, mut runs) = mpsc::channel(1);
     let has_ended = || BackupError::local("writing to the data directory has stopped before the download was complete");
     let received = async move {
@@ -48,6 +50,7 @@ pub(crate) async fn stage(
             chunk_sender.send(chunk).await.map_err(|_| has_ended())?;
             progress(done, total);
         }
+        // Closing the channel tells the writer that the backup has ended, and the log follows.
         drop(chunk_sender);
         let (mut batch, mut synced) = (Vec::new(), done);
         let take = async |runs, bytes| {

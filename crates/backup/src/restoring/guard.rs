@@ -32,6 +32,8 @@ impl Extension for BootstrapGuard {
 
 async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     let mut joining = node.clone();
+    // `forbid_founding` makes `joining` a join-only node, and returns `None` if it was one already. Such a node needs
+    // no guard, and neither does a node without a data directory.
     let (Some(directory), Some(_)) = (node.wal_directory(), joining.forbid_founding()) else {
         return Ok(node.start().await?);
     };
@@ -39,8 +41,8 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     let starts_as_usual = thread::run(async move || {
         // The start itself reports a directory that cannot be used.
         let is_blank = !directory.exists() || StagedRestore::is_blank(&directory).unwrap_or(false);
-        let is_new = async { repository.any_names().await.is_ok_and(|names| names.is_empty()) };
-        Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_new).await == Ok(true))
+        let is_target_empty = async { repository.backup_or_base_names().await.is_ok_and(|names| names.is_empty()) };
+        Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_target_empty).await == Ok(true))
     });
     if starts_as_usual.await? {
         return Ok(node.start().await?);
@@ -63,6 +65,7 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
             },
         }
     };
+    // Answer health probes during the wait, or Kubernetes would end the process.
     #[cfg(feature = "http")]
     let may_bootstrap = cluster.serve_ops_during(may_bootstrap);
     if !may_bootstrap.await? {
@@ -112,7 +115,7 @@ async fn own_backup(
     cluster_id: &str,
     listed: &mut Option<String>,
 ) -> Result<Option<String>, BackupError> {
-    let Some(newest) = repository.any_names().await?.pop() else { return Ok(None) };
+    let Some(newest) = repository.backup_or_base_names().await?.pop() else { return Ok(None) };
     *listed = Some(newest.to_string());
     match repository.find(None).await {
         Ok(manifest) => Ok((manifest.origin.cluster_id == cluster_id).then_some(manifest.name)),

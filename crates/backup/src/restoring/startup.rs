@@ -27,7 +27,8 @@ enum Outcome {
     Restart(Option<StagedRestore>),
 }
 
-/// `silence` is the time without a heartbeat after which the cluster counts as lost.
+/// `silence` is the time without a heartbeat (a write of the leader to the backup target) after which the cluster
+/// counts as lost.
 pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBuilder) -> Result<Cluster> {
     let remedy = "a restore needs consensus and a data directory. A wrapper around Wal must pass on wal_directory()";
     let directory = node.wal_directory().ok_or_else(|| refused(RESTORE_AFTER, format!("{silence:?}"), remedy))?;
@@ -35,9 +36,9 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let repository = backups.open()?;
     let checked = directory.clone();
     let starts_as_usual = thread::run(async move || {
-        let is_new = async { has_no_backup(&repository).await == Ok(true) };
+        let is_target_empty = async { has_no_backup(&repository).await == Ok(true) };
         let is_blank = StagedRestore::is_blank(&checked).map_err(BackupError::local)?;
-        Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_new).await == Ok(true))
+        Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_target_empty).await == Ok(true))
     });
     if starts_as_usual.await? {
         return Ok(node.start().await?);
@@ -45,7 +46,10 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
 
     let repository = backups.open()?;
     let mut joining = node.clone();
+    // This makes the node join-only. The result is the number of nodes that a bootstrap needs, or `None` if the node
+    // was configured to only join.
     let founders = joining.forbid_founding();
+    // The member tag tells the other empty nodes that this one waits for a restore; see `choice.rs`.
     let cluster = joining.tag(TAG, if founders.is_some() { UNKNOWN } else { ONLY_JOINS }).start().await?;
     let restored = async {
         let Some(founders) = founders else {
@@ -68,6 +72,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
             staged = restored => staged.map(Outcome::Restart),
         }
     };
+    // Answer health probes during the wait, or Kubernetes would end the process.
     #[cfg(feature = "http")]
     let outcome = cluster.serve_ops_during(outcome);
     let Outcome::Restart(staged) = outcome.await? else {

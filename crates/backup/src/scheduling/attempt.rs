@@ -1,7 +1,8 @@
 //! One attempt to make a backup on this node, which holds the backup lock.
 //!
 //! `repository/upload.rs` has the algorithm. This file connects it to the running cluster: it exports the state in
-//! chunks, throttles the export under load, and records the result with a fenced write.
+//! chunks, throttles the export under load, and records the result in the key-value store. That write is *fenced*: it
+//! fails once this node has lost the lock.
 
 use std::io;
 use std::time::Duration;
@@ -20,9 +21,10 @@ use crate::repository::{
 };
 use crate::thread::blocking;
 
-/// About 2 MiB. Smaller chunks cost more requests, and larger ones send more unchanged pages.
+/// The export comes in *pieces* of [`PIECE_BYTES`], and this many form a *chunk*, one stored object of about 2 MiB.
+/// Smaller chunks cost more requests, and larger ones send more unchanged pages.
 const PIECES_PER_CHUNK: usize = 8;
-/// Each piece also has a small frame.
+/// The capacity of a chunk's buffer, with room for the framing of each piece.
 const CHUNK_BYTES: usize = PIECES_PER_CHUNK * (PIECE_BYTES + 1_024);
 /// At full speed, a backup takes cores and disk from the log. So it pauses after each chunk while the cluster is busy.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -37,8 +39,9 @@ struct Attempt<'a> {
     keys: ProgressKeys,
     /// The state of the backups when this node got the lock.
     before: Progress,
-    /// The revision of the request that this backup serves.
+    /// The request that this backup serves. A request is a write to a key, and this is its revision.
     request: u64,
+    /// The size of the databases and keys. It is recorded, because a further backup is due when it has doubled.
     data_bytes: u64,
 }
 
@@ -50,10 +53,10 @@ pub(super) async fn run(
     repository: &Repository,
     retention: Retention,
 ) -> Result<()> {
-    let (cluster, keys) = (&context.cluster, context.keys(before.series));
+    let (cluster, keys) = (&context.cluster, context.progress_keys(before.series));
     // An operator's request confirms that backups may go on in a target that has lost the last one.
     if before.cause != Cause::Operator {
-        context.check_not_lost(repository).await?;
+        context.check_target_has_last_backup(repository).await?;
     }
     let request = match before.request {
         Some(request) => request.revision,
@@ -71,10 +74,10 @@ pub(super) async fn run(
     };
     let attempt = Attempt { context, fenced, keys, before, request, data_bytes: data_bytes(cluster) };
     let parent = attempt.before.record.last.as_ref().map(|last| last.name.as_str());
-    let order = BackupRequest { origin, parent, retention, is_scheduled: attempt.before.cause == Cause::Schedule };
+    let parameters = BackupRequest { origin, parent, retention, is_scheduled: attempt.before.cause == Cause::Schedule };
     match attempt.before.is_due() {
-        true => repository.back_up(&attempt, order).await,
-        false => repository.clean_up(&attempt, order).await,
+        true => repository.back_up(&attempt, parameters).await,
+        false => repository.clean_up(&attempt, parameters).await,
     }
 }
 
@@ -83,6 +86,8 @@ pub(super) async fn run(
 pub(super) fn check_downgrade_stays_possible(cluster: &Cluster) -> Result<()> {
     let is_ahead = |machine: &&MachineVersions| {
         let own = machine.nodes.iter().find(|node| node.id == cluster.node_id());
+        // `in_force` is the lowest version of all nodes, and `can_go_back` says that a downgrade to it is still
+        // possible.
         machine.can_go_back && own.and_then(|own| own.version) > Some(machine.in_force)
     };
     match cluster.status().machines.iter().find(is_ahead) {
@@ -96,7 +101,7 @@ pub(super) fn check_downgrade_stays_possible(cluster: &Cluster) -> Result<()> {
 
 impl BackupSource for Attempt<'_> {
     async fn confirm(&self) -> Result<()> {
-        if !self.context.has(Access::Claimed) {
+        if !self.context.has_access(Access::Claimed) {
             return Err(BackupError::Refused(
                 "this cluster no longer owns the backup target: check that no other cluster uses it".to_owned(),
             ));
@@ -109,6 +114,7 @@ impl BackupSource for Attempt<'_> {
         let cluster = &self.context.cluster;
         check_downgrade_stays_possible(cluster)?;
         let export = cluster.export().await.map_err(BackupError::local)?;
+        // Read the last exported entry, for its date.
         let last = cluster.committed_log(export.index.prev(), 0).await.map_err(BackupError::local)?;
         // A node with a full disk compacts that entry at once. The current time then replaces its date.
         let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));
@@ -121,7 +127,7 @@ impl BackupSource for Attempt<'_> {
         let record = Record { last: Some(backup.clone()), served: self.request, data: Some(self.data_bytes) };
         self.keys.write(&self.fenced, &record).await.map_err(BackupError::local)?;
         let CompletedBackup { name, bytes, sent_bytes, .. } = backup;
-        let (node, kind) = (self.context.cluster.node_name(), self.before.series);
+        let (node, kind) = (self.context.cluster.node_name(), self.before.series.noun());
         log!(INFO, node, "the {kind} {name} is written and checked: {sent_bytes} of its {bytes} bytes were new");
         Ok(())
     }

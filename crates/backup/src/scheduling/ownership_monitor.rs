@@ -1,7 +1,8 @@
 //! Monitors whether this cluster owns its backup target, and sets the node's [`Access`] accordingly.
 //!
 //! Each node checks the target at its start, and again when its [`Inputs`] change. The leader also keeps polling,
-//! and writes the heartbeat. `repository/owner.rs` explains the states of the ownership.
+//! and writes the *heartbeat*: an object in the target that shows that this cluster is alive. `repository/owner.rs`
+//! explains the states of the ownership.
 //!
 //! A *rival* is another running cluster that writes to the same target. The leader records a rival in the key-value
 //! store. All nodes then stop writing until an operator confirms, so that a test cluster does not take the target over
@@ -22,8 +23,8 @@ use crate::repository::{
 const TICK: Duration = Duration::from_millis(250);
 /// The poll interval until the target is claimed. If two clusters claim an empty target together, one has overwritten
 /// the other's heartbeat by then.
-const WHILE_UNDECIDED: Duration = Duration::from_secs(1);
-const AFTER_ERROR: Duration = Duration::from_secs(5);
+const UNCLAIMED_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The owner lists the target only once in this many heartbeats, to save requests.
 const HEARTBEATS_PER_LIST: u32 = 8;
 
@@ -31,10 +32,13 @@ const HEARTBEATS_PER_LIST: u32 = 8;
 #[derive(PartialEq, Eq)]
 struct Inputs {
     uuid: u128,
+    /// The term, if this node is the leader.
     leads_in: Option<Term>,
+    /// The last backup that the cluster has recorded in its key-value store.
     last: Option<CompletedBackup>,
     /// An operator has requested a backup, and thereby accepts a target that has lost its backups.
-    is_accepted: bool,
+    is_loss_accepted: bool,
+    /// The name of a rival's node, if one is recorded.
     rival: Option<String>,
 }
 
@@ -54,7 +58,8 @@ struct OwnershipMonitor<'a> {
 
 /// Runs forever. `report` gets the error of each check, or `None` after a success.
 pub(super) async fn run(context: &Context, repository: &Repository, report: impl Fn(Option<BackupError>)) {
-    let (keys, heartbeat_interval) = (context.keys(Series::Backups), Heartbeat::pause(context.settings.restore_after));
+    let (keys, heartbeat_interval) =
+        (context.progress_keys(Series::Backups), Heartbeat::interval(context.settings.restore_after));
     let (ownership_check, heartbeats) = (OwnershipCheck::default(), HeartbeatWriter::new());
     let mut monitor = OwnershipMonitor {
         context,
@@ -69,7 +74,7 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
     };
     let mut last_inputs: Option<Inputs> = None;
     let mut next_check = None;
-    let mut shown = None;
+    let mut frozen_problem = None;
     loop {
         sleep(TICK).await;
         if monitor.inputs() == last_inputs && next_check.is_none_or(|due| Instant::now() < due) {
@@ -77,11 +82,12 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
         }
         // A linearizable read needs a majority. So a cut-off leader writes no heartbeat, and the local keys are
         // current.
-        let has_majority = monitor.keys.latest(&context.cluster.kv()).await.is_ok();
+        let has_majority = monitor.keys.read_linearizable(&context.cluster.kv()).await.is_ok();
         if !has_majority {
             continue;
         }
         let Some(now) = monitor.inputs() else { continue };
+        // A new leader, or an operator's dismissal of a rival, restarts the search for a cloned cluster's heartbeats.
         match &last_inputs {
             None => (monitor.began, monitor.heartbeats) = (Instant::now(), HeartbeatWriter::new()),
             Some(then) if (then.leads_in, &then.rival) != (now.leads_in, &now.rival) => {
@@ -99,10 +105,11 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
             context.access.send_replace(Access::Denied);
         }
         next_check =
-            outcome.clone().unwrap_or(Some(AFTER_ERROR)).map(|wait| Instant::now() + wait.min(heartbeat_interval));
+            outcome.clone().unwrap_or(Some(RETRY_DELAY)).map(|wait| Instant::now() + wait.min(heartbeat_interval));
         report(outcome.err());
-        shown = monitor.heartbeats.refusal().map(|refusal| {
-            shown.take().unwrap_or_else(|| context.cluster.show_problem(frozen_heartbeat_problem(refusal)))
+        // The problem is shown until this guard is dropped.
+        frozen_problem = monitor.heartbeats.refusal().map(|refusal| {
+            frozen_problem.take().unwrap_or_else(|| context.cluster.show_problem(frozen_heartbeat_problem(refusal)))
         });
         last_inputs = Some(now);
     }
@@ -123,12 +130,12 @@ impl OwnershipMonitor<'_> {
     fn inputs(&self) -> Option<Inputs> {
         let cluster = &self.context.cluster;
         let uuid = self.context.uuid().ok()?;
-        let progress = self.keys.local(&cluster.kv());
+        let progress = self.keys.read_local(&cluster.kv());
         Some(Inputs {
             uuid,
             leads_in: cluster.leader().filter(|leader| leader.is_self).map(|leader| leader.term),
             last: progress.record.last,
-            is_accepted: progress.cause == Cause::Operator,
+            is_loss_accepted: progress.cause == Cause::Operator,
             rival: self.keys.rival(&cluster.kv(), uuid),
         })
     }
@@ -141,6 +148,7 @@ impl OwnershipMonitor<'_> {
         if let Some(node) = &now.rival {
             return Err(self.taken_by(node));
         }
+        // `is_lost` means that the target lacks the last recorded backup.
         let (mut ownership, is_lost) = match last_listed {
             Some(_) => (Ownership::Owner, false),
             None => {
@@ -160,6 +168,7 @@ impl OwnershipMonitor<'_> {
             self.has_checked_for_clone = undecided.is_none();
             ownership = undecided.unwrap_or(ownership);
         }
+        // A cluster that has just claimed the target is new, so it has no clone yet.
         self.has_checked_for_clone |= ownership == Ownership::Claimed;
         let own = members.iter().find(|member| member.id == cluster.node_id()).map(address);
         let rival = match &ownership {
@@ -178,13 +187,13 @@ impl OwnershipMonitor<'_> {
             return Err(self.taken_by(&node));
         }
         if is_lost
-            && !now.is_accepted
+            && !now.is_loss_accepted
             && let Some(last) = &now.last
         {
-            return Err(self.context.lost(last));
+            return Err(self.context.lost_backup_error(last));
         }
         // Only a backup turns the claim into ownership, so request one now.
-        if leads && ownership == Ownership::Claimed && self.keys.local(&cluster.kv()).is_idle_since(&now.last) {
+        if leads && ownership == Ownership::Claimed && self.keys.read_local(&cluster.kv()).is_idle_since(&now.last) {
             self.keys.request(&cluster.kv(), Cause::Unscheduled).await.map_err(BackupError::local)?;
         }
         let (access, wait) = match ownership {
@@ -197,7 +206,9 @@ impl OwnershipMonitor<'_> {
                 (Access::Owner, leads.then_some(self.heartbeat_interval))
             }
             Ownership::Claimed => (Access::Claimed, Some(self.heartbeat_interval)),
-            Ownership::Free | Ownership::Waiting | Ownership::Rival(_) => (Access::Denied, Some(WHILE_UNDECIDED)),
+            Ownership::Free | Ownership::Waiting | Ownership::Rival(_) => {
+                (Access::Denied, Some(UNCLAIMED_POLL_INTERVAL))
+            }
         };
         self.context.access.send_replace(access);
         Ok(wait)

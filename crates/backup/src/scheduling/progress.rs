@@ -15,13 +15,14 @@ use crate::repository::{CompletedBackup, Series, unix_seconds};
 /// A record is padded to this size, so that a later one needs no more room.
 const RECORD_BYTES: usize = 256;
 
-/// The names of the keys of one series in the key-value store.
+/// The names of the keys of one series (the backups, or the base backups) in the key-value store.
 #[derive(Clone)]
 pub(crate) struct ProgressKeys {
     series: Series,
     /// Each write is a request. The value is the time of the oldest request that no backup has served.
     request: String,
-    /// A request also writes these two, if it has such a [`Cause`].
+    /// Empty marker keys, which a request with [`Cause::Unscheduled`] or [`Cause::Operator`] writes too. Only their
+    /// revisions matter.
     unscheduled: String,
     by_operator: String,
     /// Each target has a record of its own.
@@ -30,6 +31,7 @@ pub(crate) struct ProgressKeys {
     rival: String,
 }
 
+/// The reason for a request. Each variant takes precedence over those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Schedule,
@@ -41,6 +43,7 @@ pub(crate) enum Cause {
     Operator,
 }
 
+/// The contents of the [`ProgressKeys`] at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub series: Series,
@@ -77,7 +80,7 @@ impl ProgressKeys {
     }
 
     /// Reads the keys on this node. An unreadable value, which somebody may have overwritten, only makes a backup due.
-    pub fn local(&self, kv: &Kv) -> Progress {
+    pub fn read_local(&self, kv: &Kv) -> Progress {
         let time = |entry: &Entry| serde_json::from_slice(&entry.value).unwrap_or(0);
         let request =
             kv.get_local(&self.request).map(|entry| Request { revision: entry.revision, waiting_since: time(&entry) });
@@ -92,22 +95,24 @@ impl ProgressKeys {
         Progress { series: self.series, request, cause, record }
     }
 
-    /// Like [`ProgressKeys::local`], but linearizable.
-    pub async fn latest(&self, kv: &Kv) -> Result<Progress, ReadError> {
-        kv.get(&self.record).await.map(|_| self.local(kv))
+    /// Like [`ProgressKeys::read_local`], but linearizable.
+    pub async fn read_linearizable(&self, kv: &Kv) -> Result<Progress, ReadError> {
+        // The linearizable read of one key brings this node's whole store up to date.
+        kv.get(&self.record).await.map(|_| self.read_local(kv))
     }
 
     /// Returns the revision of the request.
     pub async fn request(&self, kv: &Kv, cause: Cause) -> Result<u64, WriteError> {
-        let plain = || kv.put(&self.request, self.local(kv).due_since().unwrap_or_else(unix_seconds).to_string());
+        let request_only =
+            || kv.put(&self.request, self.read_local(kv).due_since().unwrap_or_else(unix_seconds).to_string());
         let write = match cause {
-            Cause::Schedule => plain(),
-            Cause::Unscheduled => plain().put(&self.unscheduled, ""),
-            Cause::Operator => plain().put(&self.unscheduled, "").put(&self.by_operator, ""),
+            Cause::Schedule => request_only(),
+            Cause::Unscheduled => request_only().put(&self.unscheduled, ""),
+            Cause::Operator => request_only().put(&self.unscheduled, "").put(&self.by_operator, ""),
         };
         match write.await {
             // A cluster from release 0.1.3 lacks the two further keys, and a full store cannot add them.
-            Err(WriteError::Full) => plain().await,
+            Err(WriteError::Full) => request_only().await,
             written => written,
         }
     }
@@ -124,7 +129,10 @@ impl ProgressKeys {
         note.text().ok()?.strip_prefix(&format!("{own:x} ")).map(str::to_owned)
     }
 
+    /// Stores that `node`, of another cluster, writes to the target. `own` is this cluster's uuid, so that a restored
+    /// cluster ignores the note.
     pub async fn note_rival(&self, kv: &Kv, own: u128, node: &str) -> Result<u64, WriteError> {
+        // The name is cut to 64 characters, which bounds the value.
         kv.put(&self.rival, format!("{own:x} {node:.64}")).await
     }
 }
@@ -148,6 +156,7 @@ impl Progress {
         if self.is_due() { Some(request.waiting_since.max(last)) } else { None }
     }
 
+    /// The definition of the backup metrics.
     pub fn table() -> Table {
         Table::new("backup", "Backups")
             .gauge("age_seconds", "The age of the last good backup. Before the first one, how long that has been due.")
@@ -157,6 +166,7 @@ impl Progress {
             .gauge("sent_bytes", "The part of it that no earlier backup had.")
     }
 
+    /// The values for [`Progress::table`], in the order of its columns.
     pub fn row(&self) -> Vec<u64> {
         let age = |time| unix_seconds().saturating_sub(time);
         let due = self.due_since().map_or(0, age);

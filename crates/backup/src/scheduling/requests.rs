@@ -12,11 +12,13 @@ use super::context::{Context, NAME};
 use super::progress::Cause;
 use crate::repository::Series;
 
+/// The metrics whose sum is the size of the data.
 const SIZES: [&str; 2] = ["slimcluster_database_bytes", "slimcluster_keys_bytes"];
+/// This much growth is ignored, so that a nearly empty cluster makes no backup for each few keys.
 const GROWTH_BYTES_MIN: u64 = 4 << 10;
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
 /// The response to `backup --now` has an empty line at this interval, so that a proxy does not time out.
-const LINE_EVERY: Duration = Duration::from_millis(250);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// `backup --now` fails once a problem has lasted this long. Each node has tried the backup by then.
 const FAILS_AFTER: Duration = Duration::from_secs(10);
 
@@ -30,15 +32,17 @@ pub(super) fn data_bytes(cluster: &Cluster) -> u64 {
 /// Requests a backup when the data has doubled. A backup from before an import is recent, but has almost nothing. The
 /// request follows one interval after the measurement, which gives the import time to end.
 pub(super) async fn after_growth(context: &Context) {
-    let (cluster, keys) = (&context.cluster, context.keys(Series::Backups));
+    let (cluster, keys) = (&context.cluster, context.progress_keys(Series::Backups));
+    // The last backup, if the previous measurement has found twice its data. Only the leader sets it.
     let mut outgrown = None;
     loop {
         sleep(MEASURE_EVERY).await;
-        let progress = keys.local(&cluster.kv());
+        let progress = keys.read_local(&cluster.kv());
         if outgrown.is_some() && progress.is_idle_since(&outgrown) {
             // After a failure, the next round tries again.
             let _ = keys.request(&cluster.kv(), Cause::Unscheduled).await;
         }
+        // `then` is the size of the data at the last backup. Records of older releases have only the backup's own size.
         let has_doubled = |then| data_bytes(cluster).saturating_sub(GROWTH_BYTES_MIN) / 2 > then;
         let record = progress.record;
         outgrown = record.last.filter(|last| cluster.is_leader() && has_doubled(record.data.unwrap_or(last.bytes)));
@@ -49,7 +53,11 @@ pub(super) async fn after_growth(context: &Context) {
 /// `{"backup": NAME}` or `{"error": REASON}`.
 pub(super) async fn answer(context: Context, action: Action) -> slimcluster::Result<ActionAnswer> {
     if action.name != "now" {
-        return Err(ExtensionError::not_applied(400, format!("{:?} is unknown: give now", action.name)).into());
+        return Err(ExtensionError::not_applied(
+            400,
+            format!("the backup action {:?} is unknown: use \"now\"", action.name),
+        )
+        .into());
     }
     let request = context.request(&context.cluster.kv(), Cause::Unscheduled).await?;
     let (lines, answer) = mpsc::channel(1);
@@ -59,7 +67,7 @@ pub(super) async fn answer(context: Context, action: Action) -> slimcluster::Res
             if let Some(last) = outcome(&context, request, &mut healthy_at).await {
                 return drop(lines.send(format!("{last}\n").into_bytes()).await);
             }
-            sleep(LINE_EVERY).await;
+            sleep(KEEPALIVE_INTERVAL).await;
         }
     });
     Ok(ActionAnswer::Streamed(answer))
@@ -70,7 +78,8 @@ pub(super) async fn answer(context: Context, action: Action) -> slimcluster::Res
 async fn outcome(context: &Context, request: u64, healthy_at: &mut Instant) -> Option<Value> {
     let cluster = &context.cluster;
     let is_backup_running = cluster.lock(NAME).holders().await.is_ok_and(|holders| !holders.is_empty());
-    let record = context.keys(Series::Backups).local(&cluster.kv()).record;
+    let record = context.progress_keys(Series::Backups).read_local(&cluster.kv()).record;
+    // Requests are numbered by their revisions, and `served` is the one that the last backup has fulfilled.
     if record.served >= request
         && let Some(last) = record.last
     {

@@ -1,5 +1,8 @@
 //! The backup tasks of one node. They run on one thread: a loop for backups, one for base backups, the ownership
 //! monitor, and the check for grown data. Their failures become the health problem `backup_failed`.
+//!
+//! A *base backup* is an extra backup from which a restore replays the shipped log. Backups and base backups are the
+//! two *series*. The ownership monitor decides whether this cluster may write to the backup target.
 
 use std::cell::RefCell;
 use std::future::pending;
@@ -19,7 +22,7 @@ use crate::{Backups, thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The leader waits this long before it asks for the lock, so that a follower gets it first.
-const LEADER_WAITS: Duration = Duration::from_secs(3);
+const FOLLOWER_HEAD_START: Duration = Duration::from_secs(3);
 /// The bounds of the exponential backoff after a failure. A new request ends the pause.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
@@ -30,6 +33,7 @@ struct Tasks {
     failures: RefCell<Failures>,
 }
 
+/// The current error of each task. The health problem shows the first one.
 #[derive(Default)]
 struct Failures {
     /// The error of the ownership monitor.
@@ -45,6 +49,7 @@ pub(crate) fn start(settings: Backups, cluster: &Cluster) -> slimcluster::Result
     let of_schedule = context.clone();
     cluster.schedule(NAME, &context.settings.schedule, move |tick| {
         let context = of_schedule.clone();
+        // An operator can trigger the schedule with `slimcluster run`.
         let cause = if tick.is_requested() { Cause::Operator } else { Cause::Schedule };
         async move { Ok(context.request(&tick.kv(), cause).await.map(drop)?) }
     })?;
@@ -57,13 +62,15 @@ impl Tasks {
     async fn run(self) {
         thread::lower_priority();
         let Context { cluster, settings, .. } = &self.context;
-        let (keys, kv, target) = (self.context.keys(Series::Backups), cluster.kv(), self.repository.address.clone());
-        let shown = cluster.show_table(Progress::table(), move || vec![(target.clone(), keys.local(&kv).row())]);
+        let (keys, kv, target) =
+            (self.context.progress_keys(Series::Backups), cluster.kv(), self.repository.address.clone());
+        // Publish the metrics, and serve `slimcluster backup --now`, as long as the guard lives.
+        let shown = cluster.show_table(Progress::table(), move || vec![(target.clone(), keys.read_local(&kv).row())]);
         let context = self.context.clone();
         let _shown = shown.with_actions(move |action| requests::answer(context.clone(), action));
         let bases = async {
-            let Some(reach) = settings.recovery_window else { return pending().await };
-            self.run_series(Retention::Bases { reach_seconds: reach.as_secs() }, Access::Owner).await;
+            let Some(window) = settings.recovery_window else { return pending().await };
+            self.run_series(Retention::Bases { reach_seconds: window.as_secs() }, Access::Owner).await;
         };
         let report = |error: Option<BackupError>| {
             self.report(|all| all.target = error.map(|it| format!("the backup target does not work: {it}")));
@@ -80,13 +87,14 @@ impl Tasks {
     /// Makes each due backup of one series, while this node has the `needed` access. Runs forever.
     async fn run_series(&self, retention: Retention, needed: Access) {
         let series = retention.series();
-        let (keys, kv) = (self.context.keys(series), self.context.cluster.kv());
+        let (keys, kv) = (self.context.progress_keys(series), self.context.cluster.kv());
         let report = |failure| self.report(|all| all.attempts[series as usize] = failure);
         let mut pause = Duration::ZERO;
+        // The state of the backups at the last failed attempt, and the time of that failure.
         let mut failed: Option<(Progress, Instant)> = None;
         loop {
             sleep(POLL_INTERVAL).await;
-            let progress = keys.local(&kv);
+            let progress = keys.read_local(&kv);
             // A changed record means that another node has succeeded since this one failed.
             if failed.take_if(|(then, _)| then.record != progress.record).is_some() {
                 pause = Duration::ZERO;
@@ -95,13 +103,13 @@ impl Tasks {
             let is_backing_off = failed.as_ref().is_some_and(|(then, at)| *then == progress && at.elapsed() < pause);
             // After a failure, the deletion of expired backups may be left even if no backup is due.
             let has_work = progress.is_due() || failed.is_some();
-            if !has_work || is_backing_off || !self.context.is_node_ready() || !self.context.has(needed) {
+            if !has_work || is_backing_off || !self.context.is_node_ready() || !self.context.has_access(needed) {
                 continue;
             }
             if let Err(error) = self.attempt_under_lock(retention, &progress).await {
                 pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
-                failed = Some((Progress { record: keys.local(&kv).record, ..progress }, Instant::now()));
-                let text = format!("the {series} has failed: {error}");
+                failed = Some((Progress { record: keys.read_local(&kv).record, ..progress }, Instant::now()));
+                let text = format!("the {} has failed: {error}", series.noun());
                 log!(WARN, node = self.context.cluster.node_name(), "{text}");
                 report(Some(text));
             } else if failed.take().is_some() {
@@ -114,12 +122,18 @@ impl Tasks {
     /// Takes the lock, and makes one attempt. Does nothing if another node has made a backup since `seen`.
     async fn attempt_under_lock(&self, retention: Retention, seen: &Progress) -> Result<()> {
         let cluster = &self.context.cluster;
+        // Let others go first if this node leads, or if its backup would rule out a downgrade during a rolling upgrade.
         let is_second_choice = cluster.is_leader() || attempt::check_downgrade_stays_possible(cluster).is_err();
         if is_second_choice && !cluster.other_members().is_empty() {
-            sleep(LEADER_WAITS).await;
+            sleep(FOLLOWER_HEAD_START).await;
         }
         let guard = cluster.lock(NAME).acquire().await.map_err(BackupError::local)?;
-        let progress = self.context.keys(retention.series()).latest(&cluster.kv()).await.map_err(BackupError::local)?;
+        let progress = self
+            .context
+            .progress_keys(retention.series())
+            .read_linearizable(&cluster.kv())
+            .await
+            .map_err(BackupError::local)?;
         if progress.record != seen.record {
             return Ok(());
         }

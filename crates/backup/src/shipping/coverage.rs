@@ -1,5 +1,8 @@
 //! Decides when the shipped log needs a new base backup: after a gap, and when the log since the last one (the *base*)
 //! is too long to replay or too old.
+//!
+//! A restore replays the log from a base. The log is stored in objects (*parts*), and a *gap* is a range of entries
+//! that were never uploaded.
 
 use std::time::Duration;
 
@@ -18,7 +21,8 @@ const AGE_MIN: Duration = Duration::from_secs(600);
 pub(super) struct Coverage {
     /// The target has all shipped entries after this one.
     contiguous_after: u64,
-    /// The parts since the last base, up to their limit.
+    /// The parts since the last base. At [`PARTS_MAX`], each new part replaces the last one, so the newest date is
+    /// always known.
     parts: Vec<LogPart>,
 }
 
@@ -29,23 +33,23 @@ impl Coverage {
     }
 
     /// Notes a gap: a base before this entry cannot be replayed to the present.
-    pub fn break_at(&mut self, index: u64) {
+    pub fn note_gap(&mut self, index: u64) {
         self.contiguous_after = self.contiguous_after.max(index);
     }
 
     /// Whether the shipped log continues `base` without a gap.
-    pub fn leads_from(&self, base: &CompletedBackup) -> bool {
+    pub fn is_contiguous_since(&self, base: &CompletedBackup) -> bool {
         base.index >= self.contiguous_after
     }
 
-    /// Whether the log since `base` is too long or too old. `reach` is the recovery window. Both dates come from the
+    /// Whether the log since `base` is too long or too old. `window` is the recovery window. Both dates come from the
     /// leader, so the clock of this node does not matter.
-    pub fn has_outgrown(&mut self, base: &CompletedBackup, reach: Duration) -> bool {
+    pub fn has_outgrown(&mut self, base: &CompletedBackup, window: Duration) -> bool {
         self.parts.retain(|part| part.last > base.index);
         let age = Duration::from_secs(self.parts.last().map_or(0, |part| part.to.seconds().abs_diff(base.time)));
         let bytes: u64 = self.parts.iter().map(|part| part.bytes).sum();
         let is_long = bytes >= BYTES_MAX.max(base.bytes) || self.parts.len() >= PARTS_MAX;
-        age >= if is_long { AGE_MIN } else { AGE_MAX.min(reach) }
+        age >= if is_long { AGE_MIN } else { AGE_MAX.min(window) }
     }
 }
 

@@ -1,8 +1,8 @@
 //! The shipping lag: the age of the writes that a restore would lose. It feeds the metrics and the health problem
 //! `backup_log_late`.
 //!
-//! The shipping node broadcasts its progress, and each node measures the time since then. So all nodes notice if none
-//! of them ships.
+//! One node at a time, the *shipper*, uploads the log to the backup target. It broadcasts its progress, and each node
+//! measures the time since then. So all nodes notice if none of them ships.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,17 +29,19 @@ pub(super) struct LagStats {
     /// A restore has every write from before this time. Until the first report of a shipper, it is the start of this
     /// node.
     safe_until: Instant,
-    /// The delay from before the start of this node. `None` once a shipper has reported to it.
-    inherited: Option<Duration>,
+    /// The lag that had built up before this node started, according to [`LATE_SINCE`]. `None` once a shipper has
+    /// reported to it.
+    lag_before_start: Option<Duration>,
     /// The last error of shipping on this node.
     pub reason: Option<String>,
     pub sent_bytes: u64,
+    /// How often this node had to skip entries, because log compaction had discarded them.
     pub gaps: u64,
 }
 
 impl LagStats {
     fn lag(&self) -> Duration {
-        self.safe_until.elapsed() + self.inherited.unwrap_or_default()
+        self.safe_until.elapsed() + self.lag_before_start.unwrap_or_default()
     }
 
     pub fn is_late(&self) -> bool {
@@ -51,7 +53,7 @@ impl ShippingLag {
     pub fn new() -> ShippingLag {
         ShippingLag(Arc::new(Mutex::new(LagStats {
             safe_until: Instant::now(),
-            inherited: Some(Duration::ZERO),
+            lag_before_start: Some(Duration::ZERO),
             reason: None,
             sent_bytes: 0,
             gaps: 0,
@@ -62,7 +64,8 @@ impl ShippingLag {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The target has all writes from before this time.
+    /// Tells all nodes that the target has every write from before `safe_until`. The message is its age in
+    /// milliseconds, because the nodes share no clock.
     pub fn announce(&self, cluster: &Cluster, safe_until: Instant) {
         self.advance(safe_until);
         // The next message replaces a lost one.
@@ -80,6 +83,7 @@ impl ShippingLag {
             let stats = lag.stats();
             vec![(target.clone(), vec![stats.lag().as_secs(), stats.sent_bytes, stats.gaps])]
         });
+        // The current problem, and the guard that keeps it in the health output.
         let mut shown = (None, None);
         loop {
             match timeout(POLL_INTERVAL, messages.next()).await {
@@ -103,20 +107,21 @@ impl ShippingLag {
     async fn persist_long_lag(&self, cluster: &Cluster) -> Result<(), WriteError> {
         let (kv, now) = (cluster.kv(), Date(cluster.wall_time().0).seconds());
         let since: Option<u64> = kv.get_local(LATE_SINCE).and_then(|entry| entry.text().ok()?.parse().ok());
-        let (lag, is_known) = {
+        let (lag, has_report) = {
             let mut stats = self.stats();
             let own = stats.safe_until.elapsed();
-            if let Some(inherited) = &mut stats.inherited {
-                *inherited = Duration::from_secs(now.saturating_sub(since.unwrap_or(now))).saturating_sub(own);
+            if let Some(lag_before_start) = &mut stats.lag_before_start {
+                *lag_before_start = Duration::from_secs(now.saturating_sub(since.unwrap_or(now))).saturating_sub(own);
             }
-            (stats.lag(), stats.inherited.is_none())
+            (stats.lag(), stats.lag_before_start.is_none())
         };
         match since {
             _ if !cluster.is_leader() => Ok(()),
             None if lag > LATE_AFTER => {
                 kv.put(LATE_SINCE, now.saturating_sub(lag.as_secs()).to_string()).await.map(drop)
             }
-            Some(_) if is_known && lag < LATE_AFTER / 2 => kv.delete(LATE_SINCE).await.map(drop),
+            // Half the threshold keeps a lag near the limit from writing and deleting the key in turns.
+            Some(_) if has_report && lag < LATE_AFTER / 2 => kv.delete(LATE_SINCE).await.map(drop),
             _ => Ok(()),
         }
     }
@@ -124,7 +129,7 @@ impl ShippingLag {
     fn advance(&self, safe_until: Instant) {
         let mut stats = self.stats();
         stats.safe_until = stats.safe_until.max(safe_until);
-        stats.inherited = None;
+        stats.lag_before_start = None;
         stats.reason = None;
     }
 

@@ -3,6 +3,9 @@
 //! Each node does this for itself, after it has answered its last command. It cannot leave that to the holder of the
 //! shipping lock: if all nodes stop together, the holder may go first, and no majority is left to choose another. Log
 //! objects may overlap, so no lock is required.
+//!
+//! The shipped log consists of objects (*parts*), each with some *runs* of consecutive entries. A restore replays it
+//! after a backup, or after a *base*: a backup that is made for this purpose.
 
 use std::cell::Cell;
 
@@ -17,8 +20,9 @@ use crate::scheduling::{Access, Context};
 
 pub(super) async fn run(context: &Context, repository: &Repository, deadline: Instant) {
     let shipped = Cell::new(None);
-    let late = |_| Err(BackupError::local("the upload has not finished within the time for the shutdown"));
-    let Err(reason) = timeout_at(deadline, ship_rest(context, repository, &shipped)).await.unwrap_or_else(late) else {
+    let timed_out = |_| Err(BackupError::local("the upload has not finished within the time for the shutdown"));
+    let Err(reason) = timeout_at(deadline, ship_rest(context, repository, &shipped)).await.unwrap_or_else(timed_out)
+    else {
         return;
     };
     let last = context.cluster.status().commit_index;
@@ -38,14 +42,15 @@ pub(super) async fn run(context: &Context, repository: &Repository, deadline: In
 /// timeout.
 async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Option<u64>>) -> Result<()> {
     let uuid = context.uuid()?;
-    if !context.has(Access::Claimed) {
+    if !context.has_access(Access::Claimed) {
         return Err(BackupError::local("this node has not confirmed that its cluster owns the backup target"));
     }
-    let index_of = |series| Some(context.last(series).filter(|backup| backup.is_of(uuid))?.index);
+    let index_of = |series| Some(context.last_recorded(series).filter(|backup| backup.is_made_by(uuid))?.index);
     let [base, backup] = [Series::Bases, Series::Backups].map(index_of);
+    // A restore begins at the newer of the two, so only the entries after it are required.
     let start = base.max(backup).ok_or_else(|| BackupError::local("the first backup is not finished"))?;
     let (.., parts) = tokio::try_join!(
-        context.check_not_lost(repository),
+        context.check_target_has_last_backup(repository),
         repository.check_owner(uuid),
         repository.parts(uuid, base.unwrap_or(start).saturating_sub(1))
     )?;
@@ -67,6 +72,7 @@ async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Op
             if tail.last < context.cluster.status().commit_index.0 {
                 return Err(BackupError::local("those entries have not reached the disk of this node"));
             }
+            // All entries are shipped. If the next check fails, it is unknown which ones the target lacks.
             shipped.set(None);
             return check_same_log(context, repository, &parts).await;
         }
@@ -80,9 +86,9 @@ async fn check_same_log(context: &Context, repository: &Repository, parts: &[Log
     let last = context.cluster.status().applied_index;
     let Some(part) = parts.iter().find(|part| (part.first..=part.last).contains(&last.0)) else { return Ok(()) };
     let own = context.cluster.committed_log(last.prev(), 0).await.map_err(BackupError::local)?;
-    let chain = |runs: &[Run]| runs.iter().find_map(|run| run.chain_at(last));
-    match own.and_then(|log| chain(&log.runs)) {
-        Some(own) if Some(own) != chain(&repository.runs_of(context.uuid()?, part).await?) => {
+    let hash_in = |runs: &[Run]| runs.iter().find_map(|run| run.chain_at(last));
+    match own.and_then(|log| hash_in(&log.runs)) {
+        Some(own) if Some(own) != hash_in(&repository.download_part(context.uuid()?, part).await?) => {
             Err(repository.diverged_log_error())
         }
         _ => Ok(()),

@@ -1,9 +1,9 @@
-//! One *turn* of log shipping, which lasts while this node holds the lock. The node finds the end of the log in the
-//! backup target, and then runs two loops at once:
+//! One *turn* of log shipping, which lasts while this node holds the shipping lock. The node finds the end of the log
+//! in the backup target, and then runs two loops at once:
 //!
 //! * [`Shipper::ship`] uploads the new entries about every second. Each uploaded object is a *part*.
-//! * [`Shipper::watch`] requests a new *base* (base backup) when required. It also *audits* the target: parts are not
-//!   read back, so it lists them now and then to notice a loss.
+//! * [`Shipper::watch`] requests a new *base* (a backup from which a restore replays the log) when required. It also
+//!   *audits* the target: parts are not read back, so it lists them now and then to notice a loss.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -41,8 +41,9 @@ pub(super) struct Shipper<'a> {
     uuid: u128,
     /// The index at which an earlier turn of this node ended with [`TurnEnd::Compacted`].
     compacted_after: Option<u64>,
-    /// Whether the lag was already too long when this turn began.
+    /// Whether the lag (the age of the unshipped writes) was already too long when this turn began.
     follows_outage: bool,
+    /// Tracks the gaps and the amount of log since the last base, which decide when a new one is due.
     coverage: RefCell<Coverage>,
     unaudited: Cell<Unaudited>,
     /// Whether any of those parts was shipped while the cluster was not idle.
@@ -84,21 +85,24 @@ impl<'a> Shipper<'a> {
         })
     }
 
-    pub async fn run(&self, hold: &Hold, reach: Duration) -> Result<(), TurnEnd> {
+    /// Ships until the hold or the access to the target is lost. `recovery_window` is how far back a restore must
+    /// reach.
+    pub async fn run(&self, hold: &Hold, recovery_window: Duration) -> Result<(), TurnEnd> {
         let Ok(tail) = hold.run(self.find_tail()).await else { return Ok(()) };
         let mut tail = tail?;
         tokio::select! {
             shipped = self.ship(&mut tail, hold) => shipped,
-            watched = self.watch(reach) => Ok(watched?),
+            watched = self.watch(recovery_window) => Ok(watched?),
         }
     }
 
+    /// Finds the end of the shipped log, at which this turn continues.
     async fn find_tail(&self) -> Result<LogTail> {
         let cluster = &self.context.cluster;
         let parts = self.audit().await?;
         // After this linearizable read, the node has applied every entry that an earlier shipper has uploaded. So a
         // target that is still ahead has another log.
-        self.context.keys(Series::Bases).latest(&cluster.kv()).await.map_err(BackupError::local)?;
+        self.context.progress_keys(Series::Bases).read_linearizable(&cluster.kv()).await.map_err(BackupError::local)?;
         let after = self.base().map_or(cluster.status().applied_index.0, |base| base.index);
         let tail = LogTail::find(self.repository, self.uuid, after, &parts).await?;
         if tail.last > cluster.status().commit_index.0 {
@@ -106,7 +110,7 @@ impl<'a> Shipper<'a> {
         }
         let mut coverage = self.coverage.borrow_mut();
         if tail.follows_gap() {
-            coverage.break_at(tail.last);
+            coverage.note_gap(tail.last);
         }
         parts.into_iter().for_each(|part| coverage.add(part));
         Ok(tail)
@@ -115,13 +119,15 @@ impl<'a> Shipper<'a> {
     async fn ship(&self, tail: &mut LogTail, hold: &Hold) -> Result<(), TurnEnd> {
         let cluster = &self.context.cluster;
         let mut shipped = Instant::now();
-        while self.context.has(Access::Claimed) && hold.is_held() {
+        while self.context.has_access(Access::Claimed) && hold.is_held() {
             let began = Instant::now();
             let Some(log) = cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?
             else {
                 self.skip_compacted(tail)?;
                 continue;
             };
+            // `runs` are the entries. Further ones are committed, but this node hands out only those that it has
+            // applied.
             if log.has_more && log.runs.is_empty() {
                 return Err(BackupError::local(
                     "an on-disk state machine, such as a database, has not applied the next log entry: see the health \
@@ -138,9 +144,10 @@ impl<'a> Shipper<'a> {
                 self.coverage.borrow_mut().add(part);
             }
             if !log.has_more {
+                // Free the entries before the sleep.
                 drop(log);
                 // The entries are restorable only if a base leads to them, so only then does the lag shrink.
-                if self.base().is_some_and(|base| self.coverage.borrow().leads_from(&base)) {
+                if self.base().is_some_and(|base| self.coverage.borrow().is_contiguous_since(&base)) {
                     self.lag.announce(cluster, began);
                 }
                 let _ = hold.run(sleep(SHIP_EVERY.saturating_sub(began.elapsed()))).await;
@@ -149,8 +156,8 @@ impl<'a> Shipper<'a> {
         Ok(())
     }
 
-    /// Handles entries that this node has compacted. The first time, it ends the turn, so that other nodes can try. If
-    /// the same entry is still missing in its next turn, it leaves a gap.
+    /// Handles entries that this node's log compaction has discarded before they were shipped. The first time, it ends
+    /// the turn, so that other nodes can try. If the same entry is still missing in its next turn, it leaves a gap.
     fn skip_compacted(&self, tail: &mut LogTail) -> Result<(), TurnEnd> {
         if self.compacted_after != Some(tail.last) && !tail.follows_gap() {
             return Err(TurnEnd::Compacted(tail.last));
@@ -162,21 +169,21 @@ impl<'a> Shipper<'a> {
                      this gap. A new base backup will cover later times";
         log!(WARN, node = cluster.node_name(), "the entries {first} to {last} {cause}");
         self.lag.stats().gaps += 1;
-        self.coverage.borrow_mut().break_at(last);
+        self.coverage.borrow_mut().note_gap(last);
         tail.skip_to(last);
         Ok(())
     }
 
     /// Requests bases, and audits the target. This is a separate loop, so that neither delays the next part.
-    async fn watch(&self, reach: Duration) -> Result<()> {
-        let (cluster, keys) = (&self.context.cluster, self.context.keys(Series::Bases));
+    async fn watch(&self, recovery_window: Duration) -> Result<()> {
+        let (cluster, keys) = (&self.context.cluster, self.context.progress_keys(Series::Bases));
         let mut audited = Instant::now();
         let mut has_repeated_request = false;
         loop {
-            let is_due = keys.local(&cluster.kv()).is_due();
+            let is_due = keys.read_local(&cluster.kv()).is_due();
             let suffices = |base: CompletedBackup| {
                 let mut coverage = self.coverage.borrow_mut();
-                coverage.leads_from(&base) && !coverage.has_outgrown(&base, reach)
+                coverage.is_contiguous_since(&base) && !coverage.has_outgrown(&base, recovery_window)
             };
             // After an outage of the target, the attempts to make a base back off for up to 15 minutes. A part that has
             // arrived shows that the target works again, so repeat the request once, which ends that pause.
@@ -212,24 +219,26 @@ impl<'a> Shipper<'a> {
     /// base due. Returns the newest parts.
     async fn audit(&self) -> Result<Vec<LogPart>> {
         let Shipper { repository, uuid, .. } = *self;
-        self.context.check_not_lost(repository).await?;
+        self.context.check_target_has_last_backup(repository).await?;
         repository.check_owner(uuid).await?;
         let mut parts = Vec::new();
         if let Some(base) = self.base() {
             let bases = Catalog::read(repository, Series::Bases).await?.into_list();
             if !bases.iter().any(|it| it.name == base.name && it.contents.is_ok()) {
-                self.coverage.borrow_mut().break_at(base.index + 1);
+                // A gap just after the damaged base makes it useless, so `watch` requests a new one.
+                self.coverage.borrow_mut().note_gap(base.index + 1);
             }
             parts = repository.parts(uuid, base.index).await?;
         }
         if parts.is_empty() {
             parts = repository.parts(uuid, 0).await?;
         }
-        self.coverage.borrow_mut().break_at(contiguous_after(&parts).unwrap_or(0));
+        self.coverage.borrow_mut().note_gap(contiguous_after(&parts).unwrap_or(0));
         Ok(parts)
     }
 
+    /// The last base, unless it is from before this cluster was restored.
     fn base(&self) -> Option<CompletedBackup> {
-        self.context.last(Series::Bases).filter(|base| base.is_of(self.uuid))
+        self.context.last_recorded(Series::Bases).filter(|base| base.is_made_by(self.uuid))
     }
 }

@@ -12,6 +12,7 @@ use super::{RetryPolicy, TargetStore};
 use super::{s3::S3, s3_client::Bucket};
 use crate::error::Result;
 
+/// The remedy for an address that has none of the accepted forms.
 const FORMS: &str = "give a folder or s3://BUCKET/PREFIX. AWS_ENDPOINT_URL names a server other than Amazon's";
 
 #[derive(Clone)]
@@ -25,6 +26,7 @@ impl TargetAddress {
     /// The error tells the user how to correct the text.
     pub fn parse(text: &str) -> Result<TargetAddress, String> {
         let text = settings::clean(text);
+        // Collecting the components drops a trailing slash, so that each folder has one spelling.
         let folder = |path: &str| Ok(TargetAddress::Folder(settings::path(path)?.components().collect()));
         let Some((scheme, rest)) = text.split_once(':').filter(|(scheme, _)| !scheme.contains('/')) else {
             return if text.is_empty() { Err(FORMS.to_owned()) } else { folder(text) };

@@ -12,8 +12,9 @@ use tokio::time::timeout;
 use crate::error::{BackupError, Result};
 
 /// The suffix of a temporary file, which a crash during a write may leave behind. Lists include such files.
-pub(crate) const UNFINISHED: &str = ".part";
-/// No more than this is read of one object. The largest object is a manifest, and this fits that of a 3 TB backup.
+pub(crate) const TEMPORARY_SUFFIX: &str = ".part";
+/// No more than this is read of one object. The largest object is a manifest (the list of a backup's chunks), and this
+/// fits that of a 3 TB backup.
 pub(super) const OBJECT_BYTES_MAX: u64 = 256 << 20;
 /// The timeout of a request, without the time for its data.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -35,6 +36,7 @@ pub(crate) trait TargetStore: Send + Sync {
         Box::pin(async move { self.put(path, bytes).await.map(|()| None) })
     }
 
+    /// Returns `None` for a missing object.
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<Fetched>>>;
 
     /// Visits the objects in this folder and in its folders. They come in any order, and perhaps twice.

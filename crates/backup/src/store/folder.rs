@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::contract::{NameRange, OBJECT_BYTES_MAX, Object, TargetStore, UNFINISHED, with_timeout};
+use super::contract::{NameRange, OBJECT_BYTES_MAX, Object, TEMPORARY_SUFFIX, TargetStore, with_timeout};
 use super::retry::RetryPolicy;
 use crate::error::{BackupError, Result};
 
@@ -73,6 +73,7 @@ impl Folder {
         };
         let (mut call, began) = (pin!(call), Instant::now());
         loop {
+            // A blocked file operation cannot be cancelled. So a retry keeps waiting for the same one.
             match with_timeout(&self.root.display(), bytes, &mut call).await {
                 Ok(result) => return result,
                 Err(timeout) => self.retry_policy.wait_before_retry(began, timeout).await?,
@@ -85,7 +86,7 @@ impl TargetStore for Folder {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(self.call(path, bytes.len() as u64, move |path| {
             let mut unfinished = path.as_os_str().to_owned();
-            unfinished.push(UNFINISHED);
+            unfinished.push(TEMPORARY_SUFFIX);
             // Remove the temporary file after a failure, because the disk may be full.
             write(unfinished.as_ref(), path, &bytes).inspect_err(|_| drop(fs::remove_file(&unfinished)))
         }))
@@ -134,6 +135,7 @@ impl TargetStore for Folder {
     }
 
     fn delete<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<()>> {
+        // Only the folder of one backup or one log is removed with its last file. Top-level folders stay.
         let is_nested = path.matches('/').count() > 1;
         Box::pin(self.call(path, 0, move |path| {
             if_present(fs::remove_file(path))?;
@@ -146,6 +148,7 @@ impl TargetStore for Folder {
     }
 }
 
+/// Writes and syncs the temporary file `unfinished`, and renames it to `path`.
 fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     create_folder(parent(path))?;
     let mut file = File::create(unfinished)?;
@@ -155,6 +158,7 @@ fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_folder(parent(path))
 }
 
+/// Like `create_dir_all`, and syncs the parent of each new folder, so that a crash cannot lose it.
 fn create_folder(folder: &Path) -> io::Result<()> {
     if folder.try_exists()? {
         return Ok(());
@@ -196,6 +200,7 @@ fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
 }
 
+/// A checksum of the modification time, which shows that somebody has changed the file.
 fn version(metadata: &Metadata) -> u32 {
     crc32c::crc32c([metadata.mtime(), metadata.mtime_nsec()].map(i64::to_le_bytes).as_flattened())
 }

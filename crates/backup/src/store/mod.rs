@@ -15,5 +15,5 @@ mod s3;
 mod s3_client;
 
 pub(crate) use address::TargetAddress;
-pub(crate) use contract::{NameRange, Object, TargetStore, UNFINISHED};
+pub(crate) use contract::{NameRange, Object, TEMPORARY_SUFFIX, TargetStore};
 pub(crate) use retry::RetryPolicy;

@@ -37,6 +37,7 @@ const REMEDIES: [(&[&str], &str); 7] = [
 ];
 /// An error with one of these words means that the server requires a checksum for each write.
 const CHECKSUMS: [&str; 3] = ["content-md5", "contentmd5", "x-amz-checksum"];
+/// The remedies if no row of [`REMEDIES`] matches: for an error response of S3, and for any other failure.
 const REMEDY_OF_ANSWER: &str = "check the settings of the bucket, and that the store works and has room";
 const OTHER_REMEDY: &str = "check AWS_ENDPOINT_URL, the network, and that the store works and has room";
 /// Error texts are cut to this length, because a proxy may answer with a whole HTML page.
@@ -44,7 +45,8 @@ const ERROR_CHARS_MAX: usize = 400;
 
 pub(super) struct S3 {
     store: PrefixStore<AmazonS3>,
-    /// A bucket with Object Lock needs a checksum for each write. Some other servers refuse one.
+    /// A second client, which adds a checksum to each write. A bucket with Object Lock requires that, and some other
+    /// servers refuse it.
     with_checksums: PrefixStore<AmazonS3>,
     needs_checksums: AtomicBool,
     retry_policy: RetryPolicy,
@@ -111,6 +113,8 @@ impl S3 {
         }
     }
 
+    /// Shortens the client's error to the code and message of S3's XML response, hides the credentials, and adds a
+    /// remedy.
     fn with_remedy(&self, error: &Error) -> BackupError {
         let mut text = error.to_string();
         let cause = std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
@@ -208,7 +212,8 @@ fn is_transient(status: u16) -> bool {
     matches!(status, 408 | 429 | 500 | 502..=504)
 }
 
-/// Some servers quote the ETag only in one of their answers.
+/// A checksum of the ETag, which shows that an object has changed. The quotes are removed, because some servers send
+/// them in a list but not for a single object, or the reverse.
 fn version(object: &ObjectMeta) -> u32 {
     crc32c::crc32c(object.e_tag.as_deref().unwrap_or_default().trim_matches('"').as_bytes())
 }

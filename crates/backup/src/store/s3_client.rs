@@ -19,14 +19,15 @@ const CREDENTIALS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "A
 /// The metadata services that hand out IAM role credentials. They bypass the proxy, or a node would get the role of the
 /// proxy's machine.
 const METADATA_SERVICES: &str = "169.254.0.0/16,fd00:ec2::/32";
-const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
-/// The client's retries end before our timeout, so that the error shows the server's response.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The client's retries end before the request timeout of `contract.rs`, so that the error shows the server's response.
 const RETRIED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct Bucket {
     name: String,
     pub(super) prefix: Path,
+    /// The `AWS_` variables of the environment, and those that the program has set in their place.
     pub variables: BTreeMap<String, String>,
 }
 
@@ -35,6 +36,7 @@ impl Bucket {
     pub(super) fn parse(text: &str) -> Result<Bucket, String> {
         let (name, prefix) = text.split_once('/').unwrap_or((text, ""));
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
+        // These characters show a URL with a query, or a variable that was not expanded.
         if name.is_empty() || !name.chars().all(is_plain) || prefix.contains(['?', '#', '$', '{']) {
             return Err("give only s3://BUCKET/PREFIX. Put the server in AWS_ENDPOINT_URL, and the credentials in \
                  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
@@ -77,7 +79,7 @@ impl Bucket {
         #[allow(deprecated, reason = "the other provider compiles C, and the objects are encrypted before TLS")]
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECTS_WITHIN);
+        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECT_TIMEOUT);
         let http = self.proxy()?.into_iter().fold(http, reqwest::ClientBuilder::proxy).build()?;
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
         let builder = builder.with_retry(RetryConfig { backoff, max_retries: 10, retry_timeout: RETRIED_FOR });
@@ -159,6 +161,7 @@ impl fmt::Display for Bucket {
     }
 }
 
+/// Makes `object_store` use our HTTP client, with its TLS roots and proxy.
 #[derive(Debug)]
 struct Connector(reqwest::Client);
 
