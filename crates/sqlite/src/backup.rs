@@ -47,6 +47,7 @@ impl Database {
             }
         };
         self.catch_up().await?;
+        // The first `await` waits until a query thread has begun the copy, and the second one for its end.
         let copied = self.engine.begin_long_read(self.query_time_max(), run).await?.await;
         copied.map_err(|fault| self.engine.error_of(fault))?
     }
@@ -70,10 +71,11 @@ impl From<std::io::Error> for CopyError {
     }
 }
 
-/// Copies pages, because `VACUUM INTO` may give rows other rowids.
+/// Copies database pages, because `VACUUM INTO` may give rows other rowids.
 fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), CopyError> {
     File::create(path)?;
     let mut target = Connection::open(path)?;
+    // The temporary file needs neither, because a failed copy is deleted, and `finish` syncs a complete one.
     target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
     // The first read of a connection finds the page size.
     source.prepare("SELECT 1 FROM sqlite_schema")?.exists([])?;
@@ -86,7 +88,8 @@ fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) ->
         progress(Progress { done: bytes(pages.pagecount - pages.remaining), total: bytes(pages.pagecount) });
         match step {
             StepResult::Done => break,
-            StepResult::More => limits::renew().map_err(CopyError::Source)?,
+            // The time limit of a query applies to each step, and not to the whole copy.
+            StepResult::More => limits::restart().map_err(CopyError::Source)?,
             _ => return Err(CopyError::Target("another backup writes this file".to_owned())),
         }
     }

@@ -10,15 +10,17 @@ use slimcluster::{Codec as _, Index, MessagePack};
 use crate::events::Decode;
 use crate::{Command, SqlError, SqlErrorKind, Transaction};
 
-/// The variable that names log entries which the statement engine of release 0.1.2 must skip, such as
-/// `main:1234,main:1240`. It is the way out if the SQL of an entry never finishes.
+/// The variable that names log entries which the statement engine (release 0.1.2, which runs each write on every node)
+/// must skip, such as `main:1234,main:1240`. It is the way out if the SQL of an entry never finishes.
 pub(crate) const SKIP_VARIABLE: &str = "SLIMCLUSTER_SQL_SKIP";
 
 #[derive(Default)]
 pub(crate) struct Build {
     pub migrations: BTreeMap<u64, String>,
     pub commands: BTreeMap<&'static str, Handler>,
+    /// The event types by their names, each with its decoder.
     pub events: BTreeMap<String, (TypeId, Decode)>,
+    /// The log entries of this database that [`SKIP_VARIABLE`] names.
     pub skipped: Vec<Index>,
 }
 
@@ -29,7 +31,7 @@ pub(crate) struct Handler {
     pub apply: Apply,
 }
 
-/// The outer error says that this build cannot read the command.
+/// Decodes a command, runs it, and encodes its reply. The outer error says that this build cannot decode the command.
 type Apply = fn(&[u8], &mut Transaction<'_>) -> Result<Result<Bytes, SqlError>, String>;
 
 impl Handler {

@@ -83,16 +83,19 @@ impl DatabaseBuilder {
         Box::pin(async move {
             let DatabaseBuilder { name, mut build, first_error } = self;
             let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
-            first_error.map_or(Ok(()), |first_error| Err(refused(first_error)))?;
+            first_error.map_or(Ok(()), |reason| Err(refused(reason)))?;
             let skipped = std::env::var_os(SKIP_VARIABLE).unwrap_or_default();
             build.skipped = skipped_entries(&skipped.to_string_lossy(), &name).map_err(refused)?;
             let (engine, machine) = Engine::attach(cluster, name.clone(), build).await?;
+            // This task converts a database of release 0.1.2 to the current engine. For any other database, it does
+            // nothing.
             let conversion = Conversion::start(&engine).map_err(|error| refused(error.to_string()))?;
             engine.spawn(health::watch(Arc::clone(&engine)));
-            engine.spawn(health::watch_progress(Arc::clone(&engine)));
+            engine.spawn(health::watch_catch_up(Arc::clone(&engine)));
             let migrations = Migrations::start(&engine);
             let database =
                 Database { machine, engine, migrations, conversion, is_local: false, options: CallOptions::default() };
+            // Let `slimcluster sql` use this database.
             shell::register(&database);
             Ok(database)
         })

@@ -15,8 +15,9 @@ use crate::{Executed, Params, SqlError, Value};
 ///
 /// A panic fails that call alone. `apply` runs again if its commit was lost, so it should change only the database.
 ///
-/// Until a database of release 0.1.2 is [converted](crate::Database::convert), `apply` runs on every node. It must
-/// then be deterministic, and a panic halts every node.
+/// Release 0.1.2 had another engine, which replicated commands instead of database pages. Until such a database is
+/// [converted](crate::Database::convert), `apply` runs on every node. It must then be deterministic, and a panic halts
+/// every node.
 pub trait Command: Serialize + DeserializeOwned + Send + 'static {
     /// The name in the log. It must never change.
     const NAME: &'static str;
@@ -38,8 +39,8 @@ pub trait Command: Serialize + DeserializeOwned + Send + 'static {
 /// The transaction of a [`Command`]. Its queries see its own changes. They take the same types as those of
 /// [`Database`](crate::Database).
 ///
-/// A command may handle the error of a statement and go on. After a limit, or after `OR ROLLBACK`, the command fails
-/// whatever it returns.
+/// A command may handle the error of a statement and go on. After it has exceeded a limit (of time, memory or size), or
+/// after `OR ROLLBACK`, the command fails whatever it returns.
 pub struct Transaction<'a> {
     backend: &'a mut dyn Backend,
     version: u32,
@@ -47,7 +48,8 @@ pub struct Transaction<'a> {
     pub(crate) events: Vec<Box<dyn Event>>,
 }
 
-/// Runs the statements of a [`Transaction`]: on a connection of either engine, or from recorded results.
+/// Runs the statements of a [`Transaction`]: on an SQLite connection, or from recorded results when another node
+/// replays the command to get its events.
 pub(crate) trait Backend {
     fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError>;
     fn index(&self) -> Index;

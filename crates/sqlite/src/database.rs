@@ -31,7 +31,10 @@ pub struct Database {
     pub(crate) machine: OnDisk<Machine>,
     pub(crate) migrations: Migrations,
     pub(crate) engine: Arc<Engine>,
+    /// Converts a database of release 0.1.2, whose *statement engine* runs each write on every node, to the current
+    /// *page engine*, which replicates database pages.
     pub(crate) conversion: Arc<Conversion>,
+    /// Whether queries are local reads; see [`Database::local`].
     pub(crate) is_local: bool,
     pub(crate) options: CallOptions,
 }
@@ -86,8 +89,8 @@ impl Database {
     /// The database is not [converted](Database::convert), or the cluster has not formed.
     pub async fn file(&self) -> Result<DatabaseFile> {
         let wait = self.options.within.max(FILE_WAIT_MIN);
-        self.migrations.settled_within(wait).await?;
-        if !self.engine.has_pages(wait).await? {
+        self.migrations.wait_until_usable_within(wait).await?;
+        if !self.engine.uses_page_engine(wait).await? {
             let reason = format!("a driver needs the database converted: run `slimcluster convert {}`", self.name());
             return Err(SqlError::new(SqlErrorKind::NotAllowed, reason).into());
         }
@@ -148,9 +151,10 @@ impl Database {
         }
     }
 
+    /// Waits for the migrations, and runs one write. `Body` is its content, and `Done` its reply.
     pub(crate) async fn write(&self, body: Body) -> Result<Done> {
-        self.migrations.settled(self.cluster()).await?;
-        self.engine.write(body, &self.options).await.map_err(|error| self.migrations.explain(error))
+        self.migrations.wait_until_usable(self.cluster()).await?;
+        self.engine.write(body, &self.options).await.map_err(|error| self.migrations.add_hint(error))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Parses and formats dates and times in the formats of SQLite and its drivers. `foreign.rs` connects them with the
 //! types of chrono, jiff and time.
 
-#![cfg_attr(not(feature = "time"), allow(unused, reason = "only the features write dates"))]
+#![cfg_attr(not(feature = "time"), allow(unused, reason = "only the optional date features format dates"))]
 
 use std::ops::Range;
 
@@ -24,7 +24,8 @@ impl OffsetTime {
     pub fn read(value: &Value) -> Option<OffsetTime> {
         match *value {
             Value::Text(ref text) => OffsetTime::parse(text).or_else(|| OffsetTime::of_julian_day(text.parse().ok()?)),
-            // A column of type DATETIME stores the Julian day of a noon as an integer, so this could be either.
+            // A column of type DATETIME stores the Julian day of a noon as an integer, so this could be a Julian day or
+            // seconds. Reject it instead of guessing.
             Value::Integer(number) if JULIAN_DAYS.contains(&(number as f64)) => None,
             Value::Integer(seconds) => OffsetTime::after_1970(SignedDuration::from_secs(seconds)),
             Value::Real(number) => OffsetTime::of_julian_day(number).or_else(|| OffsetTime::of_seconds(number)),
@@ -40,25 +41,34 @@ impl OffsetTime {
             text.replace_range(19..20, ".");
         }
         let pieces = Pieces::parse(&text).ok()?;
+        // A zone name without an offset, such as `[Europe/Paris]`, is rejected instead of being read as UTC.
         let offset = pieces.to_numeric_offset().or(pieces.time_zone_annotation().is_none().then_some(Offset::UTC))?;
         Some(OffsetTime { local: pieces.date().to_datetime(pieces.time().unwrap_or_default()), offset })
     }
 
     /// Like [`OffsetTime::parse`], but the time is required, and the date is not.
     pub fn parse_time(text: &str) -> Option<OffsetTime> {
-        OffsetTime::parse(&format!("2000-01-01 {text}"))
-            .or_else(|| OffsetTime::parse(text))
-            .filter(|_| text.contains(':'))
+        let has_time = text.contains(':');
+        if !has_time {
+            return None;
+        }
+        // The parser needs a date, so a time alone gets the one that SQLite assumes.
+        OffsetTime::parse(&format!("2000-01-01 {text}")).or_else(|| OffsetTime::parse(text))
     }
 
     fn of_julian_day(day: f64) -> Option<OffsetTime> {
-        OffsetTime::of_seconds((day - JULIAN_DAY_OF_1970) * 86_400.0).filter(|_| JULIAN_DAYS.contains(&day))
+        if !JULIAN_DAYS.contains(&day) {
+            return None;
+        }
+        OffsetTime::of_seconds((day - JULIAN_DAY_OF_1970) * 86_400.0)
     }
 
     /// Rounds to milliseconds, as SQLite does.
     fn of_seconds(seconds: f64) -> Option<OffsetTime> {
+        if !seconds.is_finite() {
+            return None;
+        }
         OffsetTime::after_1970(SignedDuration::from_millis((seconds * 1e3).round() as i64))
-            .filter(|_| seconds.is_finite())
     }
 
     fn after_1970(time: SignedDuration) -> Option<OffsetTime> {

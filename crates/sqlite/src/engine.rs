@@ -36,9 +36,12 @@ pub(crate) struct Engine {
     /// Does not keep the node running.
     pub machine: OnDisk<Machine>,
     pub local: Arc<LocalState>,
+    /// The database in `slimcluster-vfs`, which gives access to its pages.
     pub attached: Attached,
     pub writes: Arc<WriteQueue>,
+    /// Runs fast queries on the caller's thread.
     pub inline: InlineQueries,
+    /// The query threads of the page engine. The statement engine has a pool of its own.
     pool: Pool,
     started: Instant,
 }
@@ -55,7 +58,8 @@ pub(crate) enum Support {
 impl Engine {
     /// Also returns a handle that keeps the node running.
     pub async fn attach(cluster: &Cluster, name: String, build: Build) -> Result<(Arc<Self>, OnDisk<Machine>)> {
-        // This works only before the first use of SQLite.
+        // Install the allocator that enforces the memory limit of a call. That works only before the first use of
+        // SQLite.
         slimcluster_vfs::direct::count_memory();
         let local = Arc::new(LocalState::new(build));
         let machine = |pages, has_found| Machine::new(Arc::clone(&local), pages, has_found);
@@ -86,8 +90,8 @@ impl Engine {
             () = self.machine.cluster().stopped() => {}
         }
         self.writes.close();
-        self.pool.retire();
-        self.pool.end_queries();
+        self.pool.refuse_new_queries();
+        self.pool.evict_queries();
     }
 
     /// Runs a task until the node has stopped.
@@ -121,7 +125,7 @@ impl Engine {
         Support::Unattached(lacking)
     }
 
-    /// Whether every node of the log has announced the database.
+    /// Whether every node with replicated state has announced its variants for this database.
     fn is_announced_by_all(&self, status: &Status) -> bool {
         let own = status.machines.iter().find(|machine| machine.name == self.machine.name());
         own.is_some_and(|own| own.nodes.iter().all(|node| node.version.is_some()))
@@ -141,14 +145,14 @@ impl Engine {
 
     /// Whether the database uses the page engine. A blank database switches to it now, unless a node has an older
     /// build.
-    pub fn has_pages(&self, within: Duration) -> SyncBoxFuture<'_, Result<bool>> {
+    pub fn uses_page_engine(&self, within: Duration) -> SyncBoxFuture<'_, Result<bool>> {
         Box::pin(async move {
             let began = Instant::now();
             self.opened().await;
             while self.local.stage() <= EngineStage::Blank {
                 let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
                 let mut status = self.machine.cluster().watch_status();
-                match self.begin_on_pages().await {
+                match self.choose_page_engine().await {
                     Ok(true) => {}
                     Ok(false) => break,
                     Err(
@@ -161,6 +165,8 @@ impl Engine {
                     }
                     Err(refused) => {
                         if let Refused::Unreadable { nodes } = &refused {
+                            // `Unreadable` names the nodes that have not announced the variant. Report them to the
+                            // operator.
                             self.attached.report_refusal(nodes);
                         }
                         return Err(SubmitError::from(refused).into());
@@ -173,7 +179,8 @@ impl Engine {
 
     /// Chooses the page engine for a blank database, by committing an empty command. Returns false if a node has an
     /// older build. The command changes no row, so even an unknown outcome is reported as a refusal.
-    async fn begin_on_pages(&self) -> Result<bool, Refused> {
+    async fn choose_page_engine(&self) -> Result<bool, Refused> {
+        // `latest` is a linearizable read. It catches up first, because another node may have chosen an engine already.
         self.machine.latest().await.map_err(|error| match error {
             ReadError::NoLeader { reason } => Refused::NoLeader { reason },
             ReadError::Failed { reason } => Refused::Failed { reason },
@@ -204,7 +211,8 @@ impl Engine {
 
 /// Queries.
 impl Engine {
-    /// Waits until this node has everything that a query must see.
+    /// Waits until this node has everything that a query must see. A local query needs no wait once the files are
+    /// *current*: they have every write that this node has ever shown.
     pub async fn catch_up(&self, is_local: bool) -> Result<()> {
         if !is_local {
             Box::pin(self.machine.latest()).await?;
@@ -265,6 +273,7 @@ impl Engine {
         time_max: Duration,
         job: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
     ) -> Result<Pending<T>> {
+        // The job can run only once, so it waits in this slot until an attempt takes it.
         let job = Arc::new(Mutex::new(Some((job, self.pool.admit_long_job()?))));
         loop {
             let stage = self.local.stage();
@@ -272,11 +281,14 @@ impl Engine {
             let (begun, has_begun) = oneshot::channel();
             let local = Arc::clone(&self.local);
             let pending = self.pool().run(self.machine.cluster().wall_time(), time_max, move |view| {
+                // Reading the position of the last applied entry begins the read transaction, which fixes the view.
                 view.bookmark()?;
                 if stage != EngineStage::Pages && local.stage() == EngineStage::Pages {
                     return Err(Fault::transient("the database was just converted to the current engine: try again"));
                 }
-                let (job, _permit) = lock(&job).take().ok_or_else(|| Fault::transient("the query has run before"))?;
+                let (job, _permit) = lock(&job).take().ok_or_else(|| {
+                    Fault::transient("internal error: a query was started twice; please report this bug")
+                })?;
                 // The send fails if the caller has gone.
                 let _ = begun.send(());
                 job(view)

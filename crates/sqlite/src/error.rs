@@ -53,12 +53,13 @@ impl Error {
             Ok(number) if number < u32::MAX => Error::Migration { number, error },
             _ => Error::Migration {
                 number: u32::MAX,
-                error: error.within(format_args!("migration {number} is refused")),
+                error: error.with_context(format_args!("migration {number} is refused")),
             },
         }
     }
 }
 
+/// The text of [`Error::Migration`]. For `u32::MAX`, `error` already names the real number.
 fn refusal_of_migration(number: u32, error: &SqlError) -> String {
     if number == u32::MAX { error.to_string() } else { format!("migration {number} is refused: {error}") }
 }
@@ -149,8 +150,8 @@ impl SqlError {
         SqlError::new(SqlErrorKind::Invalid, message)
     }
 
-    /// Says where the error has happened.
-    pub(crate) fn within(self, place: impl fmt::Display) -> Self {
+    /// Puts the place of the error, such as "statement 2", before the message.
+    pub(crate) fn with_context(self, place: impl fmt::Display) -> Self {
         SqlError { message: format!("{place}: {}", self.message), ..self }
     }
 }

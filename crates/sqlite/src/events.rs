@@ -40,7 +40,7 @@ impl<E: StateEvent> Event for E {
 
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        // No node can decode the part before an error, so the event then counts as lost.
+        // After an error, the bytes are incomplete. They then fail to decode, and the event counts as lost.
         let _ = self.serialize(&mut rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable());
         bytes
     }
@@ -68,6 +68,7 @@ enum Content {
     Encoded(Bytes),
     /// The event must be made by replaying the recording, and must then have this fingerprint.
     Repeated(u64),
+    /// The events of the command exceeded [`EVENTS_BYTES_MAX`], and were dropped.
     TooLarge,
 }
 
@@ -77,20 +78,21 @@ pub(crate) struct Recording {
     pub name: String,
     pub version: u32,
     pub command: Bytes,
+    /// The results of `Transaction::index` and `Transaction::now`.
     pub index: u64,
     pub now: u64,
     pub results: VecDeque<Result<Executed, SqlError>>,
 }
 
 impl Events {
-    /// Also returns their size.
+    /// Encodes the events that a command has emitted. Also returns their encoded size.
     pub fn new(build: &Build, emitted: &[Box<dyn Event>], recording: Recording) -> (Self, usize) {
         let describe = |event: &dyn Event| {
             let name = event.name();
             let bytes = event.encode();
             let type_id: TypeId = (event as &dyn Any).type_id();
-            let is_named = build.events.get(&name).is_some_and(|(named, _)| *named == type_id);
-            (name, if is_named { Content::Encoded(bytes.into()) } else { Content::Repeated(fingerprint(&bytes)) })
+            let is_registered = build.events.get(&name).is_some_and(|(named, _)| *named == type_id);
+            (name, if is_registered { Content::Encoded(bytes.into()) } else { Content::Repeated(fingerprint(&bytes)) })
         };
         let events: Vec<_> = emitted.iter().map(|event| describe(&**event)).collect();
         let recording = events.iter().any(|(_, content)| matches!(content, Content::Repeated(_))).then_some(recording);

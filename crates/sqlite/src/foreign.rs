@@ -16,7 +16,7 @@ use serde::{Deserializer, forward_to_deserialize_any};
 use crate::dates::OffsetTime;
 use crate::{SqlError, Value};
 
-/// The form in which a type takes its value.
+/// The form in which a type expects its value from serde.
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
     Text(DateParts),
@@ -118,6 +118,7 @@ impl DateParts {
         }
     }
 
+    /// The fields in the order in which the crate `time` serializes them.
     fn numbers(self, OffsetTime { local, offset }: OffsetTime) -> impl Iterator<Item = i32> {
         let date = [local.year().into(), local.day_of_year().into()];
         let time = [local.hour().into(), local.minute().into(), local.second().into(), local.subsec_nanosecond()];
@@ -132,6 +133,7 @@ impl DateParts {
     }
 }
 
+/// The type name of each supported type's serde visitor, with the form that it expects.
 static VISITORS: LazyLock<Vec<(String, Form)>> = LazyLock::new(|| {
     let mut all = Vec::new();
     #[cfg(feature = "chrono")]
@@ -188,10 +190,10 @@ mod chrono_params {
     use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Timelike as _};
 
     use crate::dates::{date_text, time_text};
-    use crate::value::params_of_one_value;
+    use crate::value::impl_param;
     use crate::{Param, SqlError, Value};
 
-    params_of_one_value! {
+    impl_param! {
         NaiveDate: value => Value::Text(date(*value)?),
         NaiveTime: value => Value::Text(time(*value)),
         NaiveDateTime: value => Value::Text(format!("{} {}", date(value.date())?, time(value.time()))),
@@ -219,10 +221,10 @@ mod jiff_params {
     use jiff::tz::Offset;
 
     use crate::dates::{date_text, time_text};
-    use crate::value::params_of_one_value;
+    use crate::value::impl_param;
     use crate::{Param, SqlError, Value};
 
-    params_of_one_value! {
+    impl_param! {
         Date: value => Value::Text(date(*value)?),
         Time: value => Value::Text(time(*value)),
         DateTime: value => Value::Text(format!("{} {}", date(value.date())?, time(value.time()))),
@@ -243,10 +245,10 @@ mod time_params {
     use time::{Date, OffsetDateTime, PrimitiveDateTime, Time, UtcDateTime};
 
     use crate::dates::{date_text, out_of_range, time_text};
-    use crate::value::params_of_one_value;
+    use crate::value::impl_param;
     use crate::{Param, SqlError, Value};
 
-    params_of_one_value! {
+    impl_param! {
         Date: value => Value::Text(date(*value)?),
         Time: value => Value::Text(time(*value)),
         PrimitiveDateTime: value => Value::Text(format!("{} {}", date(value.date())?, time(value.time()))),
@@ -265,10 +267,10 @@ mod time_params {
 
 #[cfg(feature = "uuid")]
 mod uuid_params {
-    use crate::value::params_of_one_value;
+    use crate::value::impl_param;
     use crate::{Param, SqlError, Value};
 
-    params_of_one_value! {
+    impl_param! {
         uuid::Uuid: id => Value::Blob(id.as_bytes().to_vec()),
         uuid::fmt::Hyphenated: id => Value::Text(id.to_string()),
         uuid::fmt::Simple: id => Value::Text(id.to_string()),

@@ -10,21 +10,24 @@ use tokio::time::sleep;
 use crate::engine::Engine;
 use crate::legacy;
 
-/// An ordinary write has reached its limit by then.
+/// A little more than the 10 s time limit of an ordinary write.
 const SLOW_AFTER: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn watch(engine: Arc<Engine>) {
     loop {
         sleep(POLL_INTERVAL).await;
+        // A database of release 0.1.2 runs its SQL while it applies the log, so there a log entry may be stuck.
         let text = legacy::slow_entry(&engine, SLOW_AFTER).or_else(|| slow_call(&engine));
         engine.machine.report_problem(ProblemKind::SlowStatement, text);
     }
 }
 
-/// Keeps the flag `is_current` up to date, so that a graceful shutdown can record it even if no query has run.
-pub(crate) async fn watch_progress(engine: Arc<Engine>) {
+/// Notes when this node has caught up with every write that it has shown before a restart. A graceful shutdown records
+/// that, so that local queries need no wait after the next start. Queries note it too, but a node may run none.
+pub(crate) async fn watch_catch_up(engine: Arc<Engine>) {
     loop {
+        // `true` asks for a local read, which contacts no other node.
         let is_current = engine.catch_up(true).await.is_ok();
         sleep(if is_current { POLL_INTERVAL } else { POLL_INTERVAL / 10 }).await;
     }

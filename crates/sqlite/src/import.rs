@@ -25,10 +25,13 @@ impl Database {
     pub async fn import(&self, path: impl AsRef<Path>, mut progress: impl FnMut(Progress)) -> Result<()> {
         let path = path.as_ref().to_owned();
         let options = self.within(self.options.within.max(WAIT_MIN)).options;
-        self.migrations.settled(self.cluster()).await?;
-        if !self.engine.has_pages(options.within).await? {
+        self.migrations.wait_until_usable(self.cluster()).await?;
+        // A database of release 0.1.2 replicates statements instead of database pages, so its import sends the rows.
+        if !self.engine.uses_page_engine(options.within).await? {
             return self.import_by_rows(&path, progress).await;
         }
+        // The import runs on the writer thread. Its progress comes through this channel, so that the callback runs
+        // here.
         let (sender, mut reports) = watch::channel(Progress { done: 0, total: 0 });
         let mut imported = pin!(self.engine.writes.call(Task::Import(Import { path, progress: sender }), &options));
         loop {

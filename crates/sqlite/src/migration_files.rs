@@ -119,19 +119,26 @@ fn migrations(files: &Files) -> Result<BTreeMap<u64, Migration>, String> {
     check_order(&ups).map(|()| ups)
 }
 
+/// Classifies a path by the layouts in [`DatabaseBuilder::migrations_in`]. The error continues a sentence that begins
+/// with the path.
 fn role(path: &Path) -> Result<FileRole, &'static str> {
     let names: Vec<_> =
         path.iter().filter(|name| *name != ".").map(|name| name.to_string_lossy().to_lowercase()).collect();
     let Some((file, folders)) = names.split_last() else { return Ok(FileRole::Unrelated) };
     let (stem, extension) = file.rsplit_once('.').unwrap_or_default();
+    // sqlx has the direction before the extension, as in `1_items.up.sql`. diesel has it as the whole stem: `up.sql`.
     let (stem, direction) =
         stem.rsplit_once('.').filter(|(_, end)| matches!(*end, "up" | "down")).unwrap_or((stem, stem));
+    // refinery: `V1__items` or `U1__items`.
     let of_refinery = stem.strip_prefix(['v', 'u']).and_then(|rest| digits(rest.split_once("__")?.0));
     let digits = of_refinery.or_else(|| match (folders, stem) {
         ([], _) => digits(stem.split('_').next()?),
+        // diesel: the folder has the number. Its other files are recognized to report a `mod.rs` as a migration in
+        // Rust.
         ([folder], "up" | "down" | "metadata" | "mod") => digits(&folder.split('_').next()?.replace('-', "")),
         _ => None,
     });
+    // SQLite stores the number as an `i64`, so a larger one is an error.
     let number = |digits: String| digits.parse().map(i64::unsigned_abs).map_err(|_| TOO_LARGE);
     match (extension, digits) {
         ("sql", Some(digits)) if direction == "down" => number(digits).map(FileRole::Down),
@@ -175,8 +182,8 @@ fn check_directives(text: String) -> Result<String, String> {
     Ok(text)
 }
 
-/// diesel orders timestamps as texts, and some have a counter such as `-0000` at their end. As numbers, those are the
-/// largest.
+/// Fails if our order by number differs from diesel's order by text. That happens when only some timestamps end with a
+/// counter such as `-0000`: those have more digits, and so would run after all others.
 fn check_order(all: &BTreeMap<u64, Migration>) -> Result<(), String> {
     let stamps = all.range(TIMESTAMP_MIN..).filter(|(_, migration)| migration.path.ends_with("up.sql"));
     match stamps.clone().zip(stamps.skip(1)).find(|(short, long)| short.0.to_string() > long.0.to_string()) {

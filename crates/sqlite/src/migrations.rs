@@ -24,7 +24,9 @@ use crate::{Error, Result, SqlError};
 const CALLS_WAIT_MIN: Duration = Duration::from_secs(5);
 /// A migration waits this long for other writes. Then it is sent again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause before a retry after a transient error.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The poll interval while a migration is deferred or has failed.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -50,11 +52,11 @@ impl Migrations {
     }
 
     /// Waits until calls may use the database.
-    pub async fn settled(&self, cluster: &Cluster) -> Result<()> {
-        self.settled_within(CALLS_WAIT_MIN.max(cluster.request_timeout())).await
+    pub async fn wait_until_usable(&self, cluster: &Cluster) -> Result<()> {
+        self.wait_until_usable_within(CALLS_WAIT_MIN.max(cluster.request_timeout())).await
     }
 
-    pub async fn settled_within(&self, time: Duration) -> Result<()> {
+    pub async fn wait_until_usable_within(&self, time: Duration) -> Result<()> {
         let has_settled = |stage: &MigrationStage| !matches!(stage, MigrationStage::Running(_));
         if has_settled(&self.0.borrow()) {
             return Ok(());
@@ -81,7 +83,7 @@ impl Migrations {
     }
 
     /// SQL often fails because a migration is missing. The error then says so.
-    pub fn explain(&self, error: Error) -> Error {
+    pub fn add_hint(&self, error: Error) -> Error {
         let hint = match &*self.0.borrow() {
             MigrationStage::Deferred(reason) => format!("a migration waits until {reason}"),
             MigrationStage::Ended(Err(failure)) => failure.to_string(),
@@ -101,7 +103,7 @@ struct Migrator {
     stage: watch::Sender<MigrationStage>,
 }
 
-/// The numbers and the hashes.
+/// The applied migrations: each number with the hash of its SQL.
 type Applied = BTreeMap<u64, String>;
 
 impl Migrator {
@@ -142,8 +144,8 @@ impl Migrator {
         }
     }
 
-    /// The state whose change makes a failed migration worth retrying: whether the database is converted, and the
-    /// applied migrations.
+    /// The state whose change makes a failed migration worth retrying: whether the database is converted from the
+    /// engine of release 0.1.2, and the applied migrations.
     async fn retry_condition(&self) -> Option<(bool, Applied)> {
         Some((self.engine.local.stage() == crate::machine::EngineStage::Pages, self.applied(true).await.ok()?))
     }
@@ -171,9 +173,11 @@ impl Migrator {
         Ok(None)
     }
 
+    /// Applies one migration. Returns what it waits for, if it is deferred.
     async fn apply(&self, number: u64, sql: &str) -> Result<Option<String>> {
         let engine = &self.engine;
-        let has_pages = engine.has_pages(Duration::ZERO).await?;
+        let has_pages = engine.uses_page_engine(Duration::ZERO).await?;
+        // Each node announces the migrations of its build, as kinds of commands (*variants*) that it can apply.
         match engine.support(&variant_of_migration(number)) {
             Support::Everywhere => {}
             Support::OlderBuilds(_) => return Ok(Some("all nodes have the new build".to_owned())),

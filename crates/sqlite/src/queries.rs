@@ -49,6 +49,8 @@ impl Database {
         let params = params.to_values()?;
         self.catch_up().await?;
         let engine = &self.engine;
+        // A query that has proved to be fast runs inline, on this thread. The old engine of release 0.1.2 lacks that
+        // path.
         if engine.local.stage() == EngineStage::Pages {
             // A loop of quick queries must let other tasks run.
             tokio::task::coop::consume_budget().await;
@@ -68,8 +70,8 @@ impl Database {
                 Ok((view.query(&text, &params, Limit::Whole)?, began.elapsed()))
             };
             let (rows, time) =
-                engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.explain(it))?;
-            engine.inline.learn(sql, time);
+                engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.add_hint(it))?;
+            engine.inline.record_pool_time(sql, time);
             Ok(rows)
         })
     }
@@ -87,7 +89,7 @@ impl Database {
 
     fn wait_for_row(&self, query: Statement) -> SyncBoxFuture<'_, Result<Rows>> {
         Box::pin(async move {
-            self.migrations.settled(self.cluster()).await?;
+            self.migrations.wait_until_usable(self.cluster()).await?;
             let condition = |_| {
                 let query = query.clone();
                 async move {
@@ -123,6 +125,7 @@ impl Database {
         params: impl Params,
     ) -> Result<(Vec<T>, DiskSubscriber<E>)> {
         let query = Statement::new(sql, params)?;
+        // The bookmark is the position in the log that this view includes. The subscription begins right after it.
         let both = move |view: &View<'_>| Ok((view.bookmark()?, view.query(&query.sql, &query.params, Limit::Whole)?));
         self.catch_up().await?;
         let (bookmark, rows) = self.engine.read(self.query_time_max(), both).await?;
@@ -137,7 +140,7 @@ impl Database {
 
     /// Waits until this node has everything that a query must see.
     pub(crate) async fn catch_up(&self) -> Result<()> {
-        self.migrations.settled(self.cluster()).await?;
+        self.migrations.wait_until_usable(self.cluster()).await?;
         self.engine.catch_up(self.is_local).await
     }
 

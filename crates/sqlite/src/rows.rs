@@ -74,7 +74,7 @@ impl<'a> Row<'a> {
         self.columns.iter().zip(self.values).map(move |(column, value)| Cell { column, value, converts: self.converts })
     }
 
-    fn only(self) -> Result<Cell<'a>, SqlError> {
+    fn only_cell(self) -> Result<Cell<'a>, SqlError> {
         let count = self.values.len();
         let several = || SqlError::custom(format!("the row has {count} columns: read it as a tuple or a struct"));
         match self.cells().next() {
@@ -87,7 +87,7 @@ impl<'a> Row<'a> {
 macro_rules! forward_to_only_cell {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, SqlError> {
-            self.only()?.$method($($argument,)* visitor)
+            self.only_cell()?.$method($($argument,)* visitor)
         }
     )*};
 }
@@ -96,7 +96,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
     type Error = SqlError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
-        if self.values.len() == 1 { self.only()?.deserialize_any(visitor) } else { self.deserialize_map(visitor) }
+        if self.values.len() == 1 { self.only_cell()?.deserialize_any(visitor) } else { self.deserialize_map(visitor) }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
@@ -109,16 +109,16 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
         match self.values {
-            // This is a `Vec<u8>`.
-            [Value::Blob(_)] => self.only()?.deserialize_seq(visitor),
+            // A single blob is read as a `Vec<u8>`, and not as a row of one column.
+            [Value::Blob(_)] => self.only_cell()?.deserialize_seq(visitor),
             _ => self.deserialize_tuple(self.values.len(), visitor),
         }
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, SqlError> {
-        // The types of `time` ask for a tuple.
+        // The types of the crate `time` ask for a tuple, but are stored in one column.
         if self.converts && Form::of_visitor::<V>().is_some() {
-            return self.only()?.nested(visitor);
+            return self.only_cell()?.nested(visitor);
         }
         SeqDeserializer::new(self.cells()).deserialize_any(visitor)
     }
@@ -158,14 +158,17 @@ struct Cell<'a> {
 }
 
 impl Cell<'_> {
+    /// Adds the column's name to an error.
     fn named<T>(self, result: Result<T, SqlError>) -> Result<T, SqlError> {
-        result.map_err(|error| error.within(format_args!("column {:?}", self.column)))
+        result.map_err(|error| error.with_context(format_args!("column {:?}", self.column)))
     }
 
+    /// The form that the visitor `V` expects, if it belongs to a date or UUID type and conversion is on.
     fn form<V>(self) -> Option<Form> {
         self.converts.then(Form::of_visitor::<V>).flatten()
     }
 
+    /// The same cell, with conversion off.
     fn unchanged(self) -> Self {
         Cell { converts: false, ..self }
     }

@@ -1,7 +1,7 @@
 //! Connects the SQL shell, `slimcluster sql`, to a [`Database`].
 //!
-//! `slimcluster-vfs` serves the shell, and knows only the page engine. The [`Wrapper`] here adds this crate's SQL
-//! functions, its import, and the conversion of a database of release 0.1.2.
+//! `slimcluster-vfs` serves the shell, and knows only the current *page engine*, which replicates database pages. The
+//! [`Wrapper`] here adds this crate's SQL functions, its import, and the conversion of a database of release 0.1.2.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::machine::EngineStage;
 use crate::sql::ffi;
 use crate::{Database, Error};
 
-/// Does not keep the node running.
+/// Holds a handle that does not keep the node running.
 struct ShellWrapper(Database);
 
 /// Registers the wrapper until the node has stopped. The registration is a weak reference, so a task keeps the wrapper
@@ -35,10 +35,11 @@ impl Wrapper for ShellWrapper {
         self.0.engine.local.stage() == EngineStage::Pages
     }
 
-    /// This does not wait for the migrations, because the operator may have come to repair one.
+    /// Fails unless the database uses the page engine. For a shell that `writes`, a new (*blank*) database chooses that
+    /// engine now. This does not wait for the migrations, because the operator may have come to repair one.
     fn prepare(&self, writes: bool) -> Boxed<'_, slimcluster::Result<()>> {
         Box::pin(async move {
-            if self.has_pages() || writes && self.0.engine.has_pages(Duration::ZERO).await? {
+            if self.has_pages() || writes && self.0.engine.uses_page_engine(Duration::ZERO).await? {
                 return Ok(());
             }
             let name = self.0.name();
@@ -59,6 +60,7 @@ impl Wrapper for ShellWrapper {
         Box::pin(self.0.conversion.answer_operator())
     }
 
+    /// Adds this crate's SQL functions to the shell's connection.
     fn equip(&self, connection: RawConnection<'_>) {
         // After a failure, a statement that needs one of the functions reports that it is missing.
         let _ = ffi::add_functions(&connection);

@@ -19,6 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The rows of [`Database::stream`]. All are from one moment. Dropping the stream ends the query.
 pub struct RowStream<T> {
     database: Database,
+    /// The decoded rows of the current part that the caller has not taken yet.
     ready: vec::IntoIter<T>,
     parts: mpsc::Receiver<Rows>,
     /// The thread of the query waits for this signal while `parts` is full.
@@ -41,7 +42,8 @@ impl Database {
         let (taken, has_room) = std::sync::mpsc::sync_channel(1);
         let run = move |view: &View<'_>| {
             let mut send = |mut part| loop {
-                limits::renew()?;
+                // The time that the query waits for the caller must not count toward its time limit.
+                limits::restart()?;
                 match sender.try_send(part) {
                     Ok(()) => return Ok(true),
                     Err(TrySendError::Closed(_)) => return Ok(false),

@@ -49,6 +49,7 @@ impl Value {
 
     /// The size that counts for the limits of results. It is the same on every platform.
     pub(crate) fn size(&self) -> usize {
+        // A fixed overhead for each value, plus the length of a text or a blob.
         16 + self.borrowed().as_bytes().map_or(0, <[u8]>::len)
     }
 }
@@ -68,7 +69,8 @@ pub trait Param {
     fn to_value(&self) -> Result<Value, SqlError>;
 }
 
-macro_rules! params_of_one_value {
+/// Implements [`Param`] for each listed type, by the expression that converts it.
+macro_rules! impl_param {
     ($($type:ty: $value:ident => $converted:expr,)*) => {$(
         impl Param for $type {
             fn to_value(&self) -> Result<Value, SqlError> {
@@ -80,16 +82,16 @@ macro_rules! params_of_one_value {
 }
 
 #[cfg(any(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]
-pub(crate) use params_of_one_value;
+pub(crate) use impl_param;
 
 macro_rules! params_of_integers {
     ($($type:ty)*) => {
-        params_of_one_value! { $($type: number => Value::Integer(integer(*number)?),)* }
+        impl_param! { $($type: number => Value::Integer(integer(*number)?),)* }
     };
 }
 
 params_of_integers!(i8 i16 i32 i64 isize u8 u16 u32 u64 usize);
-params_of_one_value! {
+impl_param! {
     Value: value => value.clone(),
     bool: flag => Value::Integer(i64::from(*flag)),
     f32: number => Value::Real(f64::from(*number)),
@@ -152,6 +154,7 @@ impl<T: Param, const N: usize> Params for [T; N] {
     }
 }
 
+/// Implements [`Params`] for the tuple of these types, and recursively for all shorter ones.
 macro_rules! params_of_tuples {
     ($($first:ident $($rest:ident)*)?) => {
         impl<$($first: Param, $($rest: Param),*)?> Params for ($($first, $($rest),*)?) {
@@ -181,11 +184,11 @@ impl Serialize for Value {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AnyValue)
+        deserializer.deserialize_any(ValueVisitor)
     }
 }
 
-struct AnyValue;
+struct ValueVisitor;
 
 macro_rules! visit_params {
     ($($method:ident($type:ty))*) => {$(
@@ -195,7 +198,7 @@ macro_rules! visit_params {
     )*};
 }
 
-impl<'de> Visitor<'de> for AnyValue {
+impl<'de> Visitor<'de> for ValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

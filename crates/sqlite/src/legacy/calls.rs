@@ -17,15 +17,16 @@ use crate::readers::Pool;
 use crate::writer::CallOptions;
 use crate::{Result, lock};
 
-/// The conversion pauses writes for its last pass. The pause ends by itself after this time, because the converting
-/// node may crash.
+/// The conversion copies the database in passes, and pauses writes for the last one. The pause ends by itself after
+/// this time, because the converting node may crash.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Everything that the old engine shares with the other threads of its process.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub pool: Pool,
-    /// The conversion's request for a snapshot. The state machine answers before it applies its next batch.
+    /// The conversion's request for a consistent copy of the old file. The state machine answers before it applies its
+    /// next batch.
     pub(super) wants_snapshot: Mutex<Option<Sender<Result<Snapshot, &'static str>>>>,
     /// The entry that the engine applies or has failed at, and since when.
     running_entry: Mutex<Option<(Index, Instant)>>,
@@ -59,12 +60,13 @@ pub(crate) fn write<'a>(
         {
             let _ = timeout(left, engine.local.reaches(EngineStage::Pages)).await;
         }
-        if engine.has_pages(options.within).await? {
+        if engine.uses_page_engine(options.within).await? {
             return Ok(None);
         }
         let fenced = options.hold.as_ref().map(|hold| engine.machine.fenced(hold));
         match fenced.as_ref().unwrap_or(&engine.machine).submit_within(options.within, Write::Sql(body.clone())).await {
             Ok(Ok(Done::OtherEngine)) => Ok(None),
+            // The conversion has finished meanwhile, and some node no longer accepts SQL commands.
             Err(SubmitError::NotCommitted(Refused::Unreadable { .. }))
                 if engine.local.stage() == EngineStage::Pages =>
             {
@@ -83,7 +85,8 @@ pub(crate) fn write<'a>(
 /// Whether a query that began in the stage `before` must run again.
 pub(crate) fn has_changed_to_pages(engine: &Engine, before: EngineStage) -> SyncBoxFuture<'_, bool> {
     Box::pin(async move {
-        // A blank database closes one engine before it opens the other.
+        // A blank database, which has applied no command yet, closes one engine before it opens the other. A
+        // linearizable read waits until that switch is done.
         if before == EngineStage::Blank && !engine.pool().is_open() {
             let _ = engine.machine.latest().await;
         }

@@ -1,6 +1,10 @@
 //! Applies the log to a database that is not converted yet. It gives each command to the statement engine (release
 //! 0.1.2) or to the page store, and moves the database from stage to stage. `legacy/mod.rs` has the stages and the
 //! invariants.
+//!
+//! The *page store* holds the files of the current page engine. A *bookmark* is the position of the last log entry that
+//! a file has applied, and an *image* is a copy of the database for another node or a backup. A commit of pages may
+//! carry a `Note`, which marks a step of the conversion.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ use crate::readers::Source;
 pub(crate) struct OldEngine {
     local: Arc<LocalState>,
     pages: Arc<Pages>,
-    /// Open before the stage `Pages`.
+    /// The database of the statement engine. It is open before the stage `Pages`.
     replica: Option<Replica>,
     /// The engine that may have unsynced commands during the conversion.
     unsynced: Engine,
@@ -49,30 +53,33 @@ impl OldEngine {
         OldEngine { local, pages, replica: None, unsynced: Engine::Statements }
     }
 
-    /// Returns `None`, and opens nothing, if the folder has only pages.
+    /// Returns the stage and the bookmark of the whole state. Returns `None`, and opens nothing, if the folder has only
+    /// files of the page store, which its `MANIFEST` file shows.
     pub fn open(&mut self, store: &mut PageStore) -> Result<Option<(EngineStage, Bookmark)>, DiskError> {
         self.abandon();
         self.unsynced = Engine::Statements;
         let folder = self.local.folder();
-        let is_converting = files::has(folder, CONVERTED_FILE)?;
-        let synced = files::synced(folder)?;
+        let is_converting = files::exists(folder, CONVERTED_FILE)?;
+        let synced = files::read_synced_bookmarks(folder)?;
         if is_converting {
             store.open(folder, CONVERTED_FILE)?;
             if self.pages.is_imported() {
                 // The conversion was complete, but a crash came before the rename.
                 return files::replace_by_converted(store, folder).map(|()| Some((EngineStage::Pages, store.bookmark)));
             }
-        } else if files::has(folder, MANIFEST)? {
+        } else if files::exists(folder, MANIFEST)? {
             // The converted file is gone in the middle of a conversion. Without this error, the page store would open
             // the old file and overwrite it.
-            return synced.map_or(Ok(None), |_| Err(DiskError::Damaged(format!("{CONVERTED_FILE} is lost"))));
+            return synced.map_or(Ok(None), |_| {
+                Err(DiskError::Damaged(format!("{CONVERTED_FILE} is missing from the data directory")))
+            });
         }
         let bookmark = self.replica.insert(Replica::open(&self.local.main_file(), &self.local.legacy.pool)?).bookmark;
         let [old_synced, store_synced] = synced.unwrap_or_default();
         check_includes(MAIN_FILE, bookmark, old_synced)?;
         check_includes(CONVERTED_FILE, store.bookmark, store_synced)?;
         let stage = match (bookmark == Bookmark::default(), is_converting) {
-            (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is lost"))),
+            (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is missing from the data directory"))),
             (true, false) => EngineStage::Blank,
             (false, false) => EngineStage::Statements,
             (false, true) => EngineStage::Converting,
@@ -121,7 +128,7 @@ impl OldEngine {
     /// Installs an image from another node that contains a file of the statement engine.
     pub fn import(store: &mut PageStore, path: &Path, file: &Path) -> Result<(), DiskError> {
         if !image::split(file, path)? {
-            return folder::move_in(path, file);
+            return folder::rename_to_main_file(path, file);
         }
         store.store.import(&*StdFolder::open(path)?, &StdFile::open(&path.join(CONVERTED_FILE))?, || Ok(()))
     }
@@ -152,7 +159,8 @@ impl OldEngine {
             // The send fails if the conversion has given this attempt up.
             let _ = request.send(replica.snapshot()?);
         }
-        // Sync before the other engine applies anything (invariant 2).
+        // Sync before the other engine applies anything. Otherwise a power loss could keep a later entry in one file,
+        // and lose an earlier one in the other.
         if engine != self.unsynced && stage != EngineStage::Blank {
             self.sync_both(store)?;
             self.unsynced = engine;
@@ -182,7 +190,9 @@ impl OldEngine {
         if self.local.stage() >= EngineStage::Converting {
             store.store.sync()?;
         }
-        self.replica.iter().try_for_each(|old| files::note_synced(self.local.folder(), [old.bookmark, store.bookmark]))
+        self.replica
+            .iter()
+            .try_for_each(|old| files::write_synced_bookmarks(self.local.folder(), [old.bookmark, store.bookmark]))
     }
 
     /// Applies only one command, because the next may be for the old engine. `last` is the last entry of that engine.
@@ -193,7 +203,7 @@ impl OldEngine {
                 is_pause = matches!(note, Note::Pause);
                 match *note {
                     Note::Converted { after } if last.0 < after => {
-                        Err(DiskError::Damaged(format!("{MAIN_FILE} lacks entry {after}")))
+                        Err(DiskError::Damaged(format!("{MAIN_FILE} lacks the changes of log entry {after}")))
                     }
                     // Accept the copy only if no write has followed the entry at which it was taken.
                     Note::Converted { after } => Ok(last.0 == after),
@@ -216,26 +226,29 @@ impl OldEngine {
 
     fn finish_conversion(&mut self, store: &mut PageStore) -> Result<(), DiskError> {
         self.local.stage.send_replace(EngineStage::Pages);
-        self.local.legacy.pool.retire();
+        self.local.legacy.pool.refuse_new_queries();
         store.store.sync()?;
         self.replica = None;
         files::replace_by_converted(store, self.local.folder())
     }
 
+    /// Closes the old file without the last checkpoint that `close` makes.
     fn abandon(&mut self) {
         self.local.legacy.pool.close();
         self.replica = None;
     }
 }
 
+/// Fails if a file has lost entries that it had synced.
 fn check_includes(file: &str, found: Bookmark, synced: Bookmark) -> Result<(), DiskError> {
     if found.last() < synced.last() {
-        return Err(DiskError::Damaged(format!("{file} lacks entry {}", synced.index())));
+        return Err(DiskError::Damaged(format!("{file} lacks the changes of log entry {}", synced.index())));
     }
     Ok(())
 }
 
-/// An engine also gets the commands that it must refuse.
+/// The engine that handles a command. A commit of pages before the conversion has begun goes to the statement engine,
+/// which refuses it.
 fn engine_of(stage: EngineStage, command: &Write) -> Engine {
     match (stage, command) {
         (_, Write::Sql(_)) | (EngineStage::Statements, Write::Pages(_)) => Engine::Statements,

@@ -9,23 +9,23 @@ use slimcluster::disk::{Bookmark, DiskError, disk_error};
 use slimcluster_pages::MAIN_FILE;
 
 /// The marker of a graceful shutdown. It holds the bookmark: the position of the last applied log entry.
-/// `slimcluster recover` ignores files with this ending.
+/// `slimcluster recover` ignores files that end in `.note`.
 const STOPPED: &str = "stopped.note";
 
 /// Makes `file` the main file of the database.
-pub(crate) fn move_in(folder: &Path, file: &Path) -> Result<(), DiskError> {
-    at(file, fs::rename(file, folder.join(MAIN_FILE)))?;
+pub(crate) fn rename_to_main_file(folder: &Path, file: &Path) -> Result<(), DiskError> {
+    with_path(file, fs::rename(file, folder.join(MAIN_FILE)))?;
     sync(folder)
 }
 
 /// Writes the marker. The state must be synced. If the marker gets lost, local queries after the next start only have
 /// to wait until the node has caught up.
-pub(super) fn note_stop(folder: &Path, bookmark: Bookmark) {
+pub(super) fn write_shutdown_marker(folder: &Path, bookmark: Bookmark) {
     let _ = fs::write(folder.join(STOPPED), bookmark.to_bytes());
 }
 
 /// Removes the marker. Returns whether the last process shut down gracefully with exactly this state.
-pub(super) fn take_stop(folder: &Path, bookmark: Bookmark) -> Result<bool, DiskError> {
+pub(super) fn take_shutdown_marker(folder: &Path, bookmark: Bookmark) -> Result<bool, DiskError> {
     let Ok(noted) = fs::read(folder.join(STOPPED)) else { return Ok(false) };
     remove(folder, &[STOPPED]).map(|()| noted == bookmark.to_bytes())
 }
@@ -38,7 +38,7 @@ pub(crate) fn remove(folder: &Path, names: &[&str]) -> Result<(), DiskError> {
 pub(crate) fn remove_file(path: &Path) -> Result<(), DiskError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        result => at(path, result),
+        result => with_path(path, result),
     }
 }
 
@@ -49,6 +49,6 @@ pub(crate) fn sync(path: &Path) -> Result<(), DiskError> {
 }
 
 /// Adds the path to an I/O error.
-pub(crate) fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
+pub(crate) fn with_path<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|error| disk_error(path, &error))
 }

@@ -21,7 +21,7 @@ pub(crate) enum EngineStage {
     Blank,
     /// The statement engine of release 0.1.2, which runs the SQL on every node.
     Statements,
-    /// The statement engine serves, while its file is copied into the page store.
+    /// The statement engine serves, while its file is copied into the files of the page engine.
     Converting,
     /// The page engine, which replicates changed database pages.
     Pages,
@@ -29,9 +29,12 @@ pub(crate) enum EngineStage {
 
 #[derive(Default)]
 pub(crate) struct LocalState {
+    /// The migrations, typed commands and event types of this build.
     pub build: Build,
     pub stage: watch::Sender<EngineStage>,
+    /// The folder of the database in the data directory. It is set when the files are first opened.
     pub folder: OnceLock<PathBuf>,
+    /// The state that only the statement engine uses.
     pub legacy: legacy::Shared,
     /// The files have every write that this node has ever shown to a reader. So a local query cannot go back in time,
     /// and need not wait for the log.

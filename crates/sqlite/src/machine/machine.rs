@@ -1,7 +1,9 @@
 //! Implements `DiskStateMachine` for a database: opens its files, applies committed commands, and exports or imports an
 //! *image* (the copy for another node or a backup).
 //!
-//! The page store does the work. `OldEngine` takes part until a database of release 0.1.2 is converted.
+//! The *page store*, which writes replicated database pages to the files, does the work. A database of release 0.1.2
+//! replicates SQL instead (the *statement engine*). `OldEngine` serves such a database until its conversion has reached
+//! the stage `Pages`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,6 +35,7 @@ impl DiskStateMachine for Machine {
     type Reply = Result<Done, SqlError>;
     type Reader = Arc<LocalState>;
 
+    /// The kinds of commands that this build can apply. The cluster refuses a command until all nodes list its kind.
     fn variants(&self) -> Vec<String> {
         let build = &self.local.build;
         let commands = build.commands.iter().flat_map(|(name, handler)| {
@@ -61,12 +64,13 @@ impl DiskStateMachine for Machine {
             Some(found) => found,
             None => (EngineStage::Pages, self.pages.open(path, MAIN_FILE)?),
         };
-        let has_stopped_in_order = folder::take_stop(path, self.bookmark)?;
+        let has_shut_down_gracefully = folder::take_shutdown_marker(path, self.bookmark)?;
         let has_found = stage == EngineStage::Pages && self.bookmark != Bookmark::default();
         self.has_found_pages.fetch_or(has_found, Ordering::Relaxed);
         self.local.stage.send_modify(|shown| {
             *shown = stage;
-            self.local.set_current(has_stopped_in_order);
+            // After a crash, the files may lack writes that readers have seen. Local queries must then catch up first.
+            self.local.set_current(has_shut_down_gracefully);
         });
         Ok(self.bookmark)
     }
@@ -93,13 +97,15 @@ impl DiskStateMachine for Machine {
 
     fn import(&mut self, path: &Path, file: &Path) -> Result<(), DiskError> {
         self.local.set_current(false);
+        // Close the files, which the image replaces.
         self.pages.store.give_up();
         self.old.clear(path)?;
         let image = StdFile::open(file)?;
+        // The image is not one of the page store alone, so it has a file of the statement engine.
         if bytes_in_image(&image)?.is_none() {
             return OldEngine::import(&mut self.pages, path, file);
         }
-        self.pages.store.import(&*StdFolder::open(path)?, &image, || folder::move_in(path, file))
+        self.pages.store.import(&*StdFolder::open(path)?, &image, || folder::rename_to_main_file(path, file))
     }
 
     fn upkeep(&mut self) -> Result<(), DiskError> {
@@ -115,6 +121,7 @@ impl Machine {
         Machine { local, has_found_pages, bookmark: Bookmark::default(), pages, old }
     }
 
+    /// The page store, if it is open.
     fn store(&mut self) -> Option<&mut Store> {
         (self.local.stage() >= EngineStage::Converting).then_some(&mut self.pages.store)
     }
@@ -123,7 +130,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         match self.old.close().and(self.pages.store.close()) {
-            Ok(()) if self.local.is_current() => folder::note_stop(self.local.folder(), self.bookmark),
+            Ok(()) if self.local.is_current() => folder::write_shutdown_marker(self.local.folder(), self.bookmark),
             Ok(()) => {}
             Err(error) => {
                 log!(

@@ -17,11 +17,12 @@ use crate::build::Build;
 pub(crate) struct PageStore {
     pub store: Store,
     pub folder: Option<Arc<StdFolder>>,
+    /// The position of the last log entry that the store has applied.
     pub bookmark: Bookmark,
 }
 
 impl PageStore {
-    /// The store is synced afterwards.
+    /// Opens the store with `main` as the name of its database file. The store is synced afterwards.
     pub fn open(&mut self, folder: &Path, main: &'static str) -> Result<Bookmark, DiskError> {
         let folder = self.folder.insert(StdFolder::with_main(folder, main)?);
         self.bookmark = self.store.open(&(Arc::clone(folder) as _))?;
@@ -39,7 +40,8 @@ impl PageStore {
         Ok(())
     }
 
-    /// Refuses a commit with a note, unless `admits` accepts that. Returns false at the end of the batch.
+    /// Applies the next command to `draft`, the store's pending changes. A commit with a note is refused unless
+    /// `admits` accepts that note. Returns false at the end of the batch.
     pub fn apply_next(
         build: &Build,
         draft: &mut Draft<'_>,
@@ -49,6 +51,8 @@ impl PageStore {
         batch.apply_next(|cx, command, digest| {
             let command = match command {
                 Write::Pages(command) => command,
+                // An SQL command is for the engine of release 0.1.2. The reply makes its sender repeat the write with
+                // this engine.
                 Write::Sql(_) => return Ok(Ok(Done::OtherEngine)),
                 Write::Convert => return Ok(Ok(Done::Nothing)),
             };

@@ -18,34 +18,33 @@ use crate::{Executed, Statement, Value};
 /// nodes have announced that name, so no node gets a command that its build cannot apply.
 #[derive(Debug)]
 pub(crate) enum Write {
-    /// A write for the engine of statements. Its name is [`Body::variant`].
+    /// A write for the statement engine. Its name is [`Body::variant`].
     Sql(Body),
     /// A commit of changed pages. It is encoded like the command of `slimcluster-vfs`, so that a program can switch to
     /// `Database` in a rolling upgrade.
     Pages(Command),
-    /// Begins the conversion to pages.
+    /// Begins the conversion of a database from the statement engine to the current one.
     Convert,
 }
 
 /// Extra data in a commit of pages, as MessagePack.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Note {
+    /// The events of the typed commands in this commit.
     Events(Vec<Events>),
-    /// Pages of the old database. They are refused after the conversion.
+    /// The commit has pages that the conversion copies from the old database. It is refused after the conversion.
     Copy,
-    /// The same, near the end. The nodes should hold their writes back for a moment.
+    /// Like `Copy`, near the end of the conversion. The nodes should hold their writes back for a moment.
     Pause,
     /// The pages equal the old database after this entry. The commit is refused if a write has followed.
-    Converted {
-        after: u64,
-    },
+    Converted { after: u64 },
 }
 
 /// The content of one write call.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
     Statements(Vec<Statement>),
-    /// `bytes` is the command as MessagePack.
+    /// A user's [`Command`](crate::Command). `bytes` is its value as MessagePack.
     Typed {
         name: String,
         version: u32,
@@ -55,6 +54,7 @@ pub(crate) enum Body {
         number: u64,
         sql: String,
     },
+    /// Empties the database for an import. Only the statement engine imports by commands.
     BeginImport,
     /// `import` is the index of the command that has begun it.
     Import {
@@ -90,13 +90,15 @@ pub(crate) enum Done {
     OtherEngine,
 }
 
+/// This and the next three are the names under which nodes announce the built-in commands (*variants*). A leading
+/// U+0001 tells the cluster that the effect does not depend on a node's SQLite version.
 pub(crate) const PAGES: &str = slimcluster_pages::VARIANT;
 pub(crate) const CONVERT: &str = "\u{1}convert";
 pub(crate) const SQL: &str = "sql";
 pub(super) const IMPORT: &str = "import";
 
 pub(super) fn variant_of_command(name: &str, version: u32) -> String {
-    // A backslash would hide the variant from the cluster.
+    // The cluster ignores a variant name with a backslash, and would then not check that all nodes have it.
     format!("command {version} {}", name.replace('\\', "/"))
 }
 

@@ -36,6 +36,7 @@ pub(crate) struct InlineQueries {
 struct State {
     /// The hashes of the qualified query texts. The set is cleared when it is full.
     queries: HashSet<u64>,
+    /// The read-only connections that no inline query uses now.
     idle: Vec<Reader>,
 }
 
@@ -72,7 +73,7 @@ impl InlineQueries {
     }
 
     /// Records that a query has taken this time on the pool.
-    pub fn learn(&self, sql: &str, time: Duration) {
+    pub fn record_pool_time(&self, sql: &str, time: Duration) {
         if time < FAST_BELOW {
             let queries = &mut lock(&self.state).queries;
             if queries.len() >= QUERIES_MAX {

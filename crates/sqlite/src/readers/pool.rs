@@ -20,10 +20,12 @@ use crate::lock;
 use crate::sql::Fault;
 use crate::sql::limits::{Caller, STACK_BYTES};
 
-/// Streams and backups may take half of the threads.
+/// The limit of concurrent queries.
 const THREADS_MAX: usize = 16;
+/// Streams and backups may take half of the threads, so that short queries always find one.
 const LONG_JOBS_MAX: usize = THREADS_MAX / 2;
 const WAITING_MAX: usize = 16_384;
+/// The page cache of each connection.
 const CACHE_KIB: i32 = 2 << 10;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
@@ -69,7 +71,7 @@ struct Cancellation {
 }
 
 impl Caller for Cancellation {
-    fn has_gone(&self) -> bool {
+    fn has_stopped_waiting(&self) -> bool {
         self.is_dropped.load(Ordering::Relaxed) || self.evictions.load(Ordering::Relaxed) != self.evictions_before
     }
 }
@@ -112,18 +114,18 @@ impl Pool {
     }
 
     /// Refuses new queries. The running ones go on.
-    pub fn retire(&self) {
+    pub fn refuse_new_queries(&self) {
         lock(&self.0.source).1 = None;
     }
 
     /// Ends all queries, and waits for that.
     pub fn close(&self) {
-        self.retire();
-        self.end_queries();
+        self.refuse_new_queries();
+        self.evict_queries();
         drop(self.0.running.write());
     }
 
-    pub fn end_queries(&self) {
+    pub fn evict_queries(&self) {
         self.0.evictions.fetch_add(1, Ordering::SeqCst);
     }
 }
@@ -179,6 +181,7 @@ impl Shared {
             return;
         }
         if queue.idle > 0 {
+            // At most one thread is being woken at a time.
             queue.woken = 1;
             drop(queue);
             self.has_jobs.notify_one();

@@ -12,7 +12,7 @@ use slimcluster_pages::Intent;
 use slimcluster_vfs::direct::Attached;
 
 use crate::machine::LocalState;
-use crate::sql::connection::{PagedFile, equip};
+use crate::sql::connection::{PagedFile, add_functions_and_limits};
 use crate::sql::limits::{self, Caller, Limits};
 use crate::sql::results::{self, Limit};
 use crate::sql::versions::{self, Checked as _};
@@ -21,7 +21,7 @@ use crate::{Rows, SqlError, SqlErrorKind, Value, legacy};
 
 #[derive(Clone)]
 pub(crate) enum Source {
-    /// The page store of the current engine.
+    /// The files of the current engine, which replicates database pages.
     Pages(Attached, Arc<LocalState>),
     /// The file of the statement engine, for a database of release 0.1.2.
     File(PathBuf),
@@ -53,6 +53,8 @@ impl Reader {
         Reader { connection: None, storage, cache_kib }
     }
 
+    /// Runs `job` in one read transaction. `now` is the time that its SQL sees. The job is interrupted after
+    /// `time_max`, or when `caller` stops waiting.
     pub fn read<T>(
         &mut self,
         now: WallTime,
@@ -60,6 +62,7 @@ impl Reader {
         caller: Option<Arc<dyn Caller>>,
         job: impl FnOnce(&View<'_>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
+        // Tell the VFS which file SQLite uses on this thread.
         let _entered = self.storage.pages().map(|pages| pages.file.enter(now));
         let result = self.begin().and_then(|connection| {
             let _limits = Limits::set(time_max, caller);
@@ -72,6 +75,7 @@ impl Reader {
         Fault::take_file_failure().map_or(result, Err)
     }
 
+    /// Begins the read of the latest local state. Returns the previous connection if it is still usable, or a new one.
     fn begin(&mut self) -> Result<Connection, Fault> {
         // Discard the file errors that earlier work has left on this thread.
         legacy::begin_query();
@@ -80,13 +84,14 @@ impl Reader {
         #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = match (&mut self.storage, self.connection.take()) {
             (Storage::Pages(pages), last) => {
+                // `begin` returns whether the previous connection can be reused.
                 match (pages.begin(Intent::Read, Duration::ZERO, false).map_err(Fault::transient)?, last) {
                     (true, Some(last)) => return Ok(last),
                     _ => pages.connect(access)?,
                 }
             }
             (Storage::File(_), Some(last)) => return Ok(last),
-            (Storage::File(path), None) => equip(legacy::connect(path, access)?)?,
+            (Storage::File(path), None) => add_functions_and_limits(legacy::connect(path, access)?)?,
         };
         connection.pragma_update(None, "cache_size", -self.cache_kib)?;
         connection.authorizer(Some(authorize)).checked()?;
@@ -113,6 +118,7 @@ impl View<'_> {
 
     pub fn query(&self, sql: &str, params: &[Value], mut limit: Limit<'_>) -> Result<Rows, Fault> {
         check_text(sql)?;
+        // Triggers and views of an imported file may use "double quotes" for strings.
         let result = double_quotes::allow_in_schema(self.connection, sql, |sql| {
             let mut statement = versions::prepare_one(self.connection, sql)?;
             if !statement.readonly() && statement.is_explain() == 0 {
@@ -121,7 +127,7 @@ impl View<'_> {
             results::bind(&mut statement, params)?;
             let limit = limit.reborrow();
             match limit {
-                // A stream is as slow as its reader.
+                // A stream is as slow as its reader, so it is not logged as a slow statement.
                 Limit::Parts(_) => results::collect(&mut statement, limit),
                 _ => slow_log::timed(sql, || results::collect(&mut statement, limit)),
             }

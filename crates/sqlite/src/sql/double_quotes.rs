@@ -17,6 +17,7 @@ pub(crate) fn allow_in_schema<T>(
 ) -> Result<T, Failure> {
     let was_autocommit = connection.is_autocommit();
     match run(sql) {
+        // Do not retry if the failure has rolled the transaction back.
         Err(first) if is_unknown_column(&first) && connection.is_autocommit() == was_autocommit => {
             connection.set_db_config(SQLITE_DBCONFIG_DQS_DML, true)?;
             let second = run(&with_backticks(sql));

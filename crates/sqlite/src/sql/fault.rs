@@ -25,11 +25,12 @@ pub(crate) fn take_file_error() -> Option<DiskError> {
 }
 
 /// Stores a failure of a file, unless an earlier one is still stored.
-pub(crate) fn note(error: DiskError) {
+pub(crate) fn record_file_error(error: DiskError) {
     // The access fails only while the thread ends, when no statement runs any more.
     let _ = FILE_ERROR.try_with(|stored| stored.replace_with(|first| first.take().or(Some(error))));
 }
 
+/// A classified error: of the SQL, or of this node.
 #[derive(Debug)]
 pub(crate) enum Fault {
     Sql(SqlError),
@@ -37,7 +38,8 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Takes the failure of a file, of either engine, that has happened on this thread since the last call.
+    /// Like [`take_file_error`], which serves the VFS for databases of release 0.1.2, and also asks `slimcluster-vfs`.
+    /// Takes the failure of a file that has happened on this thread since the last call.
     pub fn take_file_failure() -> Option<Self> {
         let of_pages = slimcluster_vfs::Failure::take_from_thread().map(|failure| match failure.cause() {
             Cause::TooLarge => SqlError::new(SqlErrorKind::Limit, failure.to_string()).into(),
@@ -107,6 +109,7 @@ impl From<Error> for Fault {
             }
             (ErrorCode::NotADatabase, _) => return Fault::Node(DiskError::Damaged(of_sqlite)),
             (ErrorCode::DatabaseBusy | ErrorCode::CannotOpen, _) | (_, ffi::SQLITE_IOERR_SHMSIZE) => {
+                // These may pass; see `Fault::transient`.
                 return Fault::Node(DiskError::Full(of_sqlite));
             }
             (
@@ -124,7 +127,8 @@ impl From<Error> for Fault {
     }
 }
 
-/// Why a statement has no result.
+/// Why a statement has no result. Unlike a [`Fault`], it may still be SQLite's raw error, whose code the caller can
+/// inspect first.
 pub(crate) enum Failure {
     Sqlite(Error),
     Other(Fault),

@@ -70,7 +70,7 @@ pub(super) fn add(connection: &Connection) -> Result<()> {
     })
 }
 
-/// SQLite turns a result that is no number into `NULL`.
+/// NaN for an argument outside the domain of a logarithm. SQLite turns a NaN result into `NULL`.
 fn positive(x: f64) -> f64 {
     if x > 0.0 { x } else { f64::NAN }
 }
@@ -83,7 +83,8 @@ fn real(call: &Context<'_>, at: usize) -> Option<f64> {
     }
 }
 
-/// A text counts if all of it is a number.
+/// The argument as a number, or `NULL`. A text counts if all of it is a number. It must have a digit, because Rust also
+/// parses "inf" and "NaN".
 fn number(call: &Context<'_>, at: usize) -> Value {
     match call.get_raw(at) {
         ValueRef::Integer(x) => Value::Integer(x),

@@ -15,9 +15,10 @@ use crate::{SqlError, SqlErrorKind};
 
 /// The size of one value, and of one stored row.
 pub(crate) const VALUE_BYTES_MAX: i32 = 64 << 20;
-/// SQLite needs several copies of a large value.
+/// The memory limit of one call. It is several times [`VALUE_BYTES_MAX`], because SQLite copies a large value.
 const MEMORY_BYTES_MAX: i64 = 512 << 20;
-/// SQLite compiles nested SQL recursively, without a limit. Only the used part of a stack takes memory.
+/// The stack of the threads that run SQL. SQLite compiles nested SQL recursively, without a limit. Only the used part
+/// of a stack takes memory.
 pub(crate) const STACK_BYTES: usize = 256 << 20;
 
 thread_local! {
@@ -26,7 +27,7 @@ thread_local! {
 
 /// The task that waits for a result.
 pub(crate) trait Caller {
-    fn has_gone(&self) -> bool;
+    fn has_stopped_waiting(&self) -> bool;
 }
 
 struct Running {
@@ -39,12 +40,15 @@ struct Running {
 
 /// The limits hold on this thread until this value is dropped. A typed command may run a query within its own limits.
 pub(crate) struct Limits {
+    /// The limits and the memory budget (*room*) of the enclosing call, which are restored afterwards.
     outer: Option<Running>,
     outer_room: Option<i64>,
 }
 
 impl Limits {
     pub fn set(time_max: Duration, caller: Option<Arc<dyn Caller>>) -> Self {
+        // Normally our allocator enforces a budget for this thread. It cannot be installed if the program has used
+        // SQLite first, and the growth of the whole process then stands in.
         let memory_before = (!count_memory()).then(memory_used);
         let running = Running { began: Instant::now(), time_max, caller, memory_before };
         Limits { outer: RUNNING.replace(Some(running)), outer_room: set_room(Some(MEMORY_BYTES_MAX)) }
@@ -59,7 +63,7 @@ impl Drop for Limits {
 }
 
 /// Restarts the limits, because a stream or a backup has made progress, or waits for its caller.
-pub(crate) fn renew() -> Result<(), Fault> {
+pub(crate) fn restart() -> Result<(), Fault> {
     RUNNING.with_borrow_mut(|running| {
         if let Some(running) = running {
             running.began = Instant::now();
@@ -71,7 +75,7 @@ pub(crate) fn renew() -> Result<(), Fault> {
 
 pub(crate) fn check() -> Result<(), Fault> {
     RUNNING.with_borrow(|running| match running {
-        Some(Running { caller: Some(caller), .. }) if caller.has_gone() => Err(Fault::transient(
+        Some(Running { caller: Some(caller), .. }) if caller.has_stopped_waiting() => Err(Fault::transient(
             "the SQL was cancelled, because it held up writes, a transfer of the database between nodes, or the \
              shutdown of this node: try again",
         )),
@@ -93,7 +97,8 @@ pub(crate) fn exceeded_limit(failure: &Failure) -> Option<Fault> {
     }
 }
 
-/// Like [`Failure::into_fault`], but names the limits.
+/// Classifies a failure as an error of the SQL or of this node, and names the limit that has caused it. `refusal` is
+/// the reason of the authorizer, if it has denied the statement.
 pub(crate) fn explain(failure: Failure, refusal: Option<String>) -> Fault {
     if failure.code() == Some(ErrorCode::TooBig) {
         let message = format!("a value or a row has more than {} MiB: store it in parts", VALUE_BYTES_MAX >> 20);

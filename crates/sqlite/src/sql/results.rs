@@ -8,7 +8,7 @@ use super::{Failure, Fault, versions};
 use crate::{Rows, SqlError, SqlErrorKind, Value};
 
 pub(crate) const RESULT_BYTES_MAX: usize = 32 << 20;
-/// Each stored row can be read, even if it is larger than a result.
+/// The limit for a result of one row. It is above [`RESULT_BYTES_MAX`], so that each stored row can be read.
 const ROW_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX as usize;
 /// A stream sends its rows in parts of this size.
 const PART_BYTES: usize = 64 << 10;
@@ -59,6 +59,7 @@ pub(crate) fn check_count(statement: &rusqlite::Statement<'_>, params: &[Value])
 pub(crate) fn bind(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> Result<(), Failure> {
     check_count(statement, params)?;
     let places = 1..=params.len();
+    // The number that means the first value: 0 if the statement has a `$0`, and otherwise 1.
     let first = usize::from(!places.clone().any(|place| dollar_number(statement, place) == Some(0)));
     let mut unused: Vec<_> = params.iter().map(Some).collect();
     for place in places {

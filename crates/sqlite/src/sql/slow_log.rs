@@ -13,6 +13,7 @@ pub(crate) fn timed<T>(sql: &str, run: impl FnOnce() -> T) -> T {
     let result = run();
     let time = began.elapsed();
     if time >= SLOW_AFTER {
+        // The names of the node and the database whose file this thread is using.
         let (node, database) = entered_names().unwrap_or_default();
         log!(WARN, node, database, "a statement has taken {time:.1?}: {}", without_values(sql));
     }
@@ -22,7 +23,10 @@ pub(crate) fn timed<T>(sql: &str, run: impl FnOnce() -> T) -> T {
 /// The beginning of a statement in one line, with a `?` for each text and number.
 fn without_values(mut sql: &str) -> String {
     let mut shown = String::new();
-    while let Some(first) = sql.chars().next().filter(|_| shown.len() < SHOWN_BYTES_MAX) {
+    while shown.len() < SHOWN_BYTES_MAX
+        && let Some(first) = sql.chars().next()
+    {
+        // The length of a token that ends with `end`.
         let through = |end: &str| sql[1..].find(end).map_or(sql.len(), |at| 1 + at + end.len());
         let word = sql.find(|it: char| !it.is_alphanumeric() && !"_.?$".contains(it)).unwrap_or(sql.len());
         let (length, replacement) = match sql.as_bytes() {
@@ -35,7 +39,9 @@ fn without_values(mut sql: &str) -> String {
             _ => (word.max(first.len_utf8()), first.is_whitespace().then_some(' ')),
         };
         match replacement {
-            Some(sign) => shown.extend((!shown.ends_with(sign)).then_some(sign)),
+            // Repeated spaces, and the halves of a text with an escaped quote, become one sign.
+            Some(sign) if shown.ends_with(sign) => {}
+            Some(sign) => shown.push(sign),
             None => shown.extend(sql[..length].chars().filter(|it| !it.is_control()).take(SHOWN_BYTES_MAX)),
         }
         sql = &sql[length..];

@@ -7,6 +7,7 @@ use crate::{SqlError, SqlErrorKind};
 
 /// The names of the tables of this crate begin with this.
 pub(crate) const OWN_PREFIX: &str = "_slimcluster";
+/// This and the next are reasons for refusing a statement.
 pub(crate) const TRANSACTIONS: &str = "transaction control is not allowed: each call is one transaction already";
 pub(crate) const OTHER_FILES: &str = "ATTACH and DETACH are not allowed, because other files are not on every node";
 
@@ -58,6 +59,7 @@ pub(crate) fn check_migration(sql: &str, hash: &str) -> Result<(), SqlError> {
 
 /// Whether the statement begins or ends a whole transaction.
 pub(crate) fn controls_transaction(sql: &str) -> bool {
+    // `ROLLBACK TO` only goes back to a savepoint.
     let is_rollback = is_any_of(first_word(sql), &["rollback"]) && !words(sql).take(4).any(|it| is_any_of(it, &["to"]));
     is_rollback || is_any_of(first_word(sql), &["begin", "commit", "end"])
 }

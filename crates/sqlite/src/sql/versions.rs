@@ -10,7 +10,8 @@ use rusqlite::{Batch, CachedStatement, Connection, Error, Result, Statement};
 use super::{Failure, text};
 use crate::{SqlError, Value};
 
-/// Old versions compile the first statement of a text, and silently ignore the others.
+/// Whether this version rejects a text with several statements. Old versions compile the first one, and silently ignore
+/// the others.
 static REFUSES_SEVERAL: LazyLock<bool> = LazyLock::new(|| {
     let prepared = Connection::open_in_memory().and_then(|memory| memory.prepare("SELECT 1; SELECT 2").map(drop));
     matches!(prepared, Err(Error::MultipleStatement))

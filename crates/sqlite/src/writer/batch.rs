@@ -18,12 +18,14 @@ use crate::machine::{Done, Machine, Note};
 
 /// A batch takes no further call after this time, because its first callers and the other nodes are waiting.
 const TIME_MAX: Duration = Duration::from_millis(10);
-/// A batch takes no further call after this many changed blocks. A commit of more than 256 needs several log entries.
+/// A batch takes no further call after this many changed blocks (the units in which the file is replicated). A commit
+/// of more than 256 needs several log entries.
 const BLOCKS_MAX: usize = 224;
-/// The same for the size of its events, which travel in the note of the commit.
+/// The same for the size of its events, which travel in the *note* of the commit: extra bytes beside the changed pages.
 const NOTE_BYTES_MAX: usize = EVENTS_BYTES_MAX / 16;
 /// The wait for the write lock is interrupted after this time, to check whether any call still waits.
 const LOCK_WAIT: Duration = Duration::from_secs(4);
+/// The pause after a failed attempt to get the write lock.
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -45,6 +47,8 @@ struct Fence {
 pub(super) fn run(worker: &Worker, file: DirectFile) {
     let mut session = Session::new(file.clone(), Arc::clone(&worker.queue.local));
     while worker.wait_for_calls() {
+        // A *large* call is a migration, an import or a script. It has a batch of its own, and even a slow node accepts
+        // it.
         let is_reusable = match session.begin(LOCK_WAIT, worker.is_next_large()) {
             Ok(()) => run_batch(worker, &mut session, &file),
             Err(error) => {
@@ -60,7 +64,8 @@ pub(super) fn run(worker: &Worker, file: DirectFile) {
 /// Returns whether the connection can be reused, which requires that all changes it has seen are committed.
 fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool {
     let filled = fill(worker, session, file);
-    // If the watchdog has replaced this thread, its calls are back in the queue, and it must not commit them.
+    // Sealing takes the calls over from the queue. If the queue's watchdog has replaced this thread because it hung,
+    // its calls are back in the queue, and it must not commit them.
     let Some(calls) = worker.seal() else { return false };
     let Batch { results, events, fence, .. } = match filled {
         Ok(_) if calls.is_empty() => return true,
@@ -75,6 +80,7 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
     let note = if events.is_empty() { Vec::new() } else { Note::Events(events).encode() };
     let machine = fence.map_or_else(|| worker.queue.machine.clone(), |fence| fence.machine);
     let sent = calls.clone();
+    // `Hidden` keeps other transactions from seeing the commit while it is pending.
     match file.commit(Kind::Hidden, calls.len(), note, |command| commit::submit(machine, command, sent)) {
         Ok(()) => {
             worker.on_committed();
@@ -88,6 +94,7 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
     false
 }
 
+/// Runs waiting calls until the batch is full, or the next call does not fit.
 fn fill(worker: &Worker, session: &mut Session, file: &DirectFile) -> Result<Batch, BatchAborted> {
     let machine = &worker.queue.machine;
     let began = Instant::now();
@@ -121,6 +128,7 @@ impl Batch {
         }
     }
 
+    /// Makes the call's hold, if it has one, the fence of the batch. Fails the call at once if that hold is lost.
     fn add_fence(&mut self, machine: &OnDisk<Machine>, call: &Call) -> Result<()> {
         if let Some(fenced) = call.hold.as_ref().map(|hold| machine.fenced(hold)) {
             let encoded = fenced.fence().map_err(refused).inspect_err(|lost| call.answer(Err(lost.clone())))?;

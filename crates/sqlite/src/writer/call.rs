@@ -34,11 +34,12 @@ pub(crate) struct CallOptions {
 pub(super) struct Call {
     pub task: Task,
     pub hold: Option<Hold>,
-    /// A migration, an import or a script, which may change the whole database. It has a batch of its own, and no limit
-    /// of space.
+    /// A migration, an import or a script, which may change the whole database. It is committed alone, and may grow the
+    /// file without a limit.
     pub is_large: bool,
     /// How long its SQL may run.
     pub time_max: Duration,
+    /// Its memory, which counts toward the limit of the queue.
     pub bytes: usize,
     pub began: Instant,
     /// How long the caller waits for the write lock and the commit.
@@ -66,14 +67,14 @@ impl Call {
         }
     }
 
-    /// Whether the caller wants to wait no longer for the cluster.
+    /// Whether the call has waited longer than its timeout.
     pub fn is_late(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.began) >= self.wait_max
     }
 
     /// The running time after which the call counts as hanging. An extended limit holds only while the caller waits.
     pub fn hangs_after(&self) -> Duration {
-        if self.has_gone() { TIME_MAX } else { self.time_max }
+        if self.has_stopped_waiting() { TIME_MAX } else { self.time_max }
     }
 
     /// Only the first answer counts.
@@ -86,7 +87,7 @@ impl Call {
 }
 
 impl Caller for Call {
-    fn has_gone(&self) -> bool {
+    fn has_stopped_waiting(&self) -> bool {
         lock(&self.answer).as_ref().is_none_or(oneshot::Sender::is_closed)
     }
 }

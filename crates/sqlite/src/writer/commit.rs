@@ -1,7 +1,7 @@
 //! Submits the commit of a batch of write calls to the Raft log, and handles an unknown outcome.
 //!
-//! A success is reported by the page store, once it has applied the commit. So this file answers callers only after
-//! failures.
+//! A success is reported by the *page store*, the state machine that writes the replicated database pages, once it has
+//! applied the commit. So this file answers callers only after failures.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,17 +18,17 @@ use crate::machine::Machine;
 use crate::sql::limits::Caller as _;
 
 /// A refused commit is submitted again for this time. After that, its calls go back to the queue.
-const REPEAT_FOR: Duration = Duration::from_secs(1);
+const SUBMIT_RETRY_FOR: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Submits the commit. While its outcome is unknown, this resubmits it under the same command id, which the cluster
 /// deduplicates. That goes on as long as any caller waits.
 pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Vec<Arc<Call>>) -> Result<(), PageError> {
-    let mut result = machine.submit_within(REPEAT_FOR, command.into()).await;
+    let mut result = machine.submit_within(SUBMIT_RETRY_FOR, command.into()).await;
     while let Err(unknown @ SubmitError::Unknown { id }) = &result {
         let late = calls.iter().filter(|call| call.is_late(Instant::now()));
         late.for_each(|call| call.answer(Err(unknown.clone().into())));
-        if calls.iter().all(|call| call.has_gone()) || machine.cluster().is_stopped() {
+        if calls.iter().all(|call| call.has_stopped_waiting()) || machine.cluster().is_stopped() {
             break;
         }
         sleep(PAUSE).await;
@@ -36,13 +36,14 @@ pub(super) async fn submit(machine: OnDisk<Machine>, command: Command, calls: Ve
     }
     result.map(drop).map_err(|error| match error {
         SubmitError::NotCommitted(Refused::Lost) => {
-            // The commit was refused because a hold was lost. If this handle's fence is no longer valid either, it may
-            // stand for only a part of the calls' hold. The calls then stay unanswered, and the next batch checks the
-            // hold of each.
+            // The commit was refused because its *fence*, the hold on which it depends, was lost. Calls with different
+            // holds can share a fence. If the hold of `machine` has ended on this node too, only that one may be lost.
+            // The calls then stay unanswered, and the next batch checks the hold of each.
             if machine.fence().is_ok() {
                 let fenced = calls.iter().filter(|call| call.hold.is_some());
                 fenced.for_each(|call| call.answer(Err(refused(Refused::Lost))));
             }
+            // This tells the batch that the commit was certainly not applied, so its other calls run again.
             PageError::Displaced
         }
         SubmitError::NotCommitted(reason) => PageError::Unavailable(reason.to_string()),

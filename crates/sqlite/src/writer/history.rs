@@ -12,15 +12,17 @@ use super::rules::{Author, GuardedConnection};
 use super::{schema, script};
 use crate::SqlError;
 use crate::sql::Fault;
-use crate::sql::connection::equip;
+use crate::sql::connection::add_functions_and_limits;
 
 /// The tables in which sqlx, diesel and refinery list their migrations.
 const HISTORY_TABLES: [&str; 3] = ["_sqlx_migrations", "__diesel_schema_migrations", "refinery_schema_history"];
 
+/// Where the database comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
+    /// The database comes from an imported file.
     Import,
-    /// A driver may have migrated the shared database itself.
+    /// The database is the running one, which a driver may have migrated itself.
     InPlace,
 }
 
@@ -32,7 +34,7 @@ pub(super) fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>
     let applied = if !recorded.is_empty() {
         // This crate already has a history. Take only timestamps from the other one, because the two may use the same
         // small numbers for different migrations.
-        listed.split_off(&schema::FIRST_DATE)
+        listed.split_off(&schema::TIMESTAMP_NUMBER_MIN)
     } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
         listed
     } else if origin == Origin::Import || !listed.is_empty() || counted != 0 {
@@ -81,7 +83,7 @@ fn applied_by_schema(
     migrations: &BTreeMap<u64, String>,
     counted: i32,
 ) -> Result<BTreeSet<u64>, Fault> {
-    let model = Connection::open_in_memory().and_then(equip).and_then(GuardedConnection::new)?;
+    let model = Connection::open_in_memory().and_then(add_functions_and_limits).and_then(GuardedConnection::new)?;
     let mut schemas = vec![BTreeSet::new()];
     for sql in migrations.values() {
         // A migration may rely on tables that only the file has. It then runs on the file, like all later ones.
@@ -95,6 +97,7 @@ fn applied_by_schema(
     let differences = schemas.iter().map(|schema| {
         schema.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column "))
     });
+    // `schemas[n]` is the schema after `n` migrations. The reversal makes the highest `n` win a tie.
     let closest = differences
         .enumerate()
         .rev()
@@ -110,6 +113,7 @@ fn applied_by_schema(
     Ok(migrations.keys().copied().take(count).collect())
 }
 
+/// The schema as a set of texts, such as "table items" and "column items.name".
 fn objects(connection: &Connection) -> rusqlite::Result<BTreeSet<String>> {
     let all = "SELECT lower(type || ' ' || name) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'
                UNION SELECT lower('column ' || t.name || '.' || c.name) FROM sqlite_schema t, pragma_table_xinfo(t.name) c

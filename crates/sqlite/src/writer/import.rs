@@ -17,7 +17,7 @@ use super::history::{self, Origin};
 use super::rules::{Author, GuardedConnection};
 use super::session::Session;
 use super::{schema, script};
-use crate::sql::connection::equip;
+use crate::sql::connection::add_functions_and_limits;
 use crate::sql::{Fault, limits};
 use crate::{Error, Progress, Result, SqlError};
 
@@ -34,6 +34,7 @@ pub(crate) struct Import {
 
 impl Import {
     pub(super) fn run(&self, session: &Session, before: GuardedConnection) -> Result<()> {
+        // `before` is a connection to the old contents. *Seeds* are the rows that migrations have inserted.
         if !before.internal(schema::has_only_seeds)? {
             let reason = "the database has rows that no migration has added: import into a new one";
             return Err(SqlError::invalid(reason).into());
@@ -43,6 +44,7 @@ impl Import {
         let version = script::schema_version(&before)?;
         drop(before);
         session.pages.file.resize(0).map_err(Fault::transient)?;
+        // From here on, an SQL error is a fault of the imported file.
         let of_file = |fault| match fault {
             Fault::Sql(error) => self.unusable(error),
             fault => fault.into(),
@@ -50,6 +52,7 @@ impl Import {
         match self.read_dump()? {
             Some(dump) => script::run(&session.connect()?, Author::Dump, &dump).map_err(of_file)?,
             None => {
+                // This checks the file, and may copy it into a temporary folder, which lives as long as `_folder`.
                 let (path, _folder) =
                     checked_source(session.pages.file.cluster(), &self.path).map_err(|error| match error {
                         slimcluster_vfs::Error::File { reason, .. } => self.unusable(reason),
@@ -81,7 +84,7 @@ impl Import {
         Ok(())
     }
 
-    /// Returns `None` for any other kind of file.
+    /// Reads the file if it is an SQL dump. Returns `None` for any other kind of file.
     fn read_dump(&self) -> Result<Option<String>> {
         let mut head = Vec::new();
         let read = File::open(&self.path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
@@ -89,7 +92,8 @@ impl Import {
         if head.is_empty() {
             return Err(self.unusable("the file is empty"));
         }
-        // SQLite's header has zero bytes, and so has nearly any other binary file.
+        // SQLite's header has zero bytes, and so has nearly any other binary file. So has a text in UTF-16, but that
+        // begins with a byte order mark.
         if head.contains(&0) && !matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
             return Ok(None);
         }
@@ -98,11 +102,13 @@ impl Import {
         }
         let bytes = fs::read(&self.path).map_err(|error| self.unusable(error))?;
         let text = decode(bytes).map_err(|reason| self.unusable(reason))?;
+        // The pattern lists the words with which a dump may begin.
         Ok(Some(text).filter(|text| begins_with(text, &["pragma begin create drop . #"])))
     }
 
     fn copy(&self, path: PathBuf, mut target: GuardedConnection) -> Result<(), Fault> {
-        let source = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).and_then(equip)?;
+        let source =
+            Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).and_then(add_functions_and_limits)?;
         source.execute_batch("BEGIN")?;
         let total = count_rows(&source)?;
         let backup = Backup::new(&source, &mut target.connection)?;
@@ -133,7 +139,7 @@ fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>) -> Result
     if file.internal(schema::tables)?.is_empty() {
         return Err(SqlError::invalid("the file has no tables").into());
     }
-    script::check_keys(file)?;
+    script::check_foreign_keys(file)?;
     history::adopt(file, migrations, Origin::Import)?;
     file.internal(count_rows)
 }

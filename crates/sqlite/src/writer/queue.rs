@@ -6,10 +6,10 @@
 //!            └─────────────────┴── put_back: certainly not committed
 //! ```
 //!
-//! The watchdog is an async task. It fails *waiting* calls at their timeout, which is safe because no batch has them.
-//! If a *running* call hangs, for example in a typed command's own code, it replaces the thread, because a thread
-//! cannot be killed. The old thread then fails to seal its batch, and so can never commit it. After the seal, only the
-//! thread answers a call.
+//! The thread runs several calls as one *batch*, and *seals* it before the commit. The watchdog is an async task. It
+//! fails *waiting* calls at their timeout, which is safe because no batch has them. If a *running* call hangs, for
+//! example in a typed command's own code, it replaces the thread, because a thread cannot be killed. The old thread
+//! then fails to seal its batch, and so can never commit it. After the seal, only the thread answers a call.
 //!
 //! One mutex guards the whole [`State`]. The writer thread does not hold it while it runs a call or commits.
 
@@ -69,7 +69,9 @@ struct State {
     thread: u64,
     /// The number of live threads, including replaced ones.
     threads: usize,
+    /// The writer thread waits on `wake_thread`.
     is_asleep: bool,
+    /// The watchdog is polling, so a new call need not wake it.
     is_watched: bool,
     is_closed: bool,
     /// Since when calls have been here without any commit.
@@ -175,6 +177,7 @@ impl WriteQueue {
         state.is_watched
     }
 
+    /// Fails the waiting calls that have timed out, and drops those whose callers no longer wait.
     fn end_late_waits(&self, state: &mut State, now: Instant) {
         let failure = state.failure.clone();
         // This node is refusing writes because it is slow, which lasts for seconds at least. Fail the calls now, so
@@ -183,7 +186,7 @@ impl WriteQueue {
             failure == Some(PageError::slow_copy()) && self.attached.pages().figures().is_refusing;
         let mut error = None;
         state.end_waits(|call| {
-            let is_over = is_too_slow_to_write && !call.is_large || call.is_late(now) || call.has_gone();
+            let is_over = is_too_slow_to_write && !call.is_large || call.is_late(now) || call.has_stopped_waiting();
             is_over.then(|| error.get_or_insert_with(|| refused(self.timeout_reason(failure.as_ref()))).clone())
         });
     }
@@ -194,6 +197,7 @@ impl WriteQueue {
         if let Stage::Stopped { reason } = status.stage {
             return Refused::Failed { reason };
         }
+        // `trouble` is the reason why this node's database files cannot apply commits now.
         match self.attached.pages().trouble() {
             Some(PageError::Disk(DiskError::Damaged(reason)) | PageError::Unavailable(reason)) => {
                 return Refused::StateUnusable { reason };
@@ -201,6 +205,7 @@ impl WriteQueue {
             Some(PageError::Disk(DiskError::Failed(reason))) => return Refused::Failed { reason },
             _ => {}
         }
+        // The nodes whose builds cannot apply a commit of database pages.
         let nodes = self.machine.nodes_without(PAGES);
         match failure {
             _ if status.leader.is_none() => {
@@ -246,12 +251,13 @@ impl State {
     }
 
     fn put_back(&mut self, calls: Vec<Arc<Call>>) {
-        for call in calls.into_iter().rev().filter(|call| !call.has_gone()) {
+        for call in calls.into_iter().rev().filter(|call| !call.has_stopped_waiting()) {
             self.waiting_bytes += call.bytes;
             self.waiting.push_front(call);
         }
     }
 
+    /// Answers and removes each waiting call for which `error_for` has an error.
     fn end_waits(&mut self, mut error_for: impl FnMut(&Call) -> Option<Error>) {
         self.waiting.retain(|call| error_for(call).map(|error| call.answer(Err(error))).is_none());
         self.waiting_bytes = self.waiting.iter().map(|call| call.bytes).sum();
@@ -265,7 +271,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Whether the next call is a migration or an import.
+    /// Whether the next call is *large*: a migration, an import or a script.
     pub fn is_next_large(&self) -> bool {
         lock(&self.queue.state).waiting.front().is_some_and(|call| call.is_large)
     }
@@ -290,7 +296,7 @@ impl Worker {
         let mut state = self.lock_if_current()?;
         // Skip calls whose caller has gone. They would be cancelled at their first statement, which aborts the whole
         // batch.
-        while state.waiting.front().is_some_and(|call| call.has_gone()) {
+        while state.waiting.front().is_some_and(|call| call.has_stopped_waiting()) {
             state.waiting_bytes -= state.waiting.pop_front()?.bytes;
         }
         if !fits(state.waiting.front()?) {
@@ -337,6 +343,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         let mut state = lock(&self.queue.state);
+        // A hanging thread has ended, so a new one can start. Clear the problem that the watchdog has reported.
         if state.threads == THREADS_MAX && state.file.is_none() {
             self.queue.machine.report_problem(ProblemKind::NeedsRestart, None);
         }

@@ -14,7 +14,8 @@ use crate::{SqlError, SqlErrorKind, lock};
 
 const SETTINGS: &str = "PRAGMA foreign_keys = ON; PRAGMA cache_size = -16384";
 
-/// These pragmas write the database, or hold until the end of the call.
+/// The pragmas that a call may set. They either write the database, or affect only the connection, which is then not
+/// reused.
 const ALLOWED: [&str; 9] = [
     "user_version",
     "application_id",
@@ -34,6 +35,7 @@ pub(super) enum Author {
     User,
     /// A script that fills a whole database. It may bring this crate's tables.
     Dump,
+    /// This crate itself, which may do everything.
     Library,
 }
 
@@ -46,6 +48,7 @@ pub(super) struct GuardedConnection {
 #[derive(Default)]
 struct Rules {
     author: Author,
+    /// The reason for the first denial. SQLite's own error would only say "not authorized".
     refusal: Option<String>,
     /// A call has left a temporary object or a setting.
     is_altered: bool,

@@ -2,8 +2,9 @@
 //! row.
 //!
 //! * `_slimcluster_migrations` lists the applied migrations, each with the hash of its SQL.
-//! * `_slimcluster_numbers` has the last `Transaction::index`, and a fingerprint of the *seed rows*: the rows that
-//!   migrations have inserted. An import may replace those, but no other rows.
+//! * `_slimcluster_numbers` has the last `Transaction::index` (a rising number that typed commands can ask for), and a
+//!   fingerprint of the *seed rows*: the rows that migrations have inserted. An import may replace those, but no other
+//!   rows.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,9 @@ const MIGRATIONS: &str = "CREATE TABLE IF NOT EXISTS main._slimcluster_migration
 const NUMBERS: &str = "CREATE TABLE IF NOT EXISTS main._slimcluster_numbers (name PRIMARY KEY, value) WITHOUT ROWID";
 /// A migration number from here on is a date. Such migrations may run out of order, because they come from different
 /// branches of a program.
-pub(super) const FIRST_DATE: u64 = 19_700_101;
+pub(super) const TIMESTAMP_NUMBER_MIN: u64 = 19_700_101;
 
-/// The numbers and the hashes.
+/// The applied migrations: each number with the hash of its SQL.
 pub(crate) fn applied_migrations(connection: &Connection) -> rusqlite::Result<BTreeMap<u64, String>> {
     if !has_table(connection, "_slimcluster_migrations")? {
         return Ok(BTreeMap::new());
@@ -36,7 +37,7 @@ pub(crate) fn applied_migrations(connection: &Connection) -> rusqlite::Result<BT
 pub(super) fn migrate(connection: &GuardedConnection, number: u64, sql: &str) -> Result<(), Fault> {
     match connection.internal(applied_migrations)?.range(number..).next() {
         Some((found, hash)) if *found == number => return Ok(text::check_migration(sql, hash)?),
-        Some((later, _)) if number < FIRST_DATE => {
+        Some((later, _)) if number < TIMESTAMP_NUMBER_MIN => {
             return Err(SqlError::invalid(format!("migration {later} has run: give it a higher number")).into());
         }
         _ => {}
@@ -60,8 +61,9 @@ pub(super) fn record_migration(connection: &Connection, number: u64, sql: &str) 
 
 /// Whether the database has no rows, or exactly those that its migrations have added.
 pub(super) fn has_only_seeds(connection: &Connection) -> rusqlite::Result<bool> {
-    let seeds = (load(connection, "seed rows")?, load(connection, "seed hash")?);
-    fingerprint(connection, seeds.0).map(|found| found.0 == 0 || found == seeds)
+    let (seed_rows, seed_hash) = (load(connection, "seed rows")?, load(connection, "seed hash")?);
+    let (rows, hash) = fingerprint(connection, seed_rows)?;
+    Ok(rows == 0 || (rows, hash) == (seed_rows, seed_hash))
 }
 
 /// The last result of `Transaction::index`.
@@ -80,6 +82,7 @@ pub(super) fn has_table(connection: &Connection, name: &str) -> rusqlite::Result
 /// The quoted names of the user's tables. A virtual table is represented by its shadow tables, because its module may
 /// be missing.
 pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<String>> {
+    // A virtual table has no root page.
     let all = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage ORDER BY name";
     let names: Vec<String> = connection.prepare(all)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
     let is_users = |name: &&String| !name.starts_with(OWN_PREFIX) && !name.starts_with("sqlite_");

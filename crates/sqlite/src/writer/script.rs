@@ -20,12 +20,14 @@ pub(super) fn is_script(statements: &[Statement]) -> bool {
     if is_any_of(text::first_word(first), &["vacuum"]) {
         return all.next().is_some_and(|it| Kind::of(it.sql) == Kind::Vacuum) && all.next().is_none();
     }
+    // The output of `sqlite3 .dump` begins with this pragma.
     text::begins_with(text::without_comments(first), "PRAGMA foreign_keys") && all.nth(1).is_some()
 }
 
 pub(super) fn run(connection: &GuardedConnection, author: Author, sql: &str) -> Result<(), Fault> {
     within_call(connection, author, |script, call| {
         call.run(script, sql, &[])?;
+        // A dump that ends within its transaction is truncated.
         if author == Author::Dump { script.check_whole::<ScriptCall<'_>>() } else { Ok(()) }
     })
 }
@@ -38,6 +40,7 @@ pub(super) fn run_all(connection: &GuardedConnection, texts: &[Statement]) -> Re
     })
 }
 
+/// Runs a script in the transaction of one call. `author` chooses the rules of the authorizer.
 fn within_call<'a, T>(
     connection: &'a GuardedConnection,
     author: Author,
@@ -56,6 +59,7 @@ fn within_call<'a, T>(
 /// The connection on which `slimcluster_script` runs the statements.
 struct ScriptCall<'a> {
     work: CallTransaction<'a>,
+    /// The number of the current statement, for error messages.
     count: usize,
     params: &'a [Value],
     last: Executed,
@@ -69,10 +73,11 @@ impl<'a> ScriptCall<'a> {
             self.count += 1;
             self.last = Executed::default();
             let result = script.execute(self, statement.sql);
-            result
-                .map_err(|error| error.within(format_args!("statement {} in line {}", self.count, statement.line)))?;
+            result.map_err(|error| {
+                error.with_context(format_args!("statement {} in line {}", self.count, statement.line))
+            })?;
         }
-        self.work.keep(std::mem::take(&mut self.last))
+        self.work.count_for_reply(std::mem::take(&mut self.last))
     }
 }
 
@@ -84,6 +89,7 @@ impl Connection for ScriptCall<'_> {
         Ok(())
     }
 
+    /// Runs a statement of `slimcluster_script` itself, without the authorizer, and returns its first cell.
     fn own(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
         self.work.internal(|connection| first_cell(connection, sql))
     }
@@ -96,8 +102,8 @@ impl Connection for ScriptCall<'_> {
         self.work.internal(|connection| connection.internal(|it| it.set_db_config(setting, is_on).map(drop)))
     }
 
-    /// `VACUUM` cannot run in a transaction. This `COMMIT` changes only the batch's private pages, so the call stays
-    /// atomic.
+    /// `VACUUM` cannot run in a transaction. This `COMMIT` changes only private pages, which are replicated after the
+    /// whole call, so the call stays atomic.
     fn vacuum(&mut self) -> Result<(), SqlError> {
         self.work.internal(|connection| connection.internal(|it| it.execute_batch("COMMIT; VACUUM; BEGIN")))
     }
@@ -127,7 +133,7 @@ pub(super) fn raise_schema_version(connection: &GuardedConnection, known: i32) -
     connection.internal(|it| it.pragma_update(None, "schema_version", next))
 }
 
-pub(super) fn check_keys(connection: &GuardedConnection) -> Result<(), Fault> {
+pub(super) fn check_foreign_keys(connection: &GuardedConnection) -> Result<(), Fault> {
     let verdict = slimcluster_script::check_keys(|sql| first_cell(connection, sql))?;
     Ok(verdict.map_err(|reason| ScriptCall::error(Refusal::Constraint, reason))?)
 }

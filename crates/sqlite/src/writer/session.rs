@@ -1,8 +1,8 @@
 //! The writer thread's SQLite connection. It runs one write call at a time: statements, a typed command, a migration or
 //! an import.
 //!
-//! The changes stay in private pages until `batch.rs` commits them. A failed call is normally rolled back alone. If
-//! that is not certain, the result is [`BatchAborted`].
+//! The changes stay in private database pages until `batch.rs` commits them, together with those of other calls (a
+//! *batch*). A failed call is normally rolled back alone. If that is not certain, the result is [`BatchAborted`].
 
 use std::any::Any;
 use std::cell::OnceCell;
@@ -57,14 +57,18 @@ impl Session {
     /// Ends the batch. After a failed one, the connection is dropped, because it may have cached the schema of the lost
     /// commit.
     pub fn end(&mut self, is_reusable: bool) {
-        self.connection.take_if(|_| !is_reusable);
+        if !is_reusable {
+            self.connection = None;
+        }
         self.pages.file.end();
     }
 
     pub fn run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, BatchAborted> {
         // Discard a file error that earlier work has left on this thread.
         Fault::take_file_failure();
+        // Tell the VFS which file SQLite uses on this thread, and which time SQL sees.
         let _entered = self.pages.file.enter(now);
+        // A *large* call (a migration, an import or a script) may grow the file without a limit.
         self.pages.file.limit_space(!call.is_large);
         let result = catch_unwind(AssertUnwindSafe(|| self.try_run(call, now)));
         let result = result.unwrap_or_else(|panic| Err(BatchAborted(panicked(&*panic).into())));
@@ -95,7 +99,9 @@ impl Session {
         let effect = match &call.task {
             Task::Write(Body::Statements(all)) => work.execute_all(all).map(|all| (Done::Statements(all), None)),
             Task::Write(Body::Typed { name, bytes, .. }) => self.run_typed(&mut work, name, bytes, now),
-            _ => Err(SqlError::invalid("the write needs a batch of its own")),
+            _ => Err(SqlError::invalid(
+                "internal error: a migration or an import was run as an ordinary write; please report this bug",
+            )),
         };
         drop(limits);
         let effect = work.end(effect).map_err(aborted)?;
@@ -106,19 +112,22 @@ impl Session {
         {
             return Err(BatchAborted(error.clone().into()));
         }
+        // Do not reuse a connection on which the call has left a setting or a temporary object.
         self.connection = Some(connection).filter(GuardedConnection::is_clean);
         Ok(effect.map_err(Error::from))
     }
 
-    /// Such a call may have several transactions of SQLite. After an error, its batch undoes them all.
+    /// A large call may have several transactions of SQLite. After an error, its batch undoes them all.
     fn run_large(&self, connection: GuardedConnection, task: &Task) -> Result<Done> {
         match task {
             Task::Write(Body::Statements(all)) => return Ok(Done::Statements(script::run_all(&connection, all)?)),
             Task::Write(Body::Migrate { number, sql }) => {
+                // First record the migrations that another tool has already applied.
                 history::adopt(&connection, &self.local.build.migrations, Origin::InPlace)?;
                 schema::migrate(&connection, *number, sql)?;
             }
             Task::Import(import) => import.run(self, connection)?,
+            // A step of an import for the engine of release 0.1.2, which the conversion has overtaken.
             Task::Write(_) => {
                 return Err(Error::Unavailable(
                     "it was converted to the current engine during the import: import again".to_owned(),
@@ -150,7 +159,7 @@ impl Session {
         };
         let mut tx = Transaction::new(&mut recorder, handler.version, now);
         let applied = catch_unwind(AssertUnwindSafe(|| (handler.apply)(command, &mut tx)));
-        let applied = applied.map_err(|panic| panicked(&*panic).within(format_args!("command {name:?}")))?;
+        let applied = applied.map_err(|panic| panicked(&*panic).with_context(format_args!("command {name:?}")))?;
         let reply = applied.map_err(SqlError::invalid)??;
         let emitted = tx.events;
         let index = recorder.index.take().unwrap_or(Ok(0))?;
@@ -184,8 +193,8 @@ impl Backend for Recorder<'_, '_> {
     fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
         let result = self.work.execute(sql, params);
         self.bytes += size_of::<Executed>() + result.as_ref().map_or(0, Executed::size);
-        // Stop recording once the note is certainly too large. A small value counts as 16 bytes here, but takes one
-        // there.
+        // Stop recording once the results certainly exceed the size limit for events. The factor is there because a
+        // small value counts as 16 bytes here, but may take only one when it is encoded.
         if self.bytes <= 16 * EVENTS_BYTES_MAX {
             self.results.push(result.clone());
         }
@@ -193,7 +202,7 @@ impl Backend for Recorder<'_, '_> {
     }
 
     /// Computes `Transaction::index`. The statement engine of release 0.1.2 used the log index, so the number stays
-    /// above that.
+    /// above that. That includes the recovery base, which keeps the index rising across a restore.
     fn index(&self) -> Index {
         let next = |connection: &GuardedConnection| {
             let applied = self.file.with(|it| it.bookmark()).map_err(Fault::transient)?.index();

@@ -41,19 +41,20 @@ impl<'a> CallTransaction<'a> {
 
     pub fn execute_all(&mut self, statements: &[Statement]) -> Result<Vec<Executed>, SqlError> {
         let run = |(number, Statement { sql, params }): (usize, &Statement)| {
-            let result = self.execute(sql, params).and_then(|executed| self.keep(executed));
+            let result = self.execute(sql, params).and_then(|executed| self.count_for_reply(executed));
             result.map_err(|error| match statements.len() {
                 1 => error,
-                _ => error.within(format_args!("statement {number}")),
+                _ => error.with_context(format_args!("statement {number}")),
             })
         };
         (1..).zip(statements).map(run).collect()
     }
 
     /// Counts a result that becomes a part of the reply.
-    pub fn keep(&mut self, executed: Executed) -> Result<Executed, SqlError> {
+    pub fn count_for_reply(&mut self, executed: Executed) -> Result<Executed, SqlError> {
         let has_others = self.reply_bytes > 0;
         self.reply_bytes += executed.size();
+        // A single result has already passed its own limit, which is higher for one large row.
         let is_too_large = has_others && self.reply_bytes > RESULT_BYTES_MAX;
         if is_too_large { Err(Limit::too_large(RESULT_BYTES_MAX)) } else { Ok(executed) }
     }
@@ -63,6 +64,7 @@ impl<'a> CallTransaction<'a> {
         rules::check_text(sql)?;
         let connection = self.connection;
         let before = connection.total_changes();
+        // Triggers and views of an imported file may use "double quotes" for strings.
         let result = double_quotes::allow_in_schema(connection, sql, |sql| {
             let mut statement = versions::prepare_one(connection, sql)?;
             results::bind(&mut statement, params)?;
@@ -76,7 +78,7 @@ impl<'a> CallTransaction<'a> {
         Ok(Executed { changes, last_insert_rowid: connection.last_insert_rowid(), returned })
     }
 
-    /// Runs an internal step. Its failure aborts the batch.
+    /// Runs a step of this crate itself, unless the transaction is broken. Its failure aborts the batch.
     pub fn internal<T>(&self, step: impl FnOnce(&GuardedConnection) -> Result<T, Fault>) -> Result<T, SqlError> {
         if let Some(broken) = &*self.broken.borrow() {
             return Err(broken.reply());
@@ -105,18 +107,22 @@ impl<'a> CallTransaction<'a> {
         Ok(result)
     }
 
+    /// Decides how much a failure undoes, and returns the error for the caller.
     fn classify(&self, failure: Failure) -> SqlError {
         let refusal = self.connection.take_refusal();
         if let Some(fault) = Fault::take_file_failure().or_else(|| limits::exceeded_limit(&failure)) {
             return self.mark_broken(Broken::Batch(fault));
         }
         // SQLite keeps the changes of a statement whose rows are not read to their end.
-        let is_cut = matches!(&failure, Failure::Other(Fault::Sql(error)) if error.kind == SqlErrorKind::Limit);
+        let is_result_too_large =
+            matches!(&failure, Failure::Other(Fault::Sql(error)) if error.kind == SqlErrorKind::Limit);
         let is_malformed = failure.code() == Some(ErrorCode::DatabaseCorrupt);
         match limits::explain(failure, refusal) {
             fault @ Fault::Node(_) => self.mark_broken(Broken::Batch(fault)),
             fault if is_malformed => self.mark_broken(Broken::Batch(fault)),
-            Fault::Sql(error) if is_cut || self.connection.is_autocommit() => self.mark_broken(Broken::Call(error)),
+            Fault::Sql(error) if is_result_too_large || self.connection.is_autocommit() => {
+                self.mark_broken(Broken::Call(error))
+            }
             Fault::Sql(error) => error,
         }
     }

@@ -1,5 +1,8 @@
 //! The copy loop of the conversion. It sends this node's old database file through the log into the page store, in
 //! repeated *passes*, until both are equal. `conversion/mod.rs` explains the method.
+//!
+//! Each commit carries a `Note`: `Copy` in an ordinary pass, `Pause` to make all nodes pause their writes, and
+//! `Converted` to finish. A *snapshot* here is the old file at one moment, and not a Raft snapshot.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -14,7 +17,8 @@ use crate::legacy::statements::{CHECKSUM_BYTES, PAGE_BYTES, Snapshot};
 use crate::lock;
 use crate::machine::{EngineStage, Note};
 
-/// A commit follows after this many changed pages, or after `COMPARED_PAGES_MAX` compared ones.
+/// A commit follows after this many changed pages, so that it fits into one log entry. It also follows after
+/// `COMPARED_PAGES_MAX` compared ones.
 const PAGES_MAX: usize = 224;
 const COMPARED_PAGES_MAX: usize = 16_384;
 /// The writes pause once a pass takes less than this time, or after `UNPAUSED_PASSES_MAX` passes.
@@ -22,7 +26,9 @@ const QUICK_PASS: Duration = Duration::from_millis(300);
 const UNPAUSED_PASSES_MAX: usize = 8;
 /// The pass with paused writes may need repeating, because a write may already be on its way when the pause begins.
 const PAUSED_PASSES_MAX: usize = 8;
+/// The wait after a pause begins, for the writes that were already on their way.
 const WRITES_ARRIVE_WITHIN: Duration = Duration::from_millis(10);
+/// The timeout of each step: the write lock, a commit, a snapshot.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Takes the conversion lock, and makes one attempt.
@@ -35,7 +41,11 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
         conversion: Arc::clone(conversion),
     };
     match tokio::task::spawn_blocking(move || copier.run()).await.unwrap_or_else(|panic| Err(panic.into())) {
-        Ok(()) => log!(INFO, database = machine.name(), "the conversion to pages is done"),
+        Ok(()) => log!(
+            INFO,
+            database = machine.name(),
+            "the conversion of this database from release 0.1.2 to the current engine is done"
+        ),
         Err(_) if conversion.engine.local.stage() == EngineStage::Pages => {}
         Err(error) => {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
@@ -59,13 +69,16 @@ struct Copier {
 
 impl Copier {
     fn run(&self) -> Result<(), BoxError> {
+        // The copy is as large as the database, so the growth limit of an ordinary write must not apply.
         self.file.limit_space(false);
         self.begin()?;
         for pass in 0..UNPAUSED_PASSES_MAX {
             let began = Instant::now();
             let mut snapshot = self.snapshot(&Note::Copy)?;
             // The first pass compares all pages, because the page store may hold nothing, or the copy of another node.
-            snapshot.changed.take_if(|_| pass == 0);
+            if pass == 0 {
+                snapshot.changed = None;
+            }
             self.copy(snapshot, &Note::Copy)?;
             if began.elapsed() < QUICK_PASS {
                 break;
@@ -107,6 +120,7 @@ impl Copier {
         let [mut old, mut new] = [[0; PAGE_BYTES]; 2];
         for (compared, offset) in (1..).zip(offsets) {
             image.read(offset, &mut old)?;
+            // The old engine ends each page with a checksum of its own, which the page store does not use.
             old[PAGE_BYTES - CHECKSUM_BYTES..].fill(0);
             if self.file.with(|it| it.read(offset, &mut new))? < PAGE_BYTES || old != new {
                 self.file.write(offset, &old)?;
@@ -121,6 +135,7 @@ impl Copier {
     }
 
     fn commit_and_continue(&self, note: &Note) -> Result<(), BoxError> {
+        // `Hidden` keeps other transactions from seeing the commit while it is pending.
         self.commit(Kind::Hidden, note)?;
         self.continue_at(self.file.with(|it| it.version()))
     }
@@ -138,6 +153,7 @@ impl Copier {
 
     fn begin(&self) -> Result<(), BoxError> {
         self.file.end();
+        // Take the write lock, and read only committed pages. `true` keeps a slow node from refusing the write.
         self.file.begin(Intent::WriteSettled, WAIT_MAX, true)?;
         if self.conversion.engine.local.stage() != EngineStage::Converting || !self.hold.is_held() {
             return Err("another node has taken over the conversion".into());

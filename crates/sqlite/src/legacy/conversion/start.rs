@@ -1,5 +1,6 @@
-//! Decides when a database of release 0.1.2 is converted to the page engine: when an operator asks, or when all nodes
-//! have run a newer build for a day.
+//! Decides when a database of release 0.1.2 (whose *statement engine* runs each write on every node) is converted to
+//! the *page engine*, which replicates database pages: when an operator asks, or when all nodes have run a newer build
+//! for a day.
 //!
 //! A conversion rules out a downgrade, which is the reason for that day. Before it begins, every node is asked for
 //! objections, such as a lack of disk space.
@@ -31,7 +32,8 @@ const SPARE_BYTES_MAX: u64 = 1 << 30;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-// The questions between nodes. An empty answer means yes.
+// The questions between nodes: "can you convert now?", and "has your day passed too?". An empty answer means yes, and
+// any other is the objection.
 const IS_READY: &[u8] = b"ready";
 const IS_DUE: &[u8] = b"due";
 
@@ -100,6 +102,7 @@ impl Conversion {
     fn is_upgraded_for_a_day(&self, day: &mut Option<[WallTime; 2]>) -> bool {
         let path = self.engine.local.main_file().with_file_name(UPGRADED_FILE);
         let now = self.engine.machine.cluster().wall_time();
+        // Each node announces whether its build has the command that begins a conversion.
         match self.engine.support(CONVERT) {
             Support::Everywhere => {}
             Support::Unattached(_) => return false,
@@ -131,6 +134,7 @@ impl Conversion {
         }
         let own = machine.cluster().status().machines.into_iter().find(|it| it.name == machine.name());
         let nodes = own.ok_or_else(|| Error::Unavailable("it is starting".to_owned()))?.nodes;
+        // A node without a version has not attached this database.
         for node in nodes.into_iter().filter(|node| node.version.is_some()) {
             match machine.cluster().request(node.id, &self.topic(), question, ANSWER_WITHIN).await {
                 Ok(objection) if objection.is_empty() => {}
@@ -139,7 +143,11 @@ impl Conversion {
             }
         }
         machine.submit(Write::Convert).await??;
-        log!(INFO, database = machine.name(), "the conversion to pages has begun");
+        log!(
+            INFO,
+            database = machine.name(),
+            "the conversion of this database from release 0.1.2 to the current engine has begun"
+        );
         Ok(())
     }
 
@@ -179,6 +187,7 @@ impl Conversion {
         let file = self.engine.local.main_file();
         // The other old databases of this node may convert at the same time.
         let folders = fs::read_dir(file.parent()?.parent()?).ok()?.flatten().map(|entry| entry.path());
+        // Only the statement engine has this WAL file.
         let old = folders.filter(|folder| folder.join(WAL).exists());
         let bytes: u64 = old.flat_map(|folder| folder.join(MAIN_FILE).metadata()).map(|file| file.len()).sum();
         let needed = (bytes + SPARE_BYTES_MAX.min(2 * bytes)).next_multiple_of(64 << 20);
@@ -187,6 +196,7 @@ impl Conversion {
             .then(|| format!("needs {} MiB of free space for the copy", needed >> 20))
     }
 
+    /// The name of the topic for the questions between nodes, and of the conversion lock.
     pub(super) fn topic(&self) -> String {
         format!("slimcluster/convert/{}", self.engine.machine.name())
     }

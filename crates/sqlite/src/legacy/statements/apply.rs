@@ -1,5 +1,6 @@
 //! Applies one command of the log in the statement engine (release 0.1.2): statements, a typed command, a migration, or
-//! a step of an import. Every node runs this code, so it must be deterministic.
+//! a step of an import. Every node runs this code, so it must be deterministic. An import takes many commands, and is
+//! identified by the log index of its first one.
 
 use slimcluster::disk::{Digest, DiskError};
 use slimcluster::{ApplyContext, Index};
@@ -13,7 +14,8 @@ use crate::{Executed, SqlError, Statement, Transaction, Value};
 
 pub(crate) const IMPORT_RUNS: &str = "an import is not complete: wait for it, or import a file again";
 
-/// Applies a command within its savepoint, and ends the savepoint.
+/// Applies a command within its savepoint, and ends the savepoint. The changed rows go into `digest`, which the nodes
+/// compare. The outer error means that the SQLite transaction of the whole batch cannot go on.
 pub(super) fn command(
     mut work: Execution<'_>,
     cx: &ApplyContext,
@@ -31,6 +33,7 @@ pub(super) fn command(
         Body::Statements(statements) => execute(&mut work, &statements),
         Body::Migrate { number, sql } => migrate(&mut work, number, &sql),
         Body::Typed { name, version, bytes } => {
+            // The log index goes back after a restore or a recovery. Adding the recovery base keeps the number rising.
             let mut backend = CommandBackend { work: &mut work, index: Index(cx.recovery_base() + cx.index().0) };
             let mut tx = Transaction::new(&mut backend, version, cx.wall_time());
             let handler = build.commands.get(name.as_str()).filter(|handler| version <= handler.version);
@@ -71,10 +74,10 @@ impl Backend for CommandBackend<'_, '_> {
 
 fn execute(work: &mut Execution<'_>, statements: &[Statement]) -> Result<Done, SqlError> {
     let run = |(at, Statement { sql, params }): (usize, &Statement)| {
-        let result = work.execute(sql, params).and_then(|executed| work.keep(executed));
-        result.map_err(
-            |error| if statements.len() > 1 { error.within(format_args!("statement {}", at + 1)) } else { error },
-        )
+        let result = work.execute(sql, params).and_then(|executed| work.count_for_reply(executed));
+        result.map_err(|error| {
+            if statements.len() > 1 { error.with_context(format_args!("statement {}", at + 1)) } else { error }
+        })
     };
     statements.iter().enumerate().map(run).collect::<Result<_, _>>().map(Done::Statements)
 }
@@ -96,8 +99,10 @@ fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, Sql
     Ok(Done::Nothing)
 }
 
-/// Drops everything but the tables of this crate. Only the rows of an unfinished import may be lost.
+/// Drops everything but the tables of this crate. It fails if a table has rows, unless they come from an unfinished
+/// import.
 fn begin_import(work: &mut Execution<'_>, is_unfinished: bool, index: u64) -> Result<Done, SqlError> {
+    // This turns off foreign keys and SQLite's defensive mode.
     work.allow_import()?;
     let objects = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' AND type <> 'shadow' ORDER BY name";
     let mut objects: Vec<(String, String)> = work.internal(objects, &[])?.decode()?;
@@ -130,7 +135,7 @@ fn import_step(work: &mut Execution<'_>, step: ImportStep) -> Result<Done, SqlEr
             rows.iter().try_for_each(|row| work.internal(&insert, row).map(drop))?;
         }
         ImportStep::End => {
-            work.check_keys()?;
+            work.check_foreign_keys()?;
             work.internal("UPDATE _slimcluster_state SET import = NULL", &[])?;
         }
     }

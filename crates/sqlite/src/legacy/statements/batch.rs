@@ -23,8 +23,8 @@ struct RetryPlan {
     succeeded: Option<usize>,
     /// The reply to the command after them, which must not run again.
     failure: Option<SqlError>,
-    /// The first command was interrupted before its own steps reached the limit. It now gets a larger budget; see
-    /// `execution.rs`.
+    /// The first command was interrupted before its own steps (of SQLite's virtual machine) reached the limit, so its
+    /// result is `Undecided`. It now gets a larger budget; see `execution.rs`.
     has_extended_budget: bool,
 }
 
@@ -45,6 +45,8 @@ impl From<DiskError> for BatchStop {
 pub(super) fn apply(writer: &mut Writer, local: &LocalState, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
     let mut plan = RetryPlan::default();
     loop {
+        // A connection is *stale* after a change of the schema or a setting. That ends a batch, and the next one
+        // reconnects.
         writer.renew_if_stale()?;
         let Err(stop) = try_batch(writer, local, batch, &plan) else { return Ok(()) };
         writer.roll_back();
@@ -76,19 +78,23 @@ fn try_batch(
     let after_commands = |count: usize, broken| match (broken, count.checked_sub(1)) {
         (Broken::Node(error), _) => BatchStop::Node(error),
         // The commands themselves stayed within the growth limit. Run them again without it.
-        (Broken::Grown, Some(_)) if plan.succeeded.is_none() => {
+        (Broken::GrowthLimit, Some(_)) if plan.succeeded.is_none() => {
             BatchStop::Again(RetryPlan { succeeded: Some(count), ..RetryPlan::default() })
         }
         (broken, Some(last)) if plan.failure.is_none() || plan.succeeded != Some(last) => {
             BatchStop::Again(RetryPlan { succeeded: Some(last), failure: Some(broken.reply()), ..RetryPlan::default() })
         }
-        (broken, _) => BatchStop::Node(DiskError::Failed(format!("SQLite cannot end a batch: {}", broken.reply()))),
+        (broken, _) => BatchStop::Node(DiskError::Failed(format!(
+            "SQLite cannot commit the changes of several log entries: {}",
+            broken.reply()
+        ))),
     };
-    while !writer.is_stale()
-        && plan.succeeded.is_none_or(|succeeded| count < succeeded + usize::from(plan.failure.is_some()))
-    {
+    // A retry covers the commands that have succeeded, and the failed one after them.
+    let commands_max = plan.succeeded.map(|succeeded| succeeded + usize::from(plan.failure.is_some()));
+    while !writer.is_stale() && commands_max.is_none_or(|max| count < max) {
         let applied = batch.apply_next(|cx, command, digest| {
-            // The machine chooses the engine by the first command of a batch.
+            // The first command of a batch chooses the engine. So a command for the page engine is refused if it is the
+            // first, and otherwise ends the batch.
             let Write::Sql(body) = command else {
                 return if count == 0 { Ok(Ok(Done::OtherEngine)) } else { Err(BatchStop::End) };
             };
@@ -97,9 +103,12 @@ fn try_batch(
                 return Ok(Err(SqlError::invalid("an operator has skipped this write")));
             }
             local.legacy.set_running_entry(Some(cx.index()));
-            if let Some(failure) = plan.failure.as_ref().filter(|_| plan.succeeded == Some(count)) {
+            if plan.succeeded == Some(count)
+                && let Some(failure) = &plan.failure
+            {
                 return Ok(Err(failure.clone()));
             }
+            // A migration or a step of an import gets a batch of its own, without the limit on the growth of the file.
             if body.is_large() {
                 if count > 0 {
                     return Err(BatchStop::End);
@@ -117,7 +126,8 @@ fn try_batch(
             Ok(false) | Err(BatchStop::End) => break,
             Err(stop) => return Err(stop),
         }
-        // This SQLite version could carry the count of violated keys into the next command, so end the batch.
+        // This SQLite version could carry the count of violated deferred foreign keys into the next command, so end the
+        // batch.
         if writer.leaks.deferred_keys {
             break;
         }
@@ -130,7 +140,9 @@ fn next_try(count: usize, broken: Broken) -> BatchStop {
     BatchStop::Again(match broken {
         Broken::Node(error) => return BatchStop::Node(error),
         // The earlier commands have used a part of the limits. So commit them, and let this one begin the next batch.
-        Broken::Grown | Broken::Undecided if count > 0 => RetryPlan { succeeded: Some(count), ..RetryPlan::default() },
+        Broken::GrowthLimit | Broken::Undecided if count > 0 => {
+            RetryPlan { succeeded: Some(count), ..RetryPlan::default() }
+        }
         Broken::Undecided => RetryPlan { has_extended_budget: true, ..RetryPlan::default() },
         broken => RetryPlan { succeeded: Some(count), failure: Some(broken.reply()), ..RetryPlan::default() },
     })

@@ -21,9 +21,11 @@ const ROWS_READ_MAX: usize = 256;
 pub(super) struct Changes {
     /// How many rows SQLite has reported.
     pub(super) count: u64,
+    /// A row has got the rowid `i64::MAX`. SQLite would then choose further rowids at random, so the command must fail.
     pub(super) has_largest_rowid: bool,
     /// A sum of hashes, so that the order of the changes does not count.
     sum: u64,
+    /// The table and the rowid of the inserted and updated rows, up to [`ROWS_READ_MAX`].
     written: Vec<(String, i64)>,
 }
 
@@ -43,10 +45,12 @@ impl Changes {
         params.iter().for_each(|param| self.add(hash(0, param.borrowed())));
     }
 
-    /// The command may have dropped a table again. Its rows then count without contents, on every node.
+    /// Reads the written rows again, and adds all changes to the digest. The command may have dropped a table since.
+    /// Its rows then count without contents, on every node.
     pub(super) fn add_to(mut self, digest: &mut Digest, connection: &Connection) {
         let written = std::mem::take(&mut self.written);
         for rows in written.chunk_by(|one, other| one.0 == other.0) {
+            // The mark is an SQL comment that keeps this crate's cached statements apart from those of users.
             let sql = [INTERNAL_MARK, "SELECT * FROM ", &quoted(&rows[0].0), " WHERE _rowid_ = ?"].concat();
             let Ok(mut query) = connection.prepare_cached(&sql) else { continue };
             for (_, rowid) in rows {

@@ -18,6 +18,7 @@ pub(super) const VALUE_BYTES_MAX: i32 = 16 << 20;
 pub(crate) fn connect(path: &Path, access: OpenFlags) -> rusqlite::Result<Connection> {
     // Discard a file error that earlier work has left on this thread.
     take_file_error();
+    // The VFS puts temporary files beside the database.
     vfs::set_database_path(path);
     let connection = connection::open(path, access, vfs::name(), VALUE_BYTES_MAX)?;
     // A checkpoint on close would change the main file while it may be being copied to another node.
@@ -26,6 +27,7 @@ pub(crate) fn connect(path: &Path, access: OpenFlags) -> rusqlite::Result<Connec
 }
 
 pub(crate) fn bookmark(connection: &Connection) -> Result<Bookmark, DiskError> {
+    // The mark is an SQL comment that keeps this crate's cached statements apart from those of users.
     let query = connection.prepare_cached(&[INTERNAL_MARK, "SELECT bookmark FROM _slimcluster_state"].concat());
     let bytes: Option<Vec<u8>> =
         query.and_then(|mut query| query.query_row([], |row| row.get(0))).map_err(node_error)?;

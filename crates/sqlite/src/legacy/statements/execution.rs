@@ -40,7 +40,7 @@ pub(super) enum Broken {
     /// The command fails with this reply.
     Reply(SqlError),
     /// The file has grown too much in this batch.
-    Grown,
+    GrowthLimit,
     /// The command was interrupted before its own steps had reached the limit.
     Undecided,
     Node(DiskError),
@@ -51,7 +51,7 @@ impl Broken {
         let limit = |message| SqlError::new(SqlErrorKind::Limit, message);
         match self {
             Broken::Reply(error) => error.clone(),
-            Broken::Grown => limit(
+            Broken::GrowthLimit => limit(
                 "the command adds more than 1 GiB, sorts more than 4 GiB, or has used up a table's rowids: split it"
                     .to_owned(),
             ),
@@ -65,7 +65,7 @@ impl Broken {
         let is_full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
         match Fault::from(error) {
             Fault::Node(error) => Broken::Node(error),
-            Fault::Sql(_) if is_full => Broken::Grown,
+            Fault::Sql(_) if is_full => Broken::GrowthLimit,
             Fault::Sql(error) => Broken::Reply(error),
         }
     }
@@ -77,12 +77,14 @@ pub(crate) struct Execution<'a> {
     steps_max: u64,
     has_extended_budget: bool,
     reply_bytes: usize,
-    /// All later statements fail, and the code of the command cannot hide it.
+    /// Once this is set, all later statements fail. So a typed command cannot swallow the error and commit.
     broken: Option<Broken>,
+    /// Sets SQLite's clock to the time of the log entry, while the command runs.
     _time: vfs::CommandTime,
 }
 
 impl<'a> Execution<'a> {
+    /// Opens the savepoint. `is_large` is for a migration or a step of an import, which may take more steps.
     pub(super) fn begin(
         writer: &'a Writer,
         cx: &ApplyContext,
@@ -99,7 +101,7 @@ impl<'a> Execution<'a> {
         Ok(Execution { writer, steps: 0, steps_max, has_extended_budget, reply_bytes: 0, broken: None, _time })
     }
 
-    /// The import that is not complete, if there is one.
+    /// The log index at which an unfinished import began, if there is one.
     pub(super) fn import(&self) -> Option<u64> {
         self.writer.import
     }
@@ -107,16 +109,16 @@ impl<'a> Execution<'a> {
     /// Runs one statement of the user.
     pub fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
         rules::check_text(sql)?;
-        self.cached(Author::User, sql, params)
+        self.run_cached(Author::User, sql, params)
     }
 
     /// Runs one statement of this crate, which may do everything.
     pub(super) fn internal(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
-        Ok(self.cached(Author::Library, &format!("{INTERNAL_MARK}{sql}"), params)?.returned)
+        Ok(self.run_cached(Author::Library, &format!("{INTERNAL_MARK}{sql}"), params)?.returned)
     }
 
     /// Counts a result that becomes a part of the reply.
-    pub(super) fn keep(&mut self, executed: Executed) -> Result<Executed, SqlError> {
+    pub(super) fn count_for_reply(&mut self, executed: Executed) -> Result<Executed, SqlError> {
         self.reply_bytes += executed.size();
         if self.reply_bytes > RESULT_BYTES_MAX { Err(Limit::too_large(RESULT_BYTES_MAX)) } else { Ok(executed) }
     }
@@ -134,17 +136,17 @@ impl<'a> Execution<'a> {
                 Err(error) => Some((0, Err(error.into()))),
             };
             let Some((steps, result)) = writer.as_author(Author::Migration, run) else { break };
-            self.classify(steps, result).map_err(|error| error.within(format_args!("statement {number}")))?;
+            self.classify(steps, result).map_err(|error| error.with_context(format_args!("statement {number}")))?;
             if let Some(is_on) = writer.take_foreign_keys() {
                 self.configure(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on)?;
                 is_unchecked |= !is_on;
             }
         }
-        if is_unchecked { self.check_keys() } else { Ok(()) }
+        if is_unchecked { self.check_foreign_keys() } else { Ok(()) }
     }
 
     /// SQLite counts violations wrongly in a table that has some already. So no command may leave one behind.
-    pub(super) fn check_keys(&mut self) -> Result<(), SqlError> {
+    pub(super) fn check_foreign_keys(&mut self) -> Result<(), SqlError> {
         let check = r#"SELECT "table", parent FROM pragma_foreign_key_check ORDER BY 1, 2 LIMIT 1"#;
         match self.internal(check, &[])?.optional::<(String, String)>()? {
             Some((table, parent)) => Err(violated(format!("a row of {table:?} has no parent in {parent:?}"))),
@@ -164,7 +166,7 @@ impl<'a> Execution<'a> {
         self.classify(0, result.map(drop).map_err(Failure::Sqlite))
     }
 
-    fn cached(&mut self, author: Author, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
+    fn run_cached(&mut self, author: Author, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
         if let Some(broken) = &self.broken {
             return Err(broken.reply());
         }
@@ -193,14 +195,14 @@ impl<'a> Execution<'a> {
                 Broken::Reply(too_long(self.steps_max))
             }
             _ if is_interrupted => Broken::Undecided,
-            _ if code == Some(ErrorCode::DiskFull) => Broken::Grown,
+            _ if code == Some(ErrorCode::DiskFull) => Broken::GrowthLimit,
             _ if self.writer.has_largest_rowid() => Broken::Reply(SqlError::new(
                 SqlErrorKind::NotAllowed,
                 format!("the rowid {} is refused, because SQLite would choose the next ones at random", i64::MAX),
             )),
             (Err(Fault::Sql(error)), _) if self.writer.connection.is_autocommit() => Broken::Reply(error),
             (Err(Fault::Sql(error)), _) => {
-                self.writer.on_undone();
+                self.writer.on_rollback();
                 return Err(error);
             }
             (Ok(value), _) => return Ok(value),
@@ -208,7 +210,8 @@ impl<'a> Execution<'a> {
         Err(self.broken.insert(broken).reply())
     }
 
-    /// Finds what SQLite itself lets pass in a change of the schema.
+    /// After a change of the schema (which makes the writer *stale*), rejects two cases that SQLite accepts but that
+    /// could make nodes differ.
     fn check_schema(&mut self) -> Result<(), SqlError> {
         if !self.writer.is_stale() || self.import().is_some() {
             return Ok(());
@@ -222,7 +225,7 @@ impl<'a> Execution<'a> {
         // A new generated column gives old rows a value, and SQLite does not check its foreign key.
         let generated = r#"SELECT 1 FROM sqlite_schema s, pragma_foreign_key_list(s.name) k, pragma_table_xinfo(s.name) c
                            WHERE s.type = 'table' AND s.rootpage AND c.name = k."from" AND c.hidden LIMIT 1"#;
-        if self.internal(generated, &[])?.rows.is_empty() { Ok(()) } else { self.check_keys() }
+        if self.internal(generated, &[])?.rows.is_empty() { Ok(()) } else { self.check_foreign_keys() }
     }
 
     /// Keeps the changes if the command has succeeded, and adds them to the digest.
@@ -235,13 +238,14 @@ impl<'a> Execution<'a> {
         if let Some(broken) = self.broken {
             return Err(broken);
         }
-        // A later command of the batch could heal a deferred key, or the commit would fail for all commands.
-        let is_violated = reply.is_ok() && vfs::has_violated_keys(&self.writer.connection);
+        // Check deferred foreign keys now. At the commit, the result would depend on the other commands of the batch:
+        // one of them could repair the violation, or all of them would fail.
+        let is_violated = reply.is_ok() && vfs::has_violated_foreign_keys(&self.writer.connection);
         let reply = if is_violated { Err(violated("a deferred key is violated at the end".to_owned())) } else { reply };
         match reply {
             Ok(_) => self.writer.add_changes_to(digest).map_err(Broken::Node)?,
             Err(_) => {
-                self.writer.on_undone();
+                self.writer.on_rollback();
                 self.writer.run("ROLLBACK TO command").map_err(Broken::of)?;
             }
         }
@@ -261,7 +265,8 @@ fn run_counting_steps(statement: &mut rusqlite::Statement<'_>, params: &[Value])
     (statement.get_status(StatementStatus::VmStep).cast_unsigned().into(), result)
 }
 
-/// Unlike [`results::bind`], this may give one value to two parameters. Old logs rely on that.
+/// Binds the parameters, with `$2` meaning the second value. Unlike [`results::bind`], this may give one value to two
+/// parameters. Old logs rely on that.
 fn bind(statement: &mut rusqlite::Statement<'_>, params: &[Value]) -> Result<(), Failure> {
     results::check_count(statement, params)?;
     for (place, param) in (1..).zip(params) {

@@ -25,12 +25,14 @@ pub(crate) const SHARED_MEMORY: &str = "database.sqlite-shm";
 const PAGE: u64 = PAGE_BYTES as u64;
 /// A checkpoint follows after this many pages: 8 MiB. It syncs twice, and commands wait meanwhile.
 const CHECKPOINT_AFTER_PAGES: u64 = 2_048;
-/// The WAL may grow to this size, or to that of the database. Then long queries and the image end.
+/// The WAL may grow to this size, or to that of the database. Beyond both, long queries and the image are cancelled,
+/// because they block checkpoints.
 const WAL_BYTES_MAX: u64 = 1 << 30;
 /// Long queries end if they have prevented an image for this time.
 const IMAGE_WITHIN: Duration = Duration::from_secs(10);
-/// Each call verifies this much of the file, and the next pass begins after this pause.
+/// Each step of scrubbing verifies this much of the file.
 const VERIFIED_BYTES: u64 = 4 << 20;
+/// The pause between two scrubbing passes over the file.
 const PASS_EVERY: Duration = Duration::from_secs(600);
 /// SQLite never writes the page at this offset.
 const LOCK_PAGE_OFFSET: u64 = 1 << 30;
@@ -75,7 +77,8 @@ impl Files {
     /// than `shown`.
     pub(super) fn check_wal(&self, shown: Bookmark) -> Result<(), DiskError> {
         // Page 2 has the one row with the bookmark, and a checkpoint writes it first.
-        // In the header of that row, 60 stands for a blob of 24 bytes.
+        // Bytes 8 and 9 of the page point to that row. In its header, 3 is the header's length, and 60 stands for a
+        // blob of 24 bytes.
         let stored = self.main.pages(PAGE, PAGE).ok().and_then(|page| {
             let cell = page.get(usize::from(u16::from_be_bytes([page[8], page[9]]))..)?;
             let [_size, _rowid, 3, 60, _import, row @ ..] = cell else { return None };
@@ -105,7 +108,7 @@ impl Files {
         }
         if pages * PAGE > WAL_BYTES_MAX.max(self.main.bytes()?) {
             self.end_image();
-            self.pool.end_queries();
+            self.pool.evict_queries();
         }
         // SQLite reuses the WAL only while no query reads it. After some checkpoints in vain, it waits for the queries.
         let mode = if pages >= 3 * CHECKPOINT_AFTER_PAGES { "RESTART" } else { "PASSIVE" };
@@ -118,11 +121,13 @@ impl Files {
         if self.has_image() {
             return Ok(false);
         }
+        // The pragma returns the frames in the WAL (column 1), and those of them that are in the main file (column 2).
         let is_whole =
             |row: &rusqlite::Row<'_>| Ok(row.get::<_, i64>(1)? >= 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
         writer.connection.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], is_whole).map_err(node_error)
     }
 
+    /// Returns an image, or `None` if a query blocks the full checkpoint. The caller then tries again.
     pub(super) fn export(&mut self, writer: &Writer) -> Result<Option<Arc<dyn Image>>, DiskError> {
         self.end_image();
         if !self.checkpoint(writer, "FULL")? {
@@ -131,11 +136,11 @@ impl Files {
                 self.export_blocked.filter(|(_, last)| now - *last < IMAGE_WITHIN).map_or(now, |(first, _)| first);
             self.export_blocked = Some((since, now));
             if now - since >= IMAGE_WITHIN {
-                self.pool.end_queries();
+                self.pool.evict_queries();
             }
             return Ok(None);
         }
-        let bytes = writer.number("PRAGMA page_count")? * PAGE;
+        let bytes = writer.query_number("PRAGMA page_count")? * PAGE;
         let image = Arc::new(MainFileImage { main: Arc::clone(&self.main), bytes, has_ended: AtomicBool::new(false) });
         self.image = Arc::downgrade(&image);
         self.export_blocked = None;
@@ -146,13 +151,15 @@ impl Files {
         self.image.strong_count() > 0
     }
 
-    /// Empties the WAL. Another program would discard it, because it does not know our checksums.
+    /// Empties the WAL. Another program would discard it, because it does not know the checksums that `vfs.rs` adds to
+    /// each page.
     pub(super) fn close(&mut self, writer: &Writer) -> Result<(), DiskError> {
         self.end_image();
+        // `DiskError::Full` stands for any failure that may pass, here and below.
         let held = || {
             DiskError::Full("another program reads the database file, which prevents the last checkpoint".to_owned())
         };
-        self.checkpoint(writer, "TRUNCATE")?.then_some(()).ok_or_else(held)
+        if self.checkpoint(writer, "TRUNCATE")? { Ok(()) } else { Err(held()) }
     }
 
     fn end_image(&mut self) {
@@ -162,12 +169,12 @@ impl Files {
     }
 
     /// Finds damage in pages that no query reads, while the other nodes still have them.
-    pub(super) fn verify_some(&mut self, writer: &Writer) -> Result<(), DiskError> {
+    pub(super) fn scrub_next_pages(&mut self, writer: &Writer) -> Result<(), DiskError> {
         // An interrupted checkpoint may have left torn pages, which the WAL covers.
         if Instant::now() < self.next_pass || !self.checkpoint(writer, "PASSIVE")? {
             return Ok(());
         }
-        let bytes = writer.number("PRAGMA page_count")? * PAGE;
+        let bytes = writer.query_number("PRAGMA page_count")? * PAGE;
         let length = bytes.saturating_sub(self.verified).min(VERIFIED_BYTES);
         self.main.pages(self.verified, length)?;
         self.verified += length;
@@ -197,7 +204,7 @@ impl MainFile {
         let read = self.file.read_exact_at(&mut bytes, offset);
         read.map_err(|error| DiskError::Damaged(format!("{path} cannot be read at offset {offset}: {error}")))?;
         let mut pages = (offset..).step_by(PAGE_BYTES).zip(bytes.chunks(PAGE_BYTES));
-        match pages.find(|(offset, page)| *offset != LOCK_PAGE_OFFSET && !vfs::is_sound(*offset, page)) {
+        match pages.find(|(offset, page)| *offset != LOCK_PAGE_OFFSET && !vfs::has_valid_checksum(*offset, page)) {
             Some((offset, _)) => Err(DiskError::Damaged(format!("the page at offset {offset} of {path} is damaged"))),
             None => Ok(bytes),
         }

@@ -29,6 +29,8 @@ const NODE_SPECIFIC: [(&str, i32); 11] = [
     ("load_extension", 2),
 ];
 
+/// Replaces the functions. `shared` has the state of the current command: its random seed, its count of changes, and
+/// the reason for a refusal.
 pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> rusqlite::Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     for (name, arguments) in NODE_SPECIFIC {
@@ -39,6 +41,7 @@ pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> r
             Err(rusqlite::Error::UserFunctionError(reason.into()))
         })?;
     }
+    // These two ignore SQLite's length limit, so they could exhaust the memory of every node.
     for (name, arguments) in [("jsonb_group_array", 1), ("jsonb_group_object", 2)] {
         connection.create_scalar_function(name, arguments, flags, move |_| -> rusqlite::Result<i64> {
             let remedy = format!("{name}() has no limit of memory: use jsonb({}(..))", name.replace("jsonb", "json"));
@@ -56,6 +59,7 @@ pub(super) fn replace(connection: &Connection, shared: &Arc<Mutex<Shared>>) -> r
     connection.create_scalar_function("changes", 0, flags, move |_| Ok(lock(&of_changes).last_changes.cast_signed()))
 }
 
+/// `randomblob(N)`. As in SQLite, `N` may be a text, and is at least 1.
 fn blob(call: &Context<'_>, state: &mut u64) -> Vec<u8> {
     let text = || call.get::<String>(0).ok()?.trim().parse().ok();
     let length = call.get::<f64>(0).ok().or_else(text).unwrap_or(1.0).max(1.0) as usize;
@@ -66,7 +70,7 @@ fn blob(call: &Context<'_>, state: &mut u64) -> Vec<u8> {
         .collect()
 }
 
-/// These numbers end up in rows, so the method must never change.
+/// The next pseudo-random number. These numbers end up in rows, so the algorithm must never change.
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(1);
     xxh3_64(&state.to_le_bytes())

@@ -20,7 +20,7 @@ const ROW_BYTES_MAX: usize = 1 << 20;
 /// An index of many gigabytes takes minutes, and an election must not end the import.
 const STEP_WITHIN: Duration = Duration::from_secs(3_600);
 
-/// A step, with the rows that are stored after it.
+/// The content of one command, with the progress that the import has made after it.
 type Part = (ImportStep, Progress);
 
 impl Database {
@@ -41,7 +41,7 @@ impl Database {
                 None => *begun_at.insert(with_long_timeout.begin_import().await?),
             };
             with_long_timeout.write(Body::Import { import, step }).await.map_err(|error| match error {
-                Error::Sql(error) => error.within(place).into(),
+                Error::Sql(error) => error.with_context(place).into(),
                 error => error,
             })?;
             progress(done);
@@ -86,6 +86,7 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
     {
         return Err(format!("a row of {:?} violates a foreign key: correct the file", table?).into());
     }
+    // A dry run, which finds rows that are too large or have invalid text.
     with_rows.clone().try_for_each(|table| table.read_rows(&file, &mut |_| Ok(())))?;
 
     let mut done = 0;
@@ -116,11 +117,14 @@ impl SchemaObject {
         self.name == "sqlite_sequence" || self.name.starts_with(OWN_PREFIX)
     }
 
+    /// Fails for a virtual table whose module (the word after `USING`) could behave differently on each node.
     fn check_module(&self) -> Result<(), Failure> {
+        if self.kind != "virtual" {
+            return Ok(());
+        }
         let words =
             self.sql.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
-        let module =
-            words.skip_while(|word| !word.eq_ignore_ascii_case("using")).nth(1).filter(|_| self.kind == "virtual");
+        let module = words.skip_while(|word| !word.eq_ignore_ascii_case("using")).nth(1);
         module
             .and_then(objection_to_module)
             .map_or(Ok(()), |reason| Err(format!("table {:?}: {reason}", self.name).into()))
@@ -148,7 +152,7 @@ impl SchemaObject {
             let values =
                 |row: &rusqlite::Row<'_>| (0..columns.len()).map(|at| Value::read(row.get_ref_unwrap(at))).collect();
             let row: Option<Result<Vec<Value>, SqlError>> = found.next()?.map(values);
-            let row = row.transpose().map_err(|error| error.within(format_args!("table {:?}", self.name)))?;
+            let row = row.transpose().map_err(|error| error.with_context(format_args!("table {:?}", self.name)))?;
             let size = row.iter().flatten().map(Value::size).sum::<usize>();
             if size > ROW_BYTES_MAX {
                 return Err(
@@ -173,7 +177,7 @@ impl SchemaObject {
         let mut names = file.prepare("SELECT name, hidden FROM pragma_table_xinfo(?)")?;
         let all = names.query_map([&self.name], |row| Ok((row.get::<_, String>(0)?, row.get::<_, bool>(1)?)))?;
         let all: Vec<_> = all.collect::<Result<_, _>>()?;
-        // Every other primary key has an index.
+        // A primary key without an index is an alias of the rowid.
         let is_rowid = "SELECT EXISTS (SELECT 1 FROM pragma_table_xinfo(?1) WHERE pk)
                         AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')";
         let needs_rowid = self.has_rowid && !file.query_row(is_rowid, [&self.name], |row| row.get::<_, bool>(0))?;

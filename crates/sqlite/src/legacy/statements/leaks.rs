@@ -11,14 +11,15 @@ use crate::sql::versions::Checked as _;
 /// different batches, so their results would differ.
 #[derive(Default)]
 pub(super) struct Leaks {
-    /// The count of violated deferred keys can become negative, and then hides a violation until the commit.
+    /// The count of violated deferred foreign keys can become negative, and then hides a violation until the commit.
     pub(super) deferred_keys: bool,
     /// Full-text search keeps a setting that was rolled back, until the connection closes.
     pub(super) undone_settings: bool,
 }
 
 impl Leaks {
-    /// A change of the schema renews the connection, so the result holds as long as the connection.
+    /// Finds the leaks that the tables of this schema can cause. A change of the schema replaces the connection, so the
+    /// result is valid as long as the connection.
     pub(super) fn of(connection: &Connection) -> Result<Self> {
         if !is_old() {
             return Ok(Leaks::default());
@@ -39,6 +40,7 @@ pub(super) fn limit_arguments(connection: &Connection) -> Result<()> {
     }
     connection.set_limit(Limit::SQLITE_LIMIT_FUNCTION_ARG, 127).checked()?;
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS | FunctionFlags::SQLITE_DETERMINISTIC;
+    // `concat_ws` puts a separator between the values, so 64 arguments already give nearly 127 pieces.
     (65..=127).try_for_each(|arguments| {
         connection.create_scalar_function("concat_ws", arguments, flags, |_| -> Result<i64> {
             Err(Error::UserFunctionError("concat_ws() takes at most 64 arguments before SQLite 3.55".into()))

@@ -24,8 +24,9 @@ pub(crate) struct Replica {
     pub bookmark: Bookmark,
 }
 
-/// The database at one moment, for the conversion.
+/// The database at one moment, for its conversion to the page engine. It is no Raft snapshot.
 pub(crate) struct Snapshot {
+    /// The main file, which no checkpoint changes while this reference lives.
     pub image: Arc<dyn Image>,
     /// The last entry that this engine has applied.
     pub index: Index,
@@ -35,6 +36,7 @@ pub(crate) struct Snapshot {
 
 impl Replica {
     pub fn open(path: &Path, pool: &Pool) -> Result<Self, DiskError> {
+        // Stop tracking changed pages, which an earlier conversion attempt on this thread may have turned on.
         vfs::take_written(false);
         let writer = Writer::open(path)?;
         let replica = Replica { bookmark: writer.bookmark()?, files: Files::open(path, pool.clone())?, writer };
@@ -43,7 +45,7 @@ impl Replica {
     }
 
     pub fn apply(&mut self, local: &LocalState, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
-        // This comes first, because nothing may fail after the commit.
+        // Checkpoint first. After the batch's commit, nothing may fail, or the batch would be applied twice.
         self.files.limit_wal(&self.writer)?;
         batch::apply(&mut self.writer, local, batch).inspect_err(|error| {
             // After a fatal error the entry stays noted, so that the health problem can name it.
@@ -66,6 +68,8 @@ impl Replica {
 
     /// The inner error says what the conversion must wait for.
     pub fn snapshot(&mut self) -> Result<Result<Snapshot, &'static str>, DiskError> {
+        // Reconnect if the last batch has changed the schema. That also refreshes `writer.import`, the unfinished
+        // import.
         self.writer.renew_if_stale()?;
         if self.writer.import.is_some() {
             return Ok(Err(super::IMPORT_RUNS));
@@ -78,7 +82,7 @@ impl Replica {
     }
 
     pub fn upkeep(&mut self) -> Result<(), DiskError> {
-        self.files.verify_some(&self.writer)
+        self.files.scrub_next_pages(&self.writer)
     }
 
     /// The orderly stop: the main file gets every row.

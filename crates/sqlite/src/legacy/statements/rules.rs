@@ -17,6 +17,7 @@ const TEMPORARY: &str = "temporary objects are not allowed, because a restart of
 /// The author of a statement decides which rules hold for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Author {
+    /// This crate itself, which may do everything.
     #[default]
     Library,
     User,
@@ -27,11 +28,14 @@ pub(super) enum Author {
 #[derive(Default)]
 pub(super) struct Rules {
     author: Author,
+    /// A statement of a command is running, so the step limit may interrupt it.
     pub(super) is_in_statement: bool,
     /// The present or the last statement changes the schema or the statistics.
     pub(super) has_changed_schema: bool,
-    /// The connection must be replaced before the next command; see `Writer::is_stale`.
+    /// The connection must be replaced before the next command. Otherwise its query plans could differ from those of a
+    /// node that has just started.
     pub(super) is_stale: bool,
+    /// The reason for the first denial. SQLite's own error would only say "not authorized".
     pub(super) refusal: Option<String>,
     /// A migration has set `PRAGMA foreign_keys`. SQLite itself ignores that within a transaction.
     pub(super) foreign_keys: Option<bool>,
@@ -138,6 +142,7 @@ fn objection(context: &AuthContext<'_>) -> Option<String> {
     Some(reason.to_owned())
 }
 
+/// Why a virtual table must not use this module.
 pub(crate) fn objection_to_module(name: &str) -> Option<String> {
     let is_allowed = is_any_of(name, &["fts5", "fts5vocab", "rtree", "rtree_i32"]);
     (!is_allowed).then(|| format!("the module {name} may differ between nodes: use fts5, fts5vocab or rtree"))

@@ -23,7 +23,7 @@ use slimcluster::WallTime;
 use slimcluster::disk::{DiskError, disk_error};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::sql::fault::{note, take_file_error};
+use crate::sql::fault::{record_file_error, take_file_error};
 
 pub(crate) const PAGE_BYTES: usize = 4_096;
 /// SQLite leaves this many bytes at the end of each page alone.
@@ -33,7 +33,7 @@ const NAME: &CStr = c"slimcluster-statements";
 const SORTED_BYTES_MAX: u64 = 4 << 30;
 /// SQLite takes paths of up to 512 bytes, and expects zeros after them.
 const PATH_BYTES: usize = 520;
-/// SQLite 3.46 lacks this flag.
+/// `SQLITE_IOCAP_SUBPAGE_READ`, which lets SQLite read a part of a page. The bindings of SQLite 3.46 lack it.
 const IOCAP_SUBPAGE_READ: c_int = 0x8000;
 /// 1970 in SQLite's time: milliseconds of the Julian day.
 const EPOCH: i64 = 210_866_760_000_000;
@@ -41,10 +41,13 @@ const EPOCH: i64 = 210_866_760_000_000;
 thread_local! {
     /// The time of the command that this thread applies.
     static NOW: Cell<Option<i64>> = const { Cell::new(None) };
+    /// Whether SQL has asked for the local time zone during a command.
     static HAS_ASKED_FOR_ZONE: Cell<bool> = const { Cell::new(false) };
+    /// The bytes that the current command or query has written to temporary files.
     static SORTED_BYTES: Cell<u64> = const { Cell::new(0) };
     static DATABASE: RefCell<PathBuf> = RefCell::default();
-    /// The pages of the main file that checkpoints have written. Only a conversion asks for them.
+    /// The pages of the main file that checkpoints have written. Only the conversion to the page engine asks for them,
+    /// to copy just those again.
     static WRITTEN: RefCell<Option<BTreeSet<u64>>> = const { RefCell::new(None) };
 }
 
@@ -82,6 +85,7 @@ fn temporary_path() -> [u8; PATH_BYTES] {
     bytes
 }
 
+/// Resets this thread's count of temporary bytes, and discards an earlier file error.
 pub(crate) fn begin_query() {
     SORTED_BYTES.set(0);
     take_file_error();
@@ -104,7 +108,7 @@ fn checksum(offset: u64, page: &[u8]) -> [u8; CHECKSUM_BYTES] {
     xxh3_64_with_seed(&page[..page.len() - CHECKSUM_BYTES], offset).to_le_bytes()
 }
 
-pub(super) fn is_sound(offset: u64, page: &[u8]) -> bool {
+pub(super) fn has_valid_checksum(offset: u64, page: &[u8]) -> bool {
     page.len() == PAGE_BYTES && page.ends_with(&checksum(offset, page))
 }
 
@@ -147,7 +151,7 @@ fn succeeded(code: c_int) -> rusqlite::Result<()> {
 }
 
 /// Whether a commit would fail now because of a deferred foreign key.
-pub(super) fn has_violated_keys(connection: &Connection) -> bool {
+pub(super) fn has_violated_foreign_keys(connection: &Connection) -> bool {
     let mut count = 0;
     let mut unused = 0;
     // SAFETY: The handle is that of an open connection of this thread, and both numbers outlive the call.
@@ -180,6 +184,7 @@ fn system() -> *mut ffi::sqlite3_vfs {
         };
         ffi::sqlite3_vfs_register(Box::into_raw(Box::new(ours)), 0);
         // This is the only hook for the time zone. It serves the whole process, and changes nothing outside commands.
+        // With the argument 2, this test control makes SQLite call our function instead of `localtime`.
         let local_time: unsafe extern "C" fn(*const c_void, *mut c_void) -> c_int = local_time;
         ffi::sqlite3_test_control(ffi::SQLITE_TESTCTRL_LOCALTIME_FAULT, 2 as c_int, local_time);
         system.expose_provenance()
@@ -255,21 +260,25 @@ unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, buffer: *mut c_void, len
         let layer = &*(*file).pMethods.cast::<Layer>();
         let code = (*layer.system).xRead.map_or(ffi::SQLITE_MISUSE, |read| read(file, buffer, length, offset));
         if code != ffi::SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
-            note(DiskError::Damaged(format!("a file of the database cannot be read: {}", io::Error::last_os_error())));
+            record_file_error(DiskError::Damaged(format!(
+                "a file of the database cannot be read: {}",
+                io::Error::last_os_error()
+            )));
             return code;
         }
         (layer.flags, code, slice::from_raw_parts_mut(buffer.cast::<u8>(), length as usize))
     };
     let has_pages = flags & (ffi::SQLITE_OPEN_MAIN_DB | ffi::SQLITE_OPEN_WAL) != 0;
-    // A shorter read is that of a header. SQLite reads the one of the database again with its page.
+    // No page is smaller than 512 bytes, so a shorter read is that of a header. SQLite reads the one of the database
+    // again with its page.
     if !has_pages || bytes.len() < 512 {
         return code;
     }
     // SQLite reads a page of the WAL with its header only to verify or to renew its own checksum.
     let has_header = flags & ffi::SQLITE_OPEN_WAL != 0 && bytes.len() > PAGE_BYTES;
-    if !has_header && !is_sound(offset.cast_unsigned(), bytes) {
+    if !has_header && !has_valid_checksum(offset.cast_unsigned(), bytes) {
         let file = if flags & ffi::SQLITE_OPEN_WAL != 0 { "the WAL of the database" } else { "the database" };
-        note(DiskError::Damaged(format!("the page at offset {offset} of {file} is damaged")));
+        record_file_error(DiskError::Damaged(format!("the page at offset {offset} of {file} is damaged")));
         return ffi::SQLITE_IOERR_DATA;
     }
     let end = bytes.len() - CHECKSUM_BYTES;
@@ -314,7 +323,7 @@ unsafe extern "C" fn characteristics(file: *mut ffi::sqlite3_file) -> c_int {
 
 fn note_failure(code: c_int) -> c_int {
     let error = if code == ffi::SQLITE_FULL { io::ErrorKind::StorageFull.into() } else { io::Error::last_os_error() };
-    note(disk_error(Path::new("a file of the database"), &error));
+    record_file_error(disk_error(Path::new("a file of the database"), &error));
     code
 }
 

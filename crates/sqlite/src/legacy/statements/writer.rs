@@ -25,7 +25,7 @@ use crate::{Value, lock};
 
 /// A checkpoint waits this long for queries. Commands wait meanwhile.
 const QUERIES_END_WITHIN: Duration = Duration::from_millis(50);
-/// SQLite asks after this many steps whether to go on.
+/// SQLite asks after this many steps of its virtual machine whether to go on.
 const STEPS_PER_CHECK: u16 = 1_000;
 
 const SETTINGS: &str = "
@@ -44,8 +44,9 @@ const OWN_TABLES: &str = "
 
 pub(super) struct Writer {
     pub(super) connection: Connection,
-    /// The import that is not complete. Each of its commands renews the connection.
+    /// The log index at which an unfinished import began. Each of its commands renews the connection.
     pub(super) import: Option<u64>,
+    /// The ways in which this SQLite version may carry state from one command into the next.
     pub(super) leaks: Leaks,
     path: PathBuf,
     shared: Arc<Mutex<Shared>>,
@@ -75,7 +76,7 @@ impl Writer {
     fn connect(path: &Path, wal_pages: Arc<AtomicU64>) -> rusqlite::Result<Self> {
         #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
-        // This counts only for a new file.
+        // This counts only for a new file. It leaves room for a checksum at the end of each page.
         vfs::reserve_checksums(&connection)?;
         connection.pragma_update(None, "page_size", PAGE_BYTES as i64)?;
         connection.execute_batch(SETTINGS)?;
@@ -137,7 +138,7 @@ impl Writer {
     }
 
     /// Call this after a statement, a command or a batch was rolled back.
-    pub(super) fn on_undone(&self) {
+    pub(super) fn on_rollback(&self) {
         if self.leaks.undone_settings {
             self.mark_stale();
         }
@@ -155,7 +156,7 @@ impl Writer {
         self.connection.prepare_cached(sql)?.raw_execute().map(drop)
     }
 
-    pub(super) fn number(&self, sql: &str) -> Result<u64, DiskError> {
+    pub(super) fn query_number(&self, sql: &str) -> Result<u64, DiskError> {
         self.connection.query_row(sql, [], |row| row.get(0)).map(i64::unsigned_abs).map_err(node_error)
     }
 }
@@ -171,12 +172,13 @@ impl Writer {
     /// Lets the file grow by at most `bytes` from now on.
     pub(super) fn limit_growth(&self, bytes: Option<u64>) -> Result<(), DiskError> {
         let pages = match bytes {
-            Some(bytes) => self.number("PRAGMA page_count")? + bytes / PAGE_BYTES as u64,
+            Some(bytes) => self.query_number("PRAGMA page_count")? + bytes / PAGE_BYTES as u64,
             None => u32::MAX.into(),
         };
-        self.number(&format!("PRAGMA max_page_count = {pages}")).map(drop)
+        self.query_number(&format!("PRAGMA max_page_count = {pages}")).map(drop)
     }
 
+    /// Commits the batch together with its bookmark, the position of its last log entry.
     pub(super) fn commit(&self, bookmark: Bookmark) -> Result<(), Broken> {
         let store =
             self.connection.prepare_cached(&[INTERNAL_MARK, "UPDATE _slimcluster_state SET bookmark = ?"].concat());
@@ -188,7 +190,7 @@ impl Writer {
 
     /// If this fails, the next connection begins without the transaction.
     pub(super) fn roll_back(&self) {
-        self.on_undone();
+        self.on_rollback();
         if !self.connection.is_autocommit() && self.run("ROLLBACK").is_err() {
             self.mark_stale();
         }
@@ -208,7 +210,8 @@ impl Writer {
         shared.changes = Changes::default();
     }
 
-    /// SQLite may compile a statement again while it runs, so the rules hold for all of `run`.
+    /// Runs `run` under the authorizer's rules for this author. SQLite may compile a statement again while it runs, so
+    /// the rules hold for all of `run`.
     pub(super) fn as_author<T>(&self, author: Author, run: impl FnOnce() -> T) -> T {
         lock(&self.shared).rules.begin_statement(author);
         let result = run();
@@ -244,14 +247,17 @@ impl Writer {
         take_file_error().map_or(Ok(()), Err)
     }
 
+    /// The reason why the authorizer, a function or the VFS has refused the last statement.
     pub(super) fn take_refusal(&self) -> Option<String> {
         lock(&self.shared).rules.refusal.take().or_else(vfs::take_refusal)
     }
 
+    /// The value of a `PRAGMA foreign_keys` in the last statement of a migration.
     pub(super) fn take_foreign_keys(&self) -> Option<bool> {
         lock(&self.shared).rules.foreign_keys.take()
     }
 
+    /// Whether the command has used the rowid `i64::MAX`, after which SQLite would choose rowids at random.
     pub(super) fn has_largest_rowid(&self) -> bool {
         lock(&self.shared).changes.has_largest_rowid
     }
