@@ -104,12 +104,7 @@ impl Server {
                     // logged.
                     Ok(_) if std::mem::replace(&mut is_full, true) => {}
                     Ok(_) => {
-                        log!(
-                            WARN,
-                            "the port for etcd is full at {} clients, and refuses new connections: raise `ulimit -n`, \
-                             or spread the clients over more nodes",
-                            connections.len()
-                        )
+                        log!(WARN, "the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
                     }
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 }

@@ -44,10 +44,7 @@ impl Tls {
                 Ok(acceptor) => (self.versions, self.acceptor, self.has_warned) = (versions, acceptor, false),
                 Err(_) if self.has_warned => {}
                 Err(error) => {
-                    log!(
-                        WARN,
-                        "the port for etcd keeps its old certificates, because the changed files are unusable: {error}"
-                    );
+                    log!(WARN, "the port for etcd keeps its old certificates: {error}");
                     self.has_warned = true;
                 }
             }

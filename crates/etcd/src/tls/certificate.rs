@@ -46,7 +46,7 @@ pub enum Purpose {
 
 impl Certificate {
     pub fn parse(der: &CertificateDer<'_>) -> Result<Self, Error> {
-        Self::decode(der).map_err(|error| refusal(format!("a certificate is malformed ({error}); issue a new one")))
+        Self::decode(der).map_err(|error| refusal(format!("a certificate is malformed ({error}); make it anew")))
     }
 
     fn decode(der: &CertificateDer<'_>) -> Result<Self, BoxError> {
@@ -90,9 +90,7 @@ impl Certificate {
             Purpose::Server => (rfc5280::ID_KP_SERVER_AUTH, "serverAuth"),
         };
         if self.purposes.as_ref().is_some_and(|all| !all.contains(&id)) && !self.names_any_purpose() {
-            return Err(refusal(format!(
-                "{self} is not valid for this side of the connection; add {name} to its extended key usage"
-            )));
+            return Err(refusal(format!("{self} has another purpose; add {name} to its extended key usage")));
         }
         Ok(())
     }
@@ -189,7 +187,7 @@ impl Certificate {
     pub fn extension<'a, T: Decode<'a, Error = der::Error> + AssociatedOid>(
         &'a self,
     ) -> Result<Option<(bool, T)>, Error> {
-        let malformed = |error| refusal(format!("{self} has a malformed extension ({error}); issue a new one"));
+        let malformed = |error| refusal(format!("{self} has a malformed extension ({error}); make it anew"));
         self.body().get_extension().map_err(malformed)
     }
 

@@ -125,11 +125,8 @@ impl SigningKey for PrivateKey {
 
 impl Signer for PrivateKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        (self.sign)(message).ok_or_else(|| {
-            Error::General(
-                "the private key has failed to sign the TLS handshake; issue a new key and certificate".to_owned(),
-            )
-        })
+        (self.sign)(message)
+            .ok_or_else(|| Error::General("the private key cannot sign; issue a new key and certificate".to_owned()))
     }
 
     fn scheme(&self) -> SignatureScheme {

@@ -55,34 +55,34 @@ pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Clie
     Ok(config)
 }
 
-/// The cause of a failed handshake, and the remedy. The server and the import client both use these texts.
+/// The cause of a failed handshake, and the remedy. The server and the import client both use these texts. "It" is the
+/// other side of the connection, which the caller names first: "TLS with the etcd client ADDRESS has failed: ..".
 pub fn explain(error: &Error) -> String {
     use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA, UnsupportedCertificate};
     match error {
         Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "the certificate of the other side is from an unknown authority; add that CA to the CA file, or let the \
-             other side send its whole chain"
+            "its certificate is from an unknown authority; add that to the CA file, or let it send its whole chain"
                 .into()
         }
         Error::NoCertificatesPresented => {
-            "the client has sent no certificate; give it one that the client CA has signed".into()
+            "it has shown no certificate; give it one that the client CA has signed".into()
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "the other side does not speak TLS; use https on both sides".into()
+            "it does not speak TLS; use https on both sides".into()
         }
         Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
-            "the other side does not support our kind of key; use a key of P-256 or RSA".into()
+            "it does not support our kind of key; use a key of P-256 or RSA".into()
         }
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "the server requires a client certificate; give one, with its key".into()
+            "it requires a client certificate; give one, with its key".into()
         }
         Error::AlertReceived(
             alert @ (BadCertificate | CertificateExpired | CertificateUnknown | UnknownCA | UnsupportedCertificate),
         ) => {
             format!(
-                "the other side refuses our certificate ({alert:?}); check its CA file, and the host names, \
-                 dates and extended key usage of our certificate"
+                "it refuses our certificate ({alert:?}); check its CA file, and our names, dates and purposes \
+                 (the extended key usage)"
             )
         }
         other => other.to_string(),

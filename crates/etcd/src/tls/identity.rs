@@ -24,9 +24,7 @@ pub fn load(provider: &CryptoProvider, certificate: &Path, key: &Path) -> Result
     })?;
     if key.public_key().is_some_and(|public| *public != *own.public_key) {
         let file = certificate.display();
-        return Err(wrong_key(format!(
-            "the key does not belong to {own}; give the key of the first certificate in {file}"
-        )));
+        return Err(wrong_key(format!("it does not belong to {own}; give the key of the first certificate in {file}")));
     }
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }

@@ -26,7 +26,7 @@ pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Er
     let mut all = permitted.iter().chain(&excluded);
     if is_critical && all.clone().any(|base| matches!(base, DirectoryName(_))) {
         return Err(refusal(format!(
-            "{authority} has critical name constraints on directory names, which are not supported; remove those"
+            "{authority} has critical name constraints for subjects; remove those, because they are not supported"
         )));
     }
     for certificate in below {

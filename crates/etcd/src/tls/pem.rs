@@ -22,7 +22,7 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String>
 pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let text = text(file)?;
     if text.contains("Proc-Type: 4,ENCRYPTED") {
-        return Err("the key has a passphrase; remove that with `openssl pkey`".to_owned());
+        return Err("it has a passphrase; remove that with `openssl pkey`".to_owned());
     }
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes());
     key.map_err(|_| "give a file with a private key in the format PEM, without a passphrase".to_owned())

@@ -28,7 +28,7 @@ impl Trust {
     pub fn new(trusted: &[CertificateDer<'_>], usual: WebPkiSupportedAlgorithms) -> Result<Self, String> {
         let trusted: Vec<_> = trusted.iter().flat_map(Certificate::parse).collect();
         if trusted.is_empty() {
-            return Err("all certificates in the file are malformed; give the certificate of a CA".to_owned());
+            return Err("its certificates are malformed; give the certificate of an authority".to_owned());
         }
         let anchors = trusted.iter().flat_map(|it| anchor_from_trusted_cert(&it.der));
         Ok(Trust { subjects: anchors.map(|it| DistinguishedName::in_sequence(&it.subject)).collect(), trusted, usual })
@@ -109,9 +109,7 @@ impl ChainSearch<'_> {
     /// The last checks of a complete chain: policy constraints, name constraints, and the second check by webpki.
     fn confirm(&self, chain: &[&Certificate], root: &Certificate) -> Result<(), Error> {
         if let Some(bound) = chain.iter().find(|it| it.has_critical_policy_constraints()) {
-            return Err(refusal(format!(
-                "{bound} has critical policy constraints, which are not supported; put it into the CA file"
-            )));
+            return Err(refusal(format!("{bound} has critical policy constraints; put it into the CA file")));
         }
         let leaf = chain[0];
         let between = &chain[1..];
@@ -132,7 +130,7 @@ impl ChainSearch<'_> {
             let anchors = [anchor_from_trusted_cert(&root.der)?];
             leaf.verify_for_usage(&self.algorithms, &anchors, &between, self.now, usage, None, None).map(drop)
         });
-        verdict.map_err(|error| refusal(format!("the chain of {leaf} is invalid ({error}); issue new certificates")))
+        verdict.map_err(|error| refusal(format!("the chain of {leaf} has the flaw {error}; make it anew")))
     }
 }
 

@@ -77,7 +77,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
         let node = queue.service.store.cluster().node_name();
         let job = id.map(tracing::field::display);
         let state = state.map(tracing::field::debug);
-        log!(INFO, node, queue = queue.name(), job, state, "an operator asks for the queue action {:?}", action.name);
+        log!(INFO, node, queue = queue.name(), job, state, "an operator asks for {:?}", action.name);
     }
     let id = || id.ok_or_else(|| invalid("give the `id` of a job"));
     let state = || state.ok_or_else(|| invalid("give the `state` of the jobs"));

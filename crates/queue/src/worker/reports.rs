@@ -51,7 +51,7 @@ pub(super) async fn submit_until_done(
                     WARN,
                     node = store.cluster().node_name(),
                     queue,
-                    "a worker cannot update its queue, and tries again in {LONG_PAUSE:?}: {error}"
+                    "a worker waits: {error}; it cannot update its queue, and tries again in {LONG_PAUSE:?}"
                 );
                 sleep(LONG_PAUSE).await;
             }

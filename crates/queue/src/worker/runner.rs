@@ -255,15 +255,12 @@ impl JobRunner<'_> {
         // only if the queue has no other worker.
         let mut takes_jobs = status.current().condition.takes_jobs();
         if self.offer(slots, !takes_jobs).await == Some(Reply::Conflict) {
-            let reason = format!(
-                "the queue was just removed, or has {WORKERS_MAX} workers already; in that case, run fewer workers \
-                 with more slots"
-            );
             log!(
                 WARN,
                 node = cluster.node_name(),
                 queue = &*self.context.queue,
-                "a worker cannot join its queue, and tries again in {REFUSED_PAUSE:?}: {reason}"
+                "a worker waits: the queue has {WORKERS_MAX} workers already, or was just removed; it tries again in \
+                 {REFUSED_PAUSE:?}, so if this repeats, run fewer workers with more slots"
             );
             return sleep(REFUSED_PAUSE).await;
         }
