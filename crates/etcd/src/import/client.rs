@@ -33,12 +33,13 @@ use crate::tls;
 pub struct Endpoint {
     pub(super) url: String,
     ca: Option<PathBuf>,
+    /// The files of the client certificate and of its private key.
     identity: Option<(PathBuf, PathBuf)>,
     user: Option<AuthenticateRequest>,
 }
 
 impl Endpoint {
-    /// Takes a URL such as `https://etcd-1:2379`, or only a host and a port.
+    /// Takes a URL such as `https://etcd-1:2379`, or only a host and a port. Spaces and quotes around it are ignored.
     pub fn new(url: impl fmt::Display) -> Self {
         Endpoint { url: settings::clean(&url.to_string()).to_owned(), ca: None, identity: None, user: None }
     }
@@ -63,11 +64,11 @@ impl Endpoint {
 
     pub(crate) async fn connect(&self) -> Result<Client, BoxError> {
         let scheme = if self.ca.is_some() { "https://" } else { "http://" };
-        let authority = self.url.strip_prefix(scheme).unwrap_or(&self.url);
-        if authority.contains(',') {
+        let address = self.url.strip_prefix(scheme).unwrap_or(&self.url);
+        if address.contains(',') {
             return Err("the URL is a list: give the URL of only one server".into());
         }
-        let has_other_scheme = authority.contains("://");
+        let has_other_scheme = address.contains("://");
         let has_certificate_without_ca = self.identity.is_some() && self.ca.is_none();
         if has_other_scheme || has_certificate_without_ca {
             return Err(
@@ -76,9 +77,9 @@ impl Endpoint {
                     .into(),
             );
         }
-        let url: Uri = format!("{scheme}{authority}").parse()?;
+        let url: Uri = format!("{scheme}{address}").parse()?;
         // The channel gets an `http` URL even with TLS. For `https`, tonic would add its own TLS on top of ours.
-        let endpoint = Channel::from_shared(format!("http://{authority}"))?.origin(url.clone());
+        let endpoint = Channel::from_shared(format!("http://{address}"))?.origin(url.clone());
         let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
         let grpc = Grpc::new(match &self.ca {
             Some(ca) => {
@@ -90,6 +91,7 @@ impl Endpoint {
             }
             None => endpoint.connect().await?,
         });
+        // A page of keys may exceed tonic's default limit of 4 MiB.
         let mut client = Client { grpc: grpc.max_decoding_message_size(usize::MAX), token: None };
         if let Some(user) = self.user.clone() {
             match client.call("/etcdserverpb.Auth/Authenticate", user).await {

@@ -82,6 +82,9 @@ pub async fn import(
 }
 
 /// The state of a running import.
+///
+/// The methods that [`import`] calls return boxed futures. `import` is generic, so each program that uses it would
+/// otherwise compile their bodies again.
 struct Copying<'a> {
     from: &'a Endpoint,
     to: &'a Endpoint,
@@ -89,6 +92,7 @@ struct Copying<'a> {
     target: Client,
     /// The next step, while it is being filled.
     step: ImportRequest,
+    /// The encoded size of the keys and leases in `step`.
     step_bytes: usize,
     /// The leases that were looked up in the source so far, and whether each one still existed.
     leases: BTreeMap<i64, bool>,
@@ -118,14 +122,16 @@ impl<'a> Copying<'a> {
         })
     }
 
-    /// Adds the leases without keys, and sends the last step.
+    /// Adds the leases that no key has named, and sends the last step.
     fn finish(&mut self, source_revision: i64) -> BoxFuture<'_, Result<Imported, ImportError>> {
         Box::pin(async move {
             for lease in self.call_source::<LeasesResponse>("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?.leases {
                 self.add_lease(lease.id).await?;
             }
 
-            let last_revision = self.size_of_source().await?.0.max(1);
+            // The revision marks the last step, so it must not be 0.
+            let (last_revision, _) = self.size_of_source().await?;
+            let last_revision = last_revision.max(1);
             self.step.revision = last_revision;
             let revision = self.send().await?;
             let leases = self.leases.values().filter(|exists| **exists).count() as u64;
@@ -149,7 +155,7 @@ impl<'a> Copying<'a> {
         Ok((all.header.unwrap_or_default().revision, all.count.unsigned_abs()))
     }
 
-    /// Leaves out a key whose lease has ended during the copy.
+    /// Adds a key to the step, unless its lease has ended during the copy. The lease id 0 means no lease.
     fn add_key(&mut self, kv: KeyValue) -> BoxFuture<'_, Result<(), ImportError>> {
         Box::pin(async move {
             if kv.key.len() + kv.value.len() > REQUEST_BYTES_MAX {
@@ -172,6 +178,7 @@ impl<'a> Copying<'a> {
         }
         let request = TimeToLiveRequest { id, keys: false };
         let ttl = self.call_source::<LeaseResponse>("/etcdserverpb.Lease/LeaseTimeToLive", request).await?.granted_ttl;
+        // etcd reports no granted TTL for a lease that does not exist.
         if ttl > 0 {
             let lease = LeaseGrantRequest { id, ttl };
             self.flush_if_full(lease.encoded_len()).await?;
@@ -203,6 +210,7 @@ impl<'a> Copying<'a> {
             _ if is_last => ImportError::Unknown(explain(&status)),
             _ => failure(self.to, &status),
         })?;
+        // The target gives the import an id, which each further step must repeat.
         self.step.id = id;
         self.step_bytes = 0;
         Ok(header.unwrap_or_default().revision)
@@ -221,6 +229,7 @@ impl<'a> Copying<'a> {
     }
 }
 
+/// A read of all keys: from the smallest possible key on, without an end.
 fn all_keys() -> RangeRequest {
     RangeRequest { key: Bytes::from_static(b"\0"), range_end: Span::NO_END.into(), ..RangeRequest::default() }
 }

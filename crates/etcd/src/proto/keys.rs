@@ -16,6 +16,7 @@ enums! {
 }
 
 messages! {
+    /// The first field of every response: the node that has answered, and the revision of the store.
     Header { 1 cluster_id: u64 [uint64], 2 member_id: u64 [uint64], 3 revision: i64 [int64], 4 raft_term: u64 [uint64] }
     /// Every request without fields.
     Empty {}
@@ -30,6 +31,7 @@ messages! {
         6 lease: i64 [int64],
     }
 
+    /// Reads `key`, or the keys from `key` to before `range_end`. `serializable` is etcd's word for a local read.
     RangeRequest {
         1 key: Bytes [bytes = "bytes"],
         2 range_end: Bytes [bytes = "bytes"],
@@ -68,6 +70,7 @@ messages! {
     }
     CompactionRequest { 1 revision: i64 [int64], 2 physical: bool [bool] }
 
+    /// Runs `success` if all compares hold, and `failure` otherwise.
     TxnRequest {
         1 compare: Vec<Compare> [message, repeated],
         2 success: Vec<RequestOp> [message, repeated],
@@ -78,7 +81,7 @@ messages! {
         2 succeeded: bool [bool],
         3 responses: Vec<ResponseOp> [message, repeated],
     }
-    /// A condition of a transaction. `target` selects which one of the fields 4 to 8 is compared.
+    /// A condition of a transaction. `target` selects one of the fields 4 to 8, and `result` is the operator.
     Compare {
         1 result: i32 [int32] of Relation,
         2 target: i32 [int32] of CompareTarget,

@@ -34,6 +34,7 @@ messages! {
     UnlockRequest { 1 key: Bytes [bytes = "bytes"] }
     CampaignRequest { 1 name: Bytes [bytes = "bytes"], 2 lease: i64 [int64], 3 value: Bytes [bytes = "bytes"] }
     CampaignResponse { 1 header: Option<Header> [message], 2 leader: Option<LeaderKey> [message] }
+    /// Identifies the winner of an election between clients: its key, and as `rev` the create revision of that key.
     LeaderKey {
         1 name: Bytes [bytes = "bytes"],
         2 key: Bytes [bytes = "bytes"],

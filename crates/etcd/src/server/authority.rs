@@ -106,10 +106,12 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
 /// prefix. Pseudo-headers come first, so CONTINUATION frames need no search.
 fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
     let mut end = rest.len();
+    // A padded frame begins with the length of the padding at its end.
     if flags & PADDED != 0 {
         end = end.checked_sub(usize::from(*rest.first()?))?;
         rest = rest.get(1..end)?;
     }
+    // The priority fields take five bytes.
     if flags & PRIORITY != 0 {
         rest = rest.get(5..)?;
     }
@@ -158,6 +160,7 @@ fn read_string<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
     Some((is_coded, rest.split_off(..length)?))
 }
 
+/// The first bytes of every HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
 /// h2 refuses larger frames.

@@ -17,9 +17,12 @@ use crate::store::BYTES_MAX_DEFAULT;
 #[must_use]
 pub struct ServerBuilder {
     address: String,
+    /// The URL to advertise.
     url: Option<String>,
+    /// The files of the server's certificate chain and of its private key.
     identity: Option<(PathBuf, PathBuf)>,
     client_ca: Option<PathBuf>,
+    /// The name and the password.
     user: Option<(String, String)>,
     bytes_max: u64,
 }
@@ -102,9 +105,11 @@ impl ServerBuilder {
     }
 
     /// Resolves the address, and prefers IPv4. It also accepts a URL, as etcd's `--listen-client-urls` does.
+    /// `settings::clean` removes spaces and quotes around the text.
     fn resolve(&self) -> Result<SocketAddr, String> {
         let text = settings::clean(&self.address);
         let text = text.strip_prefix(self.scheme()).unwrap_or(text).trim_end_matches('/');
+        // A list of URLs gets the error below, which asks for one address.
         if text.contains("://") && !text.contains(',') {
             return Err(
                 "the URL does not match the TLS settings; use https:// with a certificate, and http:// without one"
@@ -134,6 +139,7 @@ fn checked_url(given: &str, scheme: &str) -> Result<String, StartError> {
             && uri.path() == "/"
     });
     let remedy = "give one URL that clients can reach, such as https://n1.example.org:2379";
+    // These characters would mean a list, credentials, a query or a fragment.
     if is_valid && !url.contains([',', '@', '?', '#']) {
         Ok(url)
     } else {

@@ -10,6 +10,9 @@
 //! | `public` | one | no | only through its handler |
 //! | `stream` | many | yes | at once |
 //! | `public_stream` | many | no | at once |
+//!
+//! The store is *open* once this node is ready to serve etcd's keys. In the signatures, `Q` is the type of the request,
+//! and `R` that of the response.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -38,7 +41,7 @@ impl<T: prost::Message + Json + 'static> Message for T {}
 
 #[derive(Clone, Copy)]
 pub enum Encoding {
-    /// With the compression of the requests.
+    /// gRPC, with the compression that the client uses for its requests.
     Grpc(Option<CompressionEncoding>),
     Json,
 }
@@ -63,6 +66,7 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     pub fn new(node: &'a Arc<Node>, encoding: Encoding, request: http::Request<Incoming>, access: Result<()>) -> Self {
         let is_set = |name| request.headers().get(name).is_some_and(|value| value == "true");
+        // Clients of the JSON gateway send gRPC metadata with a prefix.
         let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
         Call { node, encoding, body: request.into_body(), access, needs_leader }
     }
@@ -77,7 +81,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// A unary call that may wait without a limit, such as for a lock. `Node::interruption` ends it early.
+    /// A unary call that may wait without a limit, such as for a lock. It ends early if the node stops, or if it
+    /// `needs_leader` and the node loses its leader.
     pub fn long<Q: Message, R: Message, F: Future<Output = Result<R>> + Send>(
         self,
         handle: impl FnOnce(Q) -> F + Send + 'a,
@@ -185,6 +190,7 @@ impl Encoding {
 async fn encode<R: Message>(messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -> Result<Bytes> {
     match messages.iter().map(R::encoded_len).sum() {
         bytes @ ..MESSAGE_BYTES_MAX => Ok(write(&messages, bytes)),
+        // gRPC clients accept no larger message.
         bytes if bytes > i32::MAX as usize => Err(Refusal::AnswerTooLarge.into()),
         bytes => Ok(tokio::task::spawn_blocking(move || write(&messages, bytes)).await.or(Err(Refusal::Stopped))?),
     }
@@ -214,5 +220,5 @@ fn until_error(
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// The largest request of an unauthenticated client. It is enough for a name and a password.
 const PUBLIC_BYTES_MAX: usize = 4 << 10;
-/// Without this timeout, a request body that never ends would count towards `CALLS_MAX` forever.
+/// Without this timeout, a request body that never ends would count towards the node's limit on open calls forever.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -22,6 +22,7 @@ pub fn decode<Q: Message>(body: Incoming, bytes_max: usize) -> Requests<Q> {
     // JSON is longer than protobuf, mostly because of base64, so its limit is 1.5 times as high.
     let values = JsonValueReader { body, text: BytesMut::new(), bytes_max: bytes_max / 2 * 3 };
     let values = stream::try_unfold(values, JsonValueReader::next);
+    // The empty list stands for the variant names of an enum, which a message does not have.
     values.map(|value| Q::read(&value?, &[]).map_err(Status::invalid_argument)).boxed()
 }
 
@@ -85,7 +86,8 @@ pub fn with_status_and_type(mut response: Response, status: StatusCode, content_
     response
 }
 
-/// The line that ends a stream with an error, after the HTTP status was sent.
+/// The line that ends a stream with an error, after the HTTP status was sent. It has the gRPC code under two names, so
+/// that clients find it under either one.
 fn error_line(status: &Status) -> Bytes {
     let code = status.code() as i32;
     let http = http_status(status.code());
@@ -170,5 +172,6 @@ impl JsonValueReader {
     }
 }
 
+/// `discard_rest` does not read a longer rest, nor one of unknown length.
 const DISCARDED_BYTES_MAX: u64 = 64 << 20;
 const JSON: &str = "application/json";

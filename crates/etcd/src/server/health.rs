@@ -16,7 +16,7 @@ use crate::service::{Node, Requests, Responses, Result};
 /// One check of a health page. [`Check::name`] gives the name that etcd has for it.
 #[derive(Clone, Copy)]
 enum Check {
-    /// The node passes its own liveness probe.
+    /// The node passes its own liveness probe. It has the name of the check that etcd runs for `/livez`.
     Alive,
     /// The data is not corrupt. This always passes.
     NoCorruption,
@@ -26,7 +26,7 @@ enum Check {
     LinearizableRead,
     /// The node is not a learner.
     Voter,
-    /// The alarm `NOSPACE` is not raised.
+    /// etcd's alarm `NOSPACE`, which makes the store refuse puts, is not raised.
     Space,
 }
 

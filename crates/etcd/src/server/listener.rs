@@ -44,9 +44,12 @@ pub async fn serve(cluster: &Cluster, address: impl Display) -> slimcluster::Res
 pub struct Server {
     pub(super) listener: std::net::TcpListener,
     pub(super) address: SocketAddr,
+    /// The URL to advertise, if the user has set one.
     pub(super) url: Option<String>,
     pub(super) tls: Option<Tls>,
+    /// The name and the password that clients must give.
     pub(super) user: Option<(String, String)>,
+    /// The size limit of the store.
     pub(super) bytes_max: u64,
 }
 
@@ -72,7 +75,9 @@ impl Server {
     fn run(mut self, cluster: &Cluster) -> SyncBoxFuture<'_, slimcluster::Result<()>> {
         Box::pin(async move {
             let url = self.url.take().unwrap_or_else(|| self.default_url(cluster));
+            // Other nodes read this tag for their list of members.
             cluster.tag(URL_TAG, &url)?;
+            // The result is `None` if the node is stopping already.
             let Some(node) = Node::attach(cluster).await? else { return Ok(()) };
             let listener = TcpListener::from_std(self.listener)?;
             let user = self.user.map(|(name, password)| User::new(cluster.cluster_id(), name, &password));
@@ -148,7 +153,7 @@ async fn handle_connection(
     stream.set_nodelay(true)?;
     // TCP keepalive detects a host that has disappeared. Its watches would otherwise stay open forever.
     SockRef::from(&stream)
-        .set_tcp_keepalive(&TcpKeepalive::new().with_time(IDLE_TIMEOUT).with_interval(HANDSHAKE_TIMEOUT))?;
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(IDLE_TIMEOUT).with_interval(KEEPALIVE_INTERVAL))?;
     match tls {
         None => serve_http(routes, Socket::new(stream), client).await,
         Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await? {
@@ -173,6 +178,8 @@ async fn serve_http(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr)
         was_authorized.fetch_or(access.is_ok(), Ordering::Relaxed);
         Arc::clone(&routes).answer(request, client.ip().to_canonical(), access).map(Ok::<_, Infallible>)
     });
+    // Reads pass through `AnyAuthority`, which repairs a header of Go clients. Writes collect in the socket's buffer,
+    // which `Socket::drive` flushes while it runs the connection.
     let stream = tokio::io::join(AnyAuthority::new(socket.clone()), socket.clone());
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
@@ -186,10 +193,13 @@ async fn serve_http(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr)
 }
 
 const CONNECTIONS_MAX: usize = 16_384;
+/// The file descriptors that clients may not use. With a low `ulimit -n`, a third of that limit is reserved instead.
 const DESCRIPTORS_RESERVED: u64 = 384;
 /// The pause after a failed `accept`. The process has probably used up its file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between TCP keepalive probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The time for the first authorized request, between HTTP/1.1 requests, and before the first keepalive probe. It is
 /// longer than the 60 s for which load balancers keep an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);

@@ -19,7 +19,7 @@ pub struct CallMetrics(Arc<Mutex<BTreeMap<&'static str, MethodStats>>>);
 #[derive(Clone, Default)]
 struct MethodStats {
     started: u64,
-    /// The finished calls, indexed by their gRPC status code.
+    /// The finished calls, indexed by their gRPC status code (0 to 16).
     ended: [u64; 17],
     /// The cumulative histogram buckets: the calls that took at most each of the `BUCKET_BOUNDS`.
     within: [u64; BUCKET_BOUNDS.len()],
@@ -71,6 +71,8 @@ pub fn text(node: &Node, calls: &CallMetrics) -> String {
     out
 }
 
+/// Writes the metrics of the node and its store. The values come from the response to etcd's `Status` call, in which
+/// the leader 0 means none.
 #[rustfmt::skip]
 fn write_node(out: &mut String, node: &Node) -> fmt::Result {
     let status = node.status();
@@ -90,8 +92,8 @@ fn write_node(out: &mut String, node: &Node) -> fmt::Result {
         writeln!(out, "# TYPE etcd_{name} {kind}\netcd_{name} {value}")?;
     }
     if let Some(Value::Histogram(syncs)) = node.cluster().metrics().value("slimcluster_sync_seconds") {
-        writeln!(out, "# TYPE {SYNCS} histogram")?;
-        write_histogram(out, SYNCS, "", &syncs.buckets, syncs.sum)?;
+        writeln!(out, "# TYPE {FSYNC_HISTOGRAM} histogram")?;
+        write_histogram(out, FSYNC_HISTOGRAM, "", &syncs.buckets, syncs.sum)?;
     }
     Ok(())
 }
@@ -105,6 +107,7 @@ fn write_calls(out: &mut String, calls: &CallMetrics) -> fmt::Result {
     writeln!(out, "# TYPE grpc_server_handled_total counter")?;
     for (path, counts) in &calls {
         for (code, count) in (0..).zip(counts.ended) {
+            // Alert rules match the names that Go's gRPC has for the codes. These two differ from tonic's.
             let code = match Code::from_i32(code) {
                 Code::Ok => "OK".to_owned(),
                 Code::Cancelled => "Canceled".to_owned(),
@@ -113,12 +116,12 @@ fn write_calls(out: &mut String, calls: &CallMetrics) -> fmt::Result {
             writeln!(out, "grpc_server_handled_total{{grpc_code=\"{code}\",{}}} {count}", labels(path))?;
         }
     }
-    writeln!(out, "# TYPE {DURATIONS} histogram")?;
+    writeln!(out, "# TYPE {CALL_HISTOGRAM} histogram")?;
     // These calls wait on purpose, and would raise the alert about slow requests.
     let waits = |path: &str| ["/Lock", "/Campaign", "/Compact"].iter().any(|method| path.ends_with(method));
     for (path, counts) in calls.iter().filter(|(path, _)| !waits(path)) {
         let buckets: Vec<_> = BUCKET_BOUNDS.into_iter().zip(counts.within).collect();
-        write_histogram(out, DURATIONS, &labels(path), &buckets, counts.seconds)?;
+        write_histogram(out, CALL_HISTOGRAM, &labels(path), &buckets, counts.seconds)?;
     }
     Ok(())
 }
@@ -143,7 +146,7 @@ fn labels(path: &str) -> String {
     format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#)
 }
 
-const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
-const DURATIONS: &str = "grpc_server_handling_seconds";
+const FSYNC_HISTOGRAM: &str = "etcd_disk_wal_fsync_duration_seconds";
+const CALL_HISTOGRAM: &str = "grpc_server_handling_seconds";
 /// The default buckets of Prometheus, in seconds.
 const BUCKET_BOUNDS: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, f64::INFINITY];

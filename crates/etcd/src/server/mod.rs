@@ -8,6 +8,10 @@
 //! * `routes` lists all calls, `password` authenticates them, and `deadline` enforces their timeouts.
 //! * `call` runs one call, in the encoding of `grpc` or `gateway`.
 //! * `health` and `metrics` are the pages for monitoring.
+//!
+//! The handlers are methods of `service::Node`. The *store* is the replicated state machine with etcd's keys. It is
+//! *open* once this node is ready and has recorded its settings there. A `Refusal` is an error with one of the fixed
+//! texts in `proto/errors.rs`.
 
 mod authority;
 mod builder;

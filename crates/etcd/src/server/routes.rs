@@ -36,7 +36,7 @@ pub struct Routes {
     user: Option<User>,
     /// One permit for each open call.
     calls: Arc<Semaphore>,
-    counts: CallMetrics,
+    metrics: CallMetrics,
     /// The time of the last warning about a failed TLS handshake.
     warned_at: Mutex<Option<Instant>>,
 }
@@ -61,7 +61,7 @@ impl Routes {
             url,
             user,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
-            counts: CallMetrics::default(),
+            metrics: CallMetrics::default(),
             warned_at: Mutex::default(),
         }
     }
@@ -82,6 +82,7 @@ impl Routes {
     /// Logs why a TLS handshake has failed, at most once in `WARN_EVERY`. gRPC clients report a wrong certificate only
     /// as a timeout, so this log line is the operator's only hint.
     pub fn warn_of_handshake(&self, client: SocketAddr, error: &io::Error) {
+        // Only errors of TLS itself are logged, and not a connection that was merely closed.
         let Some(error) = error.get_ref().and_then(|error| error.downcast_ref()) else { return };
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
@@ -93,6 +94,7 @@ impl Routes {
     /// Handles one HTTP request. `access` is the result of [`Routes::check_access`].
     pub async fn answer(self: Arc<Self>, request: Request<Incoming>, client: IpAddr, access: Result<()>) -> Response {
         let uri = request.uri().clone();
+        // These prefixes select the JSON gateway. The last two are those of older versions of etcd.
         let (encoding, path) = match ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|it| uri.path().strip_prefix(it))
         {
             Some(_) if request.method() != Method::POST => return gateway::plain(StatusCode::METHOD_NOT_ALLOWED),
@@ -118,7 +120,7 @@ impl Routes {
     /// Runs a call within the limit on open calls and within its deadline. A stream keeps its permit, its deadline and
     /// its timer until it ends.
     async fn run(&self, name: &'static str, work: PendingCall<'_>, deadline: Deadline) -> Result<Answer> {
-        let timer = self.counts.begin(name);
+        let timer = self.metrics.begin(name);
         let permit = Arc::clone(&self.calls).try_acquire_owned();
         let answer = if permit.is_ok() { deadline.limit(work).await } else { Err(Refusal::TooManyRequests.into()) };
         let Ok(Answer::Many(chunks)) = answer else {
@@ -137,6 +139,8 @@ impl Routes {
         Ok(Answer::Many(Box::pin(chunks)))
     }
 
+    /// Finds the handler for `path`. `unary` calls have one response, `long` ones may wait for it without a limit,
+    /// `stream` has many, and `public` ones need no password.
     #[rustfmt::skip]
     fn dispatch<'a>(&'a self, path: &str, client: IpAddr, call: Call<'a>) -> Option<(&'static str, PendingCall<'a>)> {
         let node = &self.node;
@@ -188,7 +192,7 @@ impl Routes {
         match uri.path() {
             "/version" => gateway::json(StatusCode::OK, &json!({"etcdserver": VERSION, "etcdcluster": VERSION})),
             "/metrics" => {
-                let page = gateway::text(StatusCode::OK, metrics::text(&self.node, &self.counts));
+                let page = gateway::text(StatusCode::OK, metrics::text(&self.node, &self.metrics));
                 gateway::with_status_and_type(page, StatusCode::OK, Metrics::CONTENT_TYPE)
             }
             _ => health::page(&self.node, uri).await.unwrap_or_else(|| gateway::plain(StatusCode::NOT_FOUND)),
@@ -212,6 +216,7 @@ fn unsupported_call(path: &str) -> Status {
     let unknown = format!("SlimCluster does not offer {path:.100}");
     match remedies.iter().find(|(word, _)| path.to_ascii_lowercase().contains(word)) {
         Some((_, remedy)) => Status::unimplemented(format!("{unknown}: {remedy}")),
+        // Only gRPC paths have a leading slash here. An unknown path of the gateway gets 404.
         None if path.starts_with('/') => Status::unimplemented(unknown),
         None => Status::not_found(unknown),
     }

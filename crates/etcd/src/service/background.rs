@@ -35,7 +35,7 @@ pub async fn attach_when_used(cluster: &Cluster) -> slimcluster::Result<()> {
 }
 
 impl Node {
-    /// Returns `None` if the node is stopping.
+    /// Attaches the store to this node. Returns `None` if the node is stopping.
     pub fn attach(cluster: &Cluster) -> SyncBoxFuture<'_, slimcluster::Result<Option<Arc<Node>>>> {
         Box::pin(async move {
             match cluster.replicate_with(Store::NAME, MessagePack).await {
@@ -45,7 +45,7 @@ impl Node {
         })
     }
 
-    /// This must run as long as the node serves clients.
+    /// This must run as long as the node serves clients. `bytes_max` is the size limit of the store.
     pub async fn run_background_work(self: Arc<Self>, bytes_max: u64) {
         let serve = async {
             while let Err(status) = self.open(bytes_max).await {
@@ -63,13 +63,13 @@ impl Node {
         let mut warning = LimitWarning::default();
         loop {
             sleep(POLL_INTERVAL).await;
-            if let Ok(store) = self.local() {
+            if let Ok(store) = self.local_store() {
                 warning.update(self.cluster(), "bytes of the etcd store", store.bytes(), store.space.bytes_max);
             }
         }
     }
 
-    /// Compacts the history that is older than `HISTORY_MIN` while a node is near its memory limit.
+    /// Compacts the history that is older than `HISTORY_MIN` (ten minutes) while a node is near its memory limit.
     ///
     /// The store's automatic compaction depends only on its own size limit, which may be above the memory limit.
     /// Kubernetes cannot compact then, because its compaction begins with a put, which is refused.
@@ -77,7 +77,10 @@ impl Node {
         let mut seen = SeenRevisions::default();
         loop {
             sleep(POLL_INTERVAL).await;
-            let Ok((revision, compacted)) = self.local().map(|it| (it.revision, it.space.compacted)) else { continue };
+            // `compacted` is the revision of the last compaction.
+            let Ok((revision, compacted)) = self.local_store().map(|it| (it.revision, it.space.compacted)) else {
+                continue;
+            };
             let old = seen.note(Instant::now(), revision);
             if let Some(old) = old.filter(|old| *old > compacted && self.check_memory().is_err()) {
                 // The error is harmless: another node has compacted first, or the next round tries again.
@@ -88,13 +91,14 @@ impl Node {
 
     async fn open(&self, bytes_max: u64) -> Result<()> {
         self.cluster().watch_status().wait_for(|status| status.ready).await.ok_or(Refusal::Stopped)?;
-        let stored = self.latest().await.map(|store| (store.cluster_id, store.space.bytes_max))?;
+        let stored = self.latest_store().await.map(|store| (store.cluster_id, store.space.bytes_max))?;
         let cluster_id = short_id(self.cluster().status().uuid.ok_or(Refusal::NoLeader)?.0);
         // The command is needed only at the first start, after a recovery, and for a new size limit.
         if stored != (Some(cluster_id), bytes_max) {
             self.store.submit(Command::Open { cluster_id, bytes_max }).await.map_err(submit_error)??;
         }
-        self.local().map(drop)
+        // Calls need local reads, too, so the store counts as open only if such a read works.
+        self.local_store().map(drop)
     }
 
     /// Updates the header, the count of leader changes and `has_leader` whenever the node's status changes.
@@ -107,9 +111,14 @@ impl Node {
         loop {
             let status = statuses.current();
             self.header.send_replace(header_of(self.cluster()));
-            if status.leader.as_ref().is_some_and(|leader| led_term.replace(leader.term) != Some(leader.term)) {
+            if let Some(leader) = &status.leader
+                && led_term != Some(leader.term)
+            {
+                led_term = Some(leader.term);
                 self.leader_changes.fetch_add(1, Ordering::Relaxed);
             }
+            // `waiting` gives a reason if this node waits or has stopped, which can also happen while it knows a
+            // leader.
             let has_working_leader = status.leader.is_some() && status.waiting().is_none();
             leaderless_at =
                 if has_working_leader { None } else { leaderless_at.or(Some(Instant::now() + ELECTION_MAX)) };
@@ -136,6 +145,7 @@ impl SeenRevisions {
     }
 }
 
+/// The part of a response header that does not depend on the store.
 pub(super) fn header_of(cluster: &Cluster) -> Header {
     let status = cluster.status();
     let member_id = short_id(cluster.node_id().0);

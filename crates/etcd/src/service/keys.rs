@@ -18,6 +18,7 @@ use crate::store::{Budget, Command, REQUEST_BYTES_MAX, Reply, Store, Trace, chec
 
 impl Node {
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+        // For a single range, etcd treats a negative revision like 0, which means the newest one.
         let request = RangeRequest { revision: request.revision.max(0), ..request };
         let (header, response) = self.run_single(request, RequestOp::range).await?;
         Ok(RangeResponse { header, ..response.response_range.unwrap_or_default() })
@@ -29,7 +30,7 @@ impl Node {
             // If both the key and the lease are missing, the store reports the key, as etcd does within a transaction.
             // For a single put, etcd reports the lease.
             let lacks_key = status.message() == Status::from(Refusal::KeyNotFound).message();
-            let lacks_lease = lease != 0 && self.local().is_ok_and(|store| store.leases.get(lease).is_none());
+            let lacks_lease = lease != 0 && self.local_store().is_ok_and(|store| store.leases.get(lease).is_none());
             if lacks_key && lacks_lease { Refusal::LeaseNotFound.into() } else { status }
         })?;
         Ok(PutResponse { header, ..response.response_put.unwrap_or_default() })
@@ -53,6 +54,7 @@ impl Node {
         Ok(done)
     }
 
+    /// Applies one batch of the keys that `import/copy.rs` sends from another etcd. The response has the import's id.
     pub async fn import(&self, step: ImportRequest) -> Result<ImportResponse> {
         self.check_memory()?;
         match self.submit_payload(Command::Import, step.encode_to_vec()).await? {
@@ -82,7 +84,7 @@ impl Node {
         let mut response = if txn.has(|operation| !matches!(operation, Operation::Range(_))) {
             self.write(bytes, txn).await?
         } else {
-            let store = if may_be_stale(&txn) { self.local()? } else { self.latest().await? };
+            let store = if may_be_stale(&txn) { self.local_store()? } else { self.latest_store().await? };
             self.answer(store, txn, None).await?
         };
         self.complete_header(&mut response.header);
@@ -98,7 +100,7 @@ impl Node {
         }
         // Without the box, the large future of a write would also enlarge the future of every read.
         match Box::pin(self.submit_payload(Command::Txn, txn.encode_to_vec())).await? {
-            (_, Reply::Txn(trace)) if txn.has(returns_keys) => self.answer(self.local()?, txn, Some(trace)).await,
+            (_, Reply::Txn(trace)) if txn.has(returns_keys) => self.answer(self.local_store()?, txn, Some(trace)).await,
             // This response needs no keys, so skip the clone of the store. It would wait for `apply`, and make the next
             // write copy parts of the trees.
             (_, Reply::Txn(trace)) => Ok(trace.answer(&txn, None, &mut Budget::for_async_task())?),
@@ -108,11 +110,12 @@ impl Node {
 
     /// Builds the response of a transaction. `trace` is the reply of a write, and `None` for a read.
     ///
-    /// The first try runs on this task, with a small budget. If that runs out, the work is repeated on a blocking
-    /// thread, so that a large range does not stall other tasks.
+    /// The first try runs on this task, with a small budget of bytes to read. If that runs out, the work is repeated on
+    /// a blocking thread, so that a large range does not stall other tasks.
     async fn answer(&self, store: Store, txn: TxnRequest, trace: Option<Trace>) -> Result<TxnResponse> {
         let answer = move |budget: &mut Budget| match &trace {
             Some(trace) => trace.answer(&txn, Some(&store), budget),
+            // A read has no trace yet. `plan` evaluates its compares, and returns one.
             None => store.plan(&txn, budget)?.0.answer(&txn, Some(&store), budget),
         };
         let mut budget = Budget::for_async_task();

@@ -23,13 +23,14 @@ impl Node {
     pub async fn time_to_live(&self, request: TimeToLiveRequest) -> Result<LeaseResponse> {
         let mut response = self.submit_for_lease(Command::TimeToLive(request.id)).await?;
         if request.keys {
-            response.keys = self.local()?.keys.of_lease(request.id).map(|record| record.to_message().key).collect();
+            response.keys =
+                self.local_store()?.keys.of_lease(request.id).map(|record| record.to_message().key).collect();
         }
         Ok(response)
     }
 
     pub async fn leases(&self, _: Empty) -> Result<LeasesResponse> {
-        let store = self.latest().await?;
+        let store = self.latest_store().await?;
         let leases = store.leases.ids().map(|id| LeaseId { id }).collect();
         Ok(LeasesResponse { header: self.header(store.revision), leases })
     }

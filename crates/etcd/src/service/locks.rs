@@ -4,6 +4,9 @@
 //! create revisions, and the oldest key holds the lock. Deleting the key, or the expiry of its lease, passes the lock
 //! on.
 //!
+//! The *leader* in this file is the client that has won such an election, and not the Raft leader. A *campaign* is the
+//! wait to become that leader. etcd's *session* is the caller's lease.
+//!
 //! The client libraries of etcd implement locks with the same keys, so their locks and these exclude each other.
 
 use std::sync::Arc;
@@ -55,7 +58,7 @@ impl Node {
     }
 
     pub async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse> {
-        let store = self.latest().await?;
+        let store = self.latest_store().await?;
         let first = WaitQueue::of(&request.name).first(&store, store.revision).ok_or(Refusal::NobodyElected)?;
         Ok(LeaderResponse { header: self.header(store.revision), kv: Some(first) })
     }
@@ -65,16 +68,17 @@ impl Node {
         requests.take(1).and_then(move |request| Arc::clone(&self).leaders(request.name)).try_flatten().boxed()
     }
 
+    /// The stream of `observe`, for the election `name`.
     async fn leaders(self: Arc<Self>, name: Bytes) -> Result<Responses<LeaderResponse>> {
         let queue = WaitQueue::of(&name);
-        let now = self.latest().await?.revision;
+        let now = self.latest_store().await?.revision;
         // The mod revision of the key that was reported last.
         let mut reported = 0;
         let changes = self.changes_after(now, vec![(queue.key.clone(), queue.end.clone())]);
         let leaders = stream::iter([Ok(vec![now])]).chain(changes).map(move |revisions| {
-            let store = self.local()?;
+            let store = self.local_store()?;
             let report = |revision: i64| {
-                // Revisions below the floor are freed, and cannot be read any more.
+                // `floor` is the oldest revision that no compaction has freed yet.
                 let revision = revision.max(store.space.floor);
                 let first = queue.first(&store, revision).filter(|first| first.mod_revision != reported)?;
                 reported = first.mod_revision;
@@ -101,6 +105,7 @@ impl Node {
         let turn = tokio::select! {
             biased;
             turn = self.wait_for_turn(&queue, &own) => turn,
+            // The client has gone, so it never sees this error.
             () = answer.closed() => Err(Refusal::Stopped.into()),
         };
         let has_won = turn.is_ok();
@@ -113,6 +118,7 @@ impl Node {
             // A key that stayed would get the lock for a client that has left. So retry the delete, even through a lost
             // majority. The compare protects a key that a later call has written again.
             let leave = || self.only_if(own.key.clone(), CompareTarget::Mod, own.mod_revision, delete(own.key.clone()));
+            // An invalid argument, such as a key that is too large, would fail forever.
             while leave().await.is_err_and(|it| it.code() != Code::InvalidArgument) && !self.cluster().is_stopped() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -127,6 +133,7 @@ impl Node {
         if lease == 0 {
             lease = self.grant(LeaseGrantRequest { ttl: TTL_DEFAULT, id: 0 }).await?.id;
         }
+        // Go's clients write the lease id in hexadecimal, with a sign instead of the two's complement.
         let suffix = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([&queue.key, suffix.as_bytes()].concat());
         let put = RequestOp::put(PutRequest { key: key.clone(), value, lease, ..PutRequest::default() });
@@ -140,7 +147,7 @@ impl Node {
     async fn wait_for_turn(self: &Arc<Self>, queue: &WaitQueue, own: &KeyValue) -> Result<Option<Header>> {
         loop {
             let mut changes = {
-                let store = self.local()?;
+                let store = self.local_store()?;
                 if store.keys.get(&own.key, store.keys.now()).map(Record::create_revision) != Some(own.create_revision)
                 {
                     return Err(Refusal::SessionExpired.into());
@@ -164,6 +171,7 @@ impl Node {
             Ok(WatchRequest { create_request: Some(create), ..WatchRequest::default() })
         };
         let responses = Arc::clone(self).watch(stream::iter(spans).map(create).boxed());
+        // A `compact_revision` says that a compaction has cancelled the watcher.
         let responses =
             responses.try_take_while(|all| std::future::ready(Ok(all.iter().all(|it| it.compact_revision == 0))));
         let revisions = responses.try_filter_map(|all| async move {
@@ -179,10 +187,9 @@ impl Node {
 
     /// Runs `then` if the create or mod revision of `key`, as `target` selects, equals `revision`.
     async fn only_if(&self, key: Bytes, target: CompareTarget, revision: i64, then: RequestOp) -> Result<TxnResponse> {
+        // Both revisions are set, and the store reads only the one that `target` selects.
         let target = target as i32;
-        let create_revision = revision;
-        let mod_revision = revision;
-        let compare = Compare { key, target, create_revision, mod_revision, ..Compare::default() };
+        let compare = Compare { key, target, create_revision: revision, mod_revision: revision, ..Compare::default() };
         self.txn(TxnRequest { compare: vec![compare], ..TxnRequest::of(then) }).await
     }
 }
@@ -199,7 +206,7 @@ impl WaitQueue {
         WaitQueue { key: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() }
     }
 
-    /// The keys in the queue at `revision`, in key order.
+    /// The keys in the queue at `revision`, in key order. `moment_of` converts that into the store's finer time.
     fn at<'a>(&'a self, store: &'a Store, revision: i64) -> impl Iterator<Item = &'a Record> {
         store.keys.range(Span::new(&self.key, &self.end), store.keys.moment_of(revision))
     }

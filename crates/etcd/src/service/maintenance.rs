@@ -24,8 +24,9 @@ impl Node {
     /// This call also answers without a majority.
     pub fn status(&self) -> StatusResponse {
         let status = self.cluster().status();
-        let store = self.local().unwrap_or_default();
+        let store = self.local_store().unwrap_or_default();
         let no_leader = status.leader.is_none().then(|| Status::from(Refusal::NoLeader).message().to_owned());
+        // These are etcd's exact texts, with the space at the end.
         let alarms = self.alarms(&store).into_iter().map(|member| match member {
             0 => "alarm:NOSPACE ".to_owned(),
             _ => format!("memberID:{member} alarm:NOSPACE "),
@@ -44,10 +45,12 @@ impl Node {
             db_size_in_use: bytes,
             is_learner: status.role == Role::Learner,
             db_size_quota: store.space.bytes_max as i64,
+            // etcd 3.6 always sends this field. An empty value means that no downgrade is in progress.
             downgrade_info: Some(Empty {}),
         }
     }
 
+    /// Transfers the Raft leadership. `target_id` is a node id that `short_id` has folded into 64 bits.
     pub async fn move_leader(&self, request: MoveLeaderRequest) -> Result<Done> {
         let member = self.cluster().members().into_iter().find(|member| short_id(member.id.0) == request.target_id);
         match self.cluster().transfer_leadership(&member.ok_or(Refusal::BadSuccessor)?.name).await {
@@ -60,13 +63,13 @@ impl Node {
     /// The store has no file to shrink. Scripts expect free space after this call, so it waits until the last
     /// compaction has freed its versions.
     pub async fn defragment(&self, _: Empty) -> Result<Done> {
-        let compacted = self.latest().await?.space.compacted;
+        let compacted = self.latest_store().await?.space.compacted;
         self.wait_until_freed(compacted).await.map(|()| Done { header: self.local_header() })
     }
 
     /// Lists, raises or clears alarms. The response has the alarms that were listed, raised or cleared.
     pub async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse> {
-        let mut members = self.alarms(&self.latest().await?);
+        let mut members = self.alarms(&self.latest_store().await?);
         let member = request.member_id;
         match (AlarmAction::of(request.action), AlarmKind::of(request.alarm)) {
             (Some(AlarmAction::Get), Some(AlarmKind::Any | AlarmKind::NoSpace)) => {}
@@ -83,6 +86,7 @@ impl Node {
                     "NOSPACE is the only alarm that can be raised: to check for corrupt data, use `slimcluster status`",
                 ));
             }
+            // No alarm of another kind is ever raised, so there is nothing to list or clear.
             _ => members.clear(),
         }
         let alarms = members.into_iter().map(|member_id| Alarm { member_id, alarm: AlarmKind::NoSpace as i32 });
@@ -93,17 +97,17 @@ impl Node {
     pub async fn check_linearizable_read(&self) -> Result<()> {
         self.cluster().why_not_ready().map_or(Ok(()), |reason| Err(Status::unavailable(reason)))?;
         self.wait_until_open().await?;
-        self.latest().await.map(drop)
+        self.latest_store().await.map(drop)
     }
 
     /// Fails unless the store is open and can be read locally.
     pub fn check_local_read(&self) -> Result<()> {
         self.opened.borrow().clone()?;
-        self.local().map(drop)
+        self.local_store().map(drop)
     }
 
     pub fn has_alarm(&self) -> bool {
-        !self.alarms(&self.local().unwrap_or_default()).is_empty()
+        !self.alarms(&self.local_store().unwrap_or_default()).is_empty()
     }
 
     /// The members with the alarm `NOSPACE`. To clients, a node near its memory limit looks like a full store.

@@ -24,6 +24,7 @@ impl Node {
         let known = self.cluster().members();
         // The nodes that the log knows, as the status lists them under each state machine.
         let logged = status.machines.iter().flat_map(|machine| &machine.nodes).map(|node| (&node.name, node.id));
+        // Each node with its name and, if it is known, its id. `short_id` folds that into the 64 bits of etcd's ids.
         let mut nodes: BTreeSet<_> = logged.chain([(&own.name, own.id)]).map(|(name, id)| (name, Some(id))).collect();
         // A node that has not applied its log yet knows only the names of the voters.
         for voter in &status.voters {
@@ -51,6 +52,7 @@ impl Node {
                 is_learner: status.learners.contains(name),
             })
         });
+        // The list does not come from the store, so its header has no revision.
         MemberListResponse { header: self.header(0), members: members.collect() }
     }
 }

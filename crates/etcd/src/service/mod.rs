@@ -3,6 +3,16 @@
 //! Reading order: `node` (reads and commands), `background` (its tasks), `keys`, `leases`, `watches`, `locks`
 //! (also elections), `members`, `maintenance`.
 //!
+//! # Terms
+//!
+//! * The *store* is the replicated state machine with the keys and leases. A read works on a cheap clone of it:
+//!   `Node::latest_store` is a linearizable read, and `Node::local_store` is a local read.
+//! * The *revision* counts the writes to the store. The *header* of each response has it, with the ids of the cluster
+//!   and the node. A *compaction* discards the history before a revision.
+//! * A *range* is etcd's word for a read of one or several keys.
+//! * A `Refusal` is an error with one of the fixed texts in `proto/errors.rs`.
+//! * `Node::check_memory` fails while this node or a voter is near its memory limit.
+//!
 //! # The path of a call
 //!
 //! 1. `server/listener.rs` accepts the connection, and `server/routes.rs` finds the call. `server/call.rs` admits the

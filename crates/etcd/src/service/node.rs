@@ -24,19 +24,21 @@ pub type Responses<T> = BoxStream<'static, Result<Vec<T>>>;
 
 pub struct Node {
     pub(super) store: Replicated<Store>,
+    /// Wakes the watchers whose keys have changed.
     pub(super) notifier: Notifier,
     /// The number of open watch streams.
     pub(super) streams: watch::Sender<usize>,
     /// The cluster id, member id and term for the header of each response.
     pub(super) header: watch::Sender<Header>,
-    /// Whether this node has a leader. It turns false only after `ELECTION_MAX` without one, so that a usual election
-    /// does not end the calls that require a leader.
+    /// Whether this node has a leader. It turns false only after 2 s without one, so that a usual election does not end
+    /// the calls that require a leader.
     pub(super) has_leader: watch::Sender<bool>,
     /// `Ok` once `background.rs` has opened the store for clients. Until then, it is the error that calls get.
     pub(super) opened: watch::Sender<Result<()>>,
     /// Limits the large responses that are built on blocking threads.
     pub(super) large_reads: Arc<Semaphore>,
-    /// Lets this node submit only one two-part command at a time, which bounds the first parts in the store.
+    /// A very large request is submitted as two commands, and the store keeps the first part until the second comes.
+    /// This permit allows one such request at a time, which bounds that memory.
     large_write: Semaphore,
     /// The number of terms in which this node has seen a leader.
     pub leader_changes: AtomicU64,
@@ -68,7 +70,7 @@ impl Node {
         Some(Header { revision, ..*self.header.borrow() })
     }
 
-    /// Adds the ids and the term to a header of the store.
+    /// Adds the ids and the term to a header that has only the revision.
     pub(super) fn complete_header(&self, header: &mut Option<Header>) {
         *header = self.header(header.as_ref().map_or(0, |header| header.revision));
     }
@@ -105,12 +107,12 @@ impl Node {
     }
 
     /// A linearizable read: a clone of the store with every write that any node has acknowledged.
-    pub(super) async fn latest(&self) -> Result<Store> {
+    pub(super) async fn latest_store(&self) -> Result<Store> {
         self.store.read(Store::clone).await.map_err(read_error)
     }
 
     /// A local read: a clone of the store with every write that this node has acknowledged.
-    pub(super) fn local(&self) -> Result<Store> {
+    pub(super) fn local_store(&self) -> Result<Store> {
         self.store.read_local(Store::clone).map_err(read_error)
     }
 
@@ -120,7 +122,7 @@ impl Node {
         self.cluster().check_memory().map_err(|_| Refusal::NoSpace.into())
     }
 
-    /// Returns the revision after the command, and its reply.
+    /// Submits a command. Returns the revision after it, and its reply.
     pub(super) async fn submit(&self, command: Command) -> Result<(i64, Reply)> {
         let mut failure = FailureGuard(Some(&self.failed_commands));
         let reply = self.store.submit_within(SUBMIT_TIMEOUT, command).await.map_err(submit_error)?;
@@ -150,6 +152,7 @@ impl Node {
                 (_, other) => return Err(unexpected(&other)),
             };
         }
+        // `head` is the id under which the store has kept the first part.
         self.submit(command(Payload(head, bytes))).await
     }
 }
@@ -189,6 +192,7 @@ pub(super) fn submit_error(error: SubmitError) -> Status {
         SubmitError::NotCommitted(Refused::Overloaded) => Refusal::TooManyRequests.into(),
         SubmitError::NotCommitted(Refused::TooLarge { .. }) => Refusal::TooLarge.into(),
         SubmitError::NotCommitted(Refused::ShuttingDown) => Refusal::Stopped.into(),
+        // The cluster refuses a command while one of its nodes lacks the state machine for it.
         SubmitError::NotCommitted(Refused::Unreadable { nodes }) => Status::unavailable(format!(
             "the etcd store is not attached on {}: upgrade the agent there, or let the program call \
              slimcluster_etcd::serve or attach_when_used",

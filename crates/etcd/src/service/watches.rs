@@ -1,5 +1,8 @@
 //! The handler of etcd's Watch service. The module `watch` has the logic, without I/O. This file feeds it the client's
 //! requests, the changes of the store, and the ticks for progress notifications.
+//!
+//! One call is a *stream*, on which the client creates *watchers* for keys. The node's *notifier* wakes the watchers
+//! whose keys have changed. A *progress notification* tells an idle watcher the revision up to which it has all events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +42,7 @@ impl Node {
                 *self.streams.borrow() == 0
             });
             let advance = async {
-                while self.local().map(|store| self.notifier.advance(&store)).is_ok() {
+                while self.local_store().map(|store| self.notifier.advance(&store)).is_ok() {
                     changed.notified().await;
                 }
             };
@@ -67,11 +70,12 @@ impl WatchCall {
     async fn next(&mut self) -> Result<Vec<WatchResponse>> {
         loop {
             tokio::select! {
-                Some(request) = self.requests.next() => self.stream.handle(&self.node.local()?, &request?),
+                Some(request) = self.requests.next() => self.stream.handle(&self.node.local_store()?, &request?),
                 _ = self.ticks.tick() => self.stream.tick(),
-                () = self.stream.work() => {}
+                () = self.stream.wait_for_work() => {}
             }
-            let mut responses = self.stream.poll(|| self.node.local(), Budget::for_async_task())?;
+            // The budget limits one poll to about a millisecond of work.
+            let mut responses = self.stream.poll(|| self.node.local_store(), Budget::for_async_task())?;
             responses.iter_mut().for_each(|response| self.node.complete_header(&mut response.header));
             if !responses.is_empty() {
                 return Ok(responses);

@@ -46,7 +46,7 @@ impl Budget {
         self.0 == 0
     }
 
-    /// Counts one record, of which `bytes` are read. Returns `None` if the budget is used up.
+    /// Counts a fixed cost for one record, plus the `bytes` that are read. Returns `None` if the budget is used up.
     pub fn spend(&mut self, bytes: usize) -> Option<()> {
         self.0 = self.0.saturating_sub(OVERHEAD_BYTES + bytes as u64);
         (!self.is_spent()).then_some(())
@@ -75,6 +75,7 @@ struct Replay<'a> {
     moment_before: i64,
     /// The moment that the next operation sees. Each put and each deleted key advances it by one.
     moment: i64,
+    /// The rest of the trace: whether the compares of each transaction held, and how many keys each delete removed.
     branches: slice::Iter<'a, bool>,
     deleted: slice::Iter<'a, i64>,
 }
@@ -83,6 +84,7 @@ impl<'a> Replay<'a> {
     fn txn(&mut self, txn: &TxnRequest) -> Result<TxnResponse, Refusal> {
         let succeeded = self.branches.next() == Some(&true);
         let responses = txn.branch(succeeded).map(|operation| self.operation(operation)).collect::<Result<_, _>>()?;
+        // A nested transaction has an empty header. `Trace::answer` sets that of the outermost one.
         Ok(TxnResponse { header: Header::at(0), succeeded, responses })
     }
 
@@ -123,7 +125,9 @@ impl<'a> Replay<'a> {
             }
             self.budget.spend(0).ok_or(Refusal::AnswerTooLarge)?;
             seen += 1;
-            found.extend(passes_filters(range, record).then_some(record));
+            if passes_filters(range, record) {
+                found.push(record);
+            }
         }
         sort(range, &mut found);
         let kvs = found.iter().take(limit).map(|record| self.message(record, range.keys_only));
@@ -173,6 +177,7 @@ fn keys_needed(range: &RangeRequest, limit: usize) -> usize {
     }
 }
 
+/// Whether the record is within the revision bounds of the range. An upper bound of 0 means none.
 fn passes_filters(range: &RangeRequest, record: &Record) -> bool {
     let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
     is_within(record.revision(), range.min_mod_revision, range.max_mod_revision)

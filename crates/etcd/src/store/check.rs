@@ -26,6 +26,7 @@ fn has_several(txn: &TxnRequest) -> bool {
         .any(|branch| branch.len() > 1 || branch.iter().any(|it| it.request_txn.is_some()))
 }
 
+/// `allowed` is the most compares, and the most operations in each branch, that `txn` may have.
 fn check_operations(txn: &TxnRequest, allowed: usize) -> Result<(), Refusal> {
     let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
     let widest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
@@ -87,6 +88,7 @@ impl<'a> Writes<'a> {
         let mut all = Writes::default();
         for operation in operations {
             let next = Writes::of(operation)?;
+            // The first put from the start of a deleted span on conflicts, unless it is beyond the span's end.
             let hits = |span: &Span<'a>| all.puts.range(span.key..).next().is_some_and(|key| span.reaches(key));
             if next.deletes.iter().any(hits) || !next.puts.is_disjoint(&all.puts) {
                 return Err(Refusal::DuplicateKey);

@@ -34,7 +34,8 @@ impl Store {
             0 => Import { id: cx.recovery_base() + cx.index().0, ..Import::default() },
             id => self.import.take_if(|import| import.id == id).ok_or(Refusal::ImportEnded)?,
         };
-        if self.keys.present_bytes() > 0 {
+        let has_keys = self.keys.present_bytes() > 0;
+        if has_keys {
             return Err(Refusal::NotEmpty);
         }
         let id = import.id;
@@ -53,6 +54,7 @@ impl Store {
             self.leases.begin(now, id, lease.ttl);
         }
         self.keys = import.keys;
+        // Jump above the revisions of the source, so that its former clients read all keys again.
         self.continue_above(now, import.revision);
         Ok(id)
     }
@@ -67,6 +69,7 @@ impl Import {
             self.leases.grant(now, lease.id, lease.ttl)?;
         }
         for kv in &step.kvs {
+            // The last condition refuses a key that was sent twice. All imported keys are visible at the moment 0.
             let is_valid =
                 [kv.create_revision, kv.mod_revision, kv.version].iter().all(|n| (1..NUMBER_MAX).contains(n))
                     && (kv.lease == 0 || self.leases.get(kv.lease).is_some())

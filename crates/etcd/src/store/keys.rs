@@ -8,6 +8,9 @@
 //! A read happens at a *moment*: the sequence number of the last change that it sees. So a range within a transaction
 //! can see the earlier writes of that transaction, although they all have the same revision. A deletion is stored as a
 //! record, too (a tombstone).
+//!
+//! A `Tree` does not know the order of its items. Each call names a position by a closure that is true for the items
+//! before it. The second closure of `iter_from` says which subtrees are worth a visit.
 
 use std::ops::Add;
 
@@ -32,11 +35,12 @@ pub struct Keys {
     marks: Marks,
     /// The size of all versions.
     bytes: u64,
-    /// The size of the current versions.
+    /// The size of the *present* versions: the newest one of each key that is not deleted.
     present_bytes: u64,
 }
 
-/// Three sequence numbers. Snapshots store these field names.
+/// Three sequence numbers: the newest change, and how far the compaction (`Keys::sweep`) has come. Snapshots store
+/// these field names.
 ///
 /// Invariant: forgotten <= swept <= now.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -179,8 +183,8 @@ impl Keys {
         }
     }
 
-    /// One step of a compaction: frees the version that the oldest unswept change has replaced. Returns false if only
-    /// data for `floor` and later revisions is left.
+    /// One step of a compaction at the revision `floor`: frees the version that the oldest unswept change has replaced.
+    /// Returns false if only data for `floor` and later revisions is left.
     ///
     /// A change below `floor` also leaves the history, and its tombstone is freed. The changes of `floor` itself stay,
     /// also its deletions, because a watch may begin there.
@@ -205,6 +209,7 @@ impl Keys {
         true
     }
 
+    /// Removes the last version of `key` up to `moment`.
     fn free(&mut self, key: &[u8], moment: i64) {
         self.bytes -= self.versions.remove_last(up_to(key, moment)).map_or(0, |version| version.record.bytes());
     }

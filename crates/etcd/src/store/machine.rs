@@ -38,7 +38,7 @@ pub enum Command {
         cluster_id: u64,
         bytes_max: u64,
     },
-    /// The first part of a large payload.
+    /// The first part of a request that is too large for one command. The `Payload` of the second part names it.
     Head(Bytes),
     Txn(Payload),
     /// Discards the history before this revision.
@@ -59,6 +59,7 @@ pub enum Command {
         member: u64,
         is_raised: bool,
     },
+    /// One batch of an import from another etcd.
     Import(Payload),
 }
 
@@ -70,6 +71,7 @@ pub enum Reply {
     /// The id of a `Head` or of an import.
     Id(u64),
     Txn(Trace),
+    /// `ttl` is the remaining time in seconds. Only the reply to `TimeToLive` has the full time as `granted_ttl`.
     Lease {
         id: i64,
         ttl: i64,
@@ -102,6 +104,7 @@ impl StateMachine for Store {
         self.execute(cx, command).map(|reply| (self.revision, reply))
     }
 
+    /// A clone is cheap, so a snapshot is written from one while commands continue.
     fn frozen(&self) -> Option<Self> {
         Some(self.clone())
     }
@@ -147,7 +150,7 @@ impl Store {
                 Ok(Reply::Done)
             }
             Command::Grant { mut id, ttl } => {
-                self.reserve(LEASE_BYTES)?;
+                self.check_space(LEASE_BYTES)?;
                 while id == 0 {
                     // The shift keeps the id positive.
                     id = (cx.rng().next() >> 1) as i64;
@@ -206,7 +209,8 @@ impl Store {
         change(&mut self.keys, self.revision + 1);
         if self.keys.now() != before {
             self.revision += 1;
-            self.space.note(now, self.revision);
+            // An automatic compaction needs to know the age of each revision.
+            self.space.record_revision(now, self.revision);
         }
     }
 
@@ -220,6 +224,7 @@ impl Store {
 
 /// The most leases that one `on_deadline` revokes. Commands wait meanwhile, so it should take about a millisecond.
 const EXPIRIES_PER_STEP: usize = 256;
+/// The jump of `continue_above`. It leaves room for revisions that clients know, but that this store has never seen.
 const REVISION_GAP: i64 = 1_000_000_000;
 /// Every recovery base is below this number, and every current date in microseconds is above it.
 const RECOVERY_BASE_MAX: i64 = 100_000_000_000_000;

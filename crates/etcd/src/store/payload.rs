@@ -42,7 +42,8 @@ impl Heads {
         cx.index().0
     }
 
-    /// Joins the payload with its head, and decodes the message. Fails if the head was discarded.
+    /// Joins the payload with its head, and decodes the message. If the head was discarded, the error tells the client
+    /// that the cluster is overloaded, so that it tries again.
     pub fn decode<M: prost::Message + Default>(&mut self, Payload(head, mut bytes): Payload) -> Result<M, Refusal> {
         if let Some(id) = head {
             let at = self.0.iter().position(|head| head.id == id).ok_or(Refusal::TooManyRequests)?;

@@ -81,6 +81,7 @@ impl Space {
         self.is_full = false;
     }
 
+    /// Phase 1 of a compaction. A sweep that is pending already keeps its floor, and `reclaim_space` starts the next.
     pub(super) fn compact(&mut self, now: LogTime, revision: i64) {
         self.compacted = revision;
         self.minutes.retain(|(_, last)| *last > revision);
@@ -95,7 +96,7 @@ impl Space {
     }
 
     /// Records a new revision in `minutes`.
-    pub(super) fn note(&mut self, now: LogTime, revision: i64) {
+    pub(super) fn record_revision(&mut self, now: LogTime, revision: i64) {
         match self.minutes.back_mut() {
             Some((old_at, last)) if now + HISTORY_MIN <= *old_at => *last = revision,
             _ => self.minutes.push_back((now + HISTORY_MIN + Duration::from_secs(60), revision)),
@@ -112,8 +113,8 @@ impl Store {
         self.keys.bytes() + self.leases.bytes()
     }
 
-    /// Checks that `bytes` more fit, and that no alarm is raised.
-    pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), Refusal> {
+    /// Checks that `bytes` more fit, and that no alarm is raised. A nearly full store raises its own alarm here.
+    pub(super) fn check_space(&mut self, bytes: u64) -> Result<(), Refusal> {
         if bytes == 0 {
             return Ok(());
         }
@@ -125,8 +126,10 @@ impl Store {
 
     /// When `reclaim_space` has work: at once to clear the alarm, or else at the next sweep or automatic compaction.
     pub(super) fn next_space_deadline(&self) -> Option<LogTime> {
-        let ends_alarm = (self.space.is_full && self.has_room()).then_some(LogTime(0));
-        ends_alarm.or(self.space.sweep.or(self.next_compaction()).map(|(at, _)| at))
+        if self.space.is_full && self.has_room() {
+            return Some(LogTime(0));
+        }
+        self.space.sweep.or(self.next_compaction()).map(|(at, _)| at)
     }
 
     /// Does one step of a due sweep, or starts a due automatic compaction. Clears the alarm if there is room again.
@@ -134,6 +137,7 @@ impl Store {
         let is_due = |(at, _): &(LogTime, i64)| *at <= now;
         if let Some((_, floor)) = self.space.sweep.filter(is_due) {
             self.space.floor = floor;
+            // `Keys::sweep` frees one change, and returns false if none is left.
             let is_finished = !(0..SWEEPS_PER_STEP).all(|_| self.keys.sweep(floor));
             if is_finished {
                 // A compaction that came during this sweep gets its own sweep, with its own grace period.
@@ -166,6 +170,7 @@ impl Store {
 pub const BYTES_MAX_DEFAULT: u64 = 1 << 30;
 /// An automatic compaction keeps this much history. Kubernetes compacts by itself, and needs up to ten minutes.
 pub const HISTORY_MIN: Duration = Duration::from_secs(600);
+/// The time between a compaction and its sweep.
 const GRACE: Duration = Duration::from_secs(2);
 /// Commands wait during a step, which takes a few milliseconds. Tests use small steps, to get many from few keys.
 const SWEEPS_PER_STEP: usize = if cfg!(test) { 16 } else { 2_048 };

@@ -48,6 +48,7 @@ struct Child<T: Item> {
     node: Arc<Node<T>>,
 }
 
+/// A position: the predicate is true for the items before it.
 type Before<'a, T> = &'a dyn Fn(&T) -> bool;
 
 impl<T: Item> Default for Tree<T> {
@@ -147,8 +148,8 @@ impl<T: Item> Node<T> {
                 let first = from.map_or(0, |from| child_at(children, from));
                 let last = to.map_or(children.len() - 1, |to| child_at(children, to));
                 let count = |at: usize| {
-                    let from = from.filter(|_| at == first);
-                    let to = to.filter(|_| at == last);
+                    let from = if at == first { from } else { None };
+                    let to = if at == last { to } else { None };
                     // The summary helps only if no bound cuts through the child.
                     let is_fully_inside = from.is_none() && to.is_none();
                     let whole = if is_fully_inside { known(&children[at].summary) } else { None };
@@ -243,6 +244,7 @@ fn position<E>(entries: &[E], before: impl Fn(&E) -> bool) -> usize {
     second + entries[second..].iter().take(STRIDE - 1).filter(|entry| before(entry)).count()
 }
 
+/// `position` first checks only every entry at this distance.
 const STRIDE: usize = 4;
 /// The most entries of a node. Tests use small nodes, to get deep trees from few keys.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 32 };

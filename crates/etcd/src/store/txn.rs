@@ -16,7 +16,7 @@ use crate::proto::{Compare, CompareTarget, Operation, PutRequest, Refusal, Relat
 /// these field names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Trace {
-    /// The revision and the moment (see `keys.rs`) before the transaction.
+    /// The revision and the moment (the number of the last changed key) before the transaction.
     pub(super) before: (i64, i64),
     /// Whether the compares held, for each transaction that ran, outer ones first.
     pub(super) branches: Vec<bool>,
@@ -35,6 +35,8 @@ impl Store {
         let mut chosen = Vec::new();
         while let Some(operation) = pending.pop() {
             if let Operation::Txn(txn) = operation {
+                // The budget limits the bytes that the compares may read. etcd has no error for that, so this is the
+                // closest.
                 let succeeded = self.all_hold(&txn.compare, budget).ok_or(Refusal::TooManyOperations)?;
                 trace.branches.push(succeeded);
                 pending.extend(txn.branch(succeeded).rev());
@@ -64,7 +66,7 @@ impl Store {
     pub(super) fn transact(&mut self, now: LogTime, txn: &TxnRequest) -> Result<Trace, Refusal> {
         let (mut trace, operations) = self.plan(txn, &mut Budget::for_apply())?;
         let before = self.keys.now();
-        self.reserve(
+        self.check_space(
             puts(&operations).map(|put| Record::bytes_of(&put.key, &value_and_lease(&self.keys, put, before).0)).sum(),
         )?;
         self.with_next_revision(now, |keys, revision| {
@@ -125,6 +127,7 @@ fn holds(compare: &Compare, record: Option<&Record>) -> bool {
         (Some(CompareTarget::Create), _) => number(Record::create_revision).cmp(&compare.create_revision),
         (Some(CompareTarget::Mod), _) => number(Record::revision).cmp(&compare.mod_revision),
         (Some(CompareTarget::Lease), _) => number(Record::lease).cmp(&compare.lease),
+        // An unknown target compares as equal, and an unknown operator holds.
         (None, _) => std::cmp::Ordering::Equal,
     };
     Relation::of(compare.result).is_none_or(|relation| match relation {

@@ -84,7 +84,7 @@ impl Audience {
     /// No watcher starves: once the stream has no work, all have their events.
     fn drain(&mut self, store: &Store) {
         self.notifier.advance(store);
-        while futures_util::FutureExt::now_or_never(self.stream.work()).is_some() {
+        while futures_util::FutureExt::now_or_never(self.stream.wait_for_work()).is_some() {
             self.read(store, 5_000);
         }
         for watcher in self.watchers.values() {

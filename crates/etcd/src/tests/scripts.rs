@@ -107,7 +107,7 @@ impl Node {
         let store = &self.log.machine;
         let stream = self.streams.entry(number).or_insert_with(|| WatchStream::new(&self.notifier));
         self.notifier.advance(store);
-        let is_woken = stream.work().now_or_never().is_some();
+        let is_woken = stream.wait_for_work().now_or_never().is_some();
         let none = WatchRequest::default();
         match name {
             "watch" => stream.handle(store, &WatchRequest { create_request: Some(message(args)), ..none }),

@@ -24,6 +24,7 @@ pub struct Certificate {
     pub der: CertificateDer<'static>,
     /// The encoded `SubjectPublicKeyInfo`.
     pub public_key: Vec<u8>,
+    /// The profile `Raw` parses without the strict checks of RFC 5280.
     parsed: CertificateInner<Raw>,
     /// The part that the issuer has signed, as it was received.
     signed: Vec<u8>,
@@ -99,7 +100,7 @@ impl Certificate {
     /// number of intermediate CAs between this one and the leaf certificate.
     pub fn check_authority(&self, is_trusted: bool, below: usize) -> Result<(), Error> {
         // Version 1 has no extension that could mark it as a CA, so it counts as one only if it is in the CA file.
-        let is_authority = self.is_authority() || is_trusted && self.is_old();
+        let is_authority = self.is_authority() || is_trusted && self.is_before_version_3();
         if !is_authority || self.usage.is_some_and(|usage| !usage.key_cert_sign()) {
             return Err(refusal(format!("{self} may not sign certificates; it needs CA:TRUE and keyCertSign")));
         }
@@ -151,6 +152,7 @@ impl Certificate {
         refusal(format!("{self} has a key of {}; {remedy}", self.key_name()))
     }
 
+    /// The kind of the public key, for error messages.
     pub fn key_name(&self) -> String {
         let kind = &self.body().subject_public_key_info().algorithm;
         match (self.rsa_bits(), kind.parameters.as_ref().map(|curve| curve.decode_as())) {
@@ -161,6 +163,7 @@ impl Certificate {
         }
     }
 
+    /// Whether this certificate's issuer is the subject of `other`. The signature is not checked.
     pub fn names_as_issuer(&self, other: &Certificate) -> bool {
         self.body().issuer() == other.body().subject()
     }
@@ -175,7 +178,7 @@ impl Certificate {
     }
 
     /// Whether the X.509 version is below 3. `openssl x509 -req` made version 1 until OpenSSL 3.2.
-    pub fn is_old(&self) -> bool {
+    pub fn is_before_version_3(&self) -> bool {
         self.body().version() != Version::V3
     }
 
@@ -201,7 +204,7 @@ impl Certificate {
         self.body().extensions().into_iter().flatten()
     }
 
-    /// The size is rounded up to whole bytes, as ring does it.
+    /// The size of an RSA key, or `None` for another kind. It is rounded up to whole bytes, as ring does it.
     fn rsa_bits(&self) -> Option<usize> {
         let key = (*self.key_algorithm == *alg_id::RSA_ENCRYPTION).then(|| self.key())?;
         Some(Vec::<UintRef<'_>>::from_der(key).ok()?.first()?.as_bytes().len() * 8)

@@ -56,6 +56,7 @@ macro_rules! curve {
                 let secret =
                     $library::SecretKey::from_pkcs8_der(der).or_else(|_| $library::SecretKey::from_sec1_der(der));
                 let key = $library::ecdsa::SigningKey::from(secret.ok()?);
+                // `false` selects the uncompressed form of the point, which certificates have.
                 let public = public_key_to_spki(&$id, key.verifying_key().to_sec1_point(false));
                 let sign = move |message: &[u8]| {
                     let signature: $library::ecdsa::Signature = key.try_sign(message).ok()?;

@@ -51,6 +51,7 @@ pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Clie
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![b"h2".to_vec()];
+    // Each connection makes a full handshake, in which the certificates are checked.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
@@ -89,6 +90,7 @@ pub fn explain(error: &Error) -> String {
     }
 }
 
+/// The cryptography that the program has installed as the default of rustls, or else that of ring.
 fn provider() -> Arc<CryptoProvider> {
     #[allow(deprecated, reason = "ring has no post-quantum key exchange, but a program may install a provider")]
     CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into())
@@ -110,7 +112,7 @@ macro_rules! signature_verification_methods {
             peer_certificate: &CertificateDer<'_>,
             proof: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let schemes = self.usual.mapping.iter().chain(curves::ADDED.mapping);
+            let schemes = self.provider_algorithms.mapping.iter().chain(curves::ADDED.mapping);
             let algorithms = schemes.filter(|(scheme, _)| *scheme == proof.scheme).flat_map(|(_, all)| *all);
             let is_valid =
                 Certificate::parse(peer_certificate)?.has_signed(algorithms.copied(), message, proof.signature())?;
@@ -123,7 +125,7 @@ macro_rules! signature_verification_methods {
             peer_certificate: &CertificateDer<'_>,
             proof: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let algorithms = if proof.scheme == P521 { &curves::ADDED } else { &self.usual };
+            let algorithms = if proof.scheme == P521 { &curves::ADDED } else { &self.provider_algorithms };
             verify_tls13_signature_with_raw_key(
                 message,
                 &Certificate::parse(peer_certificate)?.public_key.into(),
@@ -133,7 +135,7 @@ macro_rules! signature_verification_methods {
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.usual.supported_schemes().into_iter().filter(|it| *it != P521).chain([P521]).collect()
+            self.provider_algorithms.supported_schemes().into_iter().filter(|it| *it != P521).chain([P521]).collect()
         }
     };
 }
@@ -176,4 +178,5 @@ impl ServerCertVerifier for Trust {
     signature_verification_methods!();
 }
 
+/// A signature scheme that ring lacks. `curves::ADDED` verifies it.
 const P521: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;

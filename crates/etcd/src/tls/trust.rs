@@ -20,18 +20,22 @@ pub struct Trust {
     /// A client chooses its certificate by these names.
     pub subjects: Vec<DistinguishedName>,
     /// The signature algorithms of the rustls provider, without those that `curves.rs` adds.
-    pub usual: WebPkiSupportedAlgorithms,
+    pub provider_algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Trust {
     /// Skips malformed certificates, because large bundles have some.
-    pub fn new(trusted: &[CertificateDer<'_>], usual: WebPkiSupportedAlgorithms) -> Result<Self, String> {
+    pub fn new(trusted: &[CertificateDer<'_>], provider_algorithms: WebPkiSupportedAlgorithms) -> Result<Self, String> {
         let trusted: Vec<_> = trusted.iter().flat_map(Certificate::parse).collect();
         if trusted.is_empty() {
             return Err("its certificates are malformed; give the certificate of an authority".to_owned());
         }
         let anchors = trusted.iter().flat_map(|it| anchor_from_trusted_cert(&it.der));
-        Ok(Trust { subjects: anchors.map(|it| DistinguishedName::in_sequence(&it.subject)).collect(), trusted, usual })
+        Ok(Trust {
+            subjects: anchors.map(|it| DistinguishedName::in_sequence(&it.subject)).collect(),
+            trusted,
+            provider_algorithms,
+        })
     }
 
     /// Verifies the peer's `leaf` certificate. `intermediates` are the further certificates that it has sent, in any
@@ -50,7 +54,7 @@ impl Trust {
             return Ok(());
         }
         let intermediates = intermediates.iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>()?;
-        let algorithms = [self.usual.all, curves::ADDED.all].concat();
+        let algorithms = [self.provider_algorithms.all, curves::ADDED.all].concat();
         let steps = STEPS_MAX;
         ChainSearch { trusted: &self.trusted, intermediates: &intermediates, algorithms, purpose, now, steps }
             .complete(&[leaf])
@@ -69,8 +73,8 @@ struct ChainSearch<'a> {
 }
 
 impl ChainSearch<'_> {
-    /// Tries each possible issuer of the last certificate in `chain`. There can be several: while a CA is rotated, the
-    /// old and the new one have the same name.
+    /// Completes `chain`: tries each possible issuer of its last certificate. There can be several: while a CA is
+    /// rotated, the old and the new one have the same name.
     fn complete(&mut self, chain: &[&Certificate]) -> Result<(), Error> {
         let last = chain[chain.len() - 1];
         // An error from an issuer whose signature is right tells more than a wrong signature, so it is preferred.
@@ -108,14 +112,16 @@ impl ChainSearch<'_> {
 
     /// The last checks of a complete chain: policy constraints, name constraints, and the second check by webpki.
     fn confirm(&self, chain: &[&Certificate], root: &Certificate) -> Result<(), Error> {
-        if let Some(bound) = chain.iter().find(|it| it.has_critical_policy_constraints()) {
-            return Err(refusal(format!("{bound} has critical policy constraints; put it into the CA file")));
+        if let Some(constrained) = chain.iter().find(|it| it.has_critical_policy_constraints()) {
+            return Err(refusal(format!("{constrained} has critical policy constraints; put it into the CA file")));
         }
         let leaf = chain[0];
         let between = &chain[1..];
+        // webpki refuses these kinds, which Go accepts.
         let mut webpki_supports_chain =
-            !(leaf.is_old() || leaf.is_authority() || chain.iter().any(|it| it.names_any_purpose()));
+            !(leaf.is_before_version_3() || leaf.is_authority() || chain.iter().any(|it| it.names_any_purpose()));
         for (below, authority) in (1..).zip(between.iter().chain([&root])) {
+            // This fails if the name constraints are violated, and otherwise says whether webpki understands them.
             webpki_supports_chain &= names::check(authority, &chain[..below])?;
         }
         if !webpki_supports_chain {

@@ -10,6 +10,11 @@
 //! * *Waiting*: it has all events. It is registered in the node's `notifier`, and costs no work until one of its keys
 //!   changes.
 //!
+//! The *revision* counts the writes to the store. A *compaction* discards the history before a revision: new watchers
+//! cannot start below `space.compacted`, and a little later the events below `space.floor` are freed. A *progress
+//! notification* has no events, and tells the client the revision up to which it has all of them. A *tick* is the timer
+//! for these notifications. A `Budget` limits the bytes that one poll reads.
+//!
 //! Reading order: `watcher`, `stream` (the watchers of one call), `notifier`.
 
 mod notifier;

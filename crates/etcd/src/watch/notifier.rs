@@ -26,6 +26,7 @@ pub(super) struct Registry {
     of_keys: BTreeMap<Bytes, BTreeSet<WatcherId>>,
     /// The waiting watchers of ranges, by key and range end.
     of_ranges: BTreeMap<(Bytes, Bytes), BTreeSet<WatcherId>>,
+    /// The open streams, by id. `last_stream` is the last id that was given out.
     streams: BTreeMap<u64, Wakeups>,
     last_stream: u64,
     /// The memory of all watchers, also of those that are ready.
@@ -112,6 +113,7 @@ impl Registry {
     /// Registers a watcher that has read its events. If the notifier is already further, the watcher is woken at once,
     /// because it would miss the changes in between.
     pub fn wait(&mut self, watcher_id: WatcherId, watcher: &Watcher) {
+        // `next` is the first revision that the watcher has not read. An empty `end` means a single key.
         if watcher.next <= self.revision {
             self.wake(watcher_id, watcher.next);
         } else if watcher.end.is_empty() {

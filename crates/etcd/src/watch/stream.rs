@@ -17,7 +17,9 @@ use crate::store::{Budget, Store};
 /// Invariant: no event after `horizon` was sent. A watcher that is not ready has all events up to `horizon`.
 pub struct WatchStream {
     notifier: Notifier,
+    /// The id of this stream in the notifier.
     id: u64,
+    /// Signals that `poll` may have work.
     wake_up: Arc<Notify>,
     watchers: BTreeMap<i64, Watcher>,
     /// The ids of the watchers that may lack events, in the order of their turns.
@@ -25,10 +27,17 @@ pub struct WatchStream {
     /// The next id to try for a watcher whose client has chosen none.
     next_id: i64,
     horizon: i64,
-    /// The number of open requests for progress, and the revision of the node at the first one.
-    progress: Option<(usize, i64)>,
+    progress: Option<ProgressRequests>,
     /// The responses that the next `poll` returns.
     out: Vec<WatchResponse>,
+}
+
+/// The progress requests that wait for a response.
+#[derive(Clone, Copy)]
+struct ProgressRequests {
+    count: usize,
+    /// The revision of the node at the first request. The response must report at least this one.
+    revision: i64,
 }
 
 impl WatchStream {
@@ -48,7 +57,7 @@ impl WatchStream {
     }
 
     /// Waits until [`WatchStream::poll`] may have work. Dropping the future loses nothing.
-    pub async fn work(&self) {
+    pub async fn wait_for_work(&self) {
         self.wake_up.notified().await;
     }
 
@@ -60,8 +69,8 @@ impl WatchStream {
         } else if let Some(cancel) = &request.cancel_request {
             self.cancel(cancel.watch_id, store.revision, 0);
         } else if request.progress_request.is_some() {
-            let (count, _) = self.progress.get_or_insert((0, store.revision));
-            *count = PROGRESS_REQUESTS_MAX.min(*count + 1);
+            let requests = self.progress.get_or_insert(ProgressRequests { count: 0, revision: store.revision });
+            requests.count = PROGRESS_REQUESTS_MAX.min(requests.count + 1);
         }
     }
 
@@ -70,7 +79,10 @@ impl WatchStream {
     pub fn tick(&mut self) {
         self.catch_up();
         for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.wants_progress) {
-            if std::mem::replace(&mut watcher.is_quiet, true) && !watcher.is_ready && watcher.next <= self.horizon + 1 {
+            let was_quiet = std::mem::replace(&mut watcher.is_quiet, true);
+            // `next` is the first revision that a watcher has not read. A client may have set it to a future one.
+            let starts_in_future = watcher.next > self.horizon + 1;
+            if was_quiet && !watcher.is_ready && !starts_in_future {
                 self.out.push(response(*id, self.horizon));
             }
         }
@@ -91,7 +103,7 @@ impl WatchStream {
             // The budget is spent, so ask for another `poll`.
             self.wake_up.notify_one();
         } else if self.may_report_progress()
-            && let Some((count, _)) = self.progress
+            && let Some(ProgressRequests { count, .. }) = self.progress
         {
             self.out.extend(std::iter::repeat_n(response(NO_WATCHER, self.horizon), count));
             self.progress = None;
@@ -125,7 +137,7 @@ impl WatchStream {
     /// A client that reconnects continues after the reported revision. So a node that lags must not report a revision
     /// below the start of a watcher.
     fn may_report_progress(&self) -> bool {
-        self.progress.is_some_and(|(_, revision)| revision <= self.horizon)
+        self.progress.is_some_and(|requests| requests.revision <= self.horizon)
             && self.watchers.values().all(|watcher| watcher.next <= self.horizon + 1)
     }
 
@@ -177,7 +189,8 @@ impl WatchStream {
     /// Validates a new watcher, and returns its id. Chooses one if `id` is 0. The errors that begin with `mvcc:` are
     /// etcd's exact texts.
     fn admit(&mut self, watcher: &Watcher, id: i64) -> Result<i64, &'static str> {
-        if !watcher.span().reaches(&watcher.key) {
+        let ends_before_its_start = !watcher.span().reaches(&watcher.key);
+        if ends_before_its_start {
             return Err("mvcc: watcher range is empty");
         }
         if id != 0 && self.watchers.contains_key(&id) {

@@ -16,10 +16,12 @@ pub(super) struct Watcher {
     pub is_ready: bool,
     /// The watcher has had no event since the last tick.
     pub is_quiet: bool,
+    /// The client wants progress notifications while the watcher is quiet.
     pub wants_progress: bool,
     wants_puts: bool,
     wants_deletes: bool,
-    /// Events after this revision carry the previous value.
+    /// Events after this revision carry the previous value. It is the last compaction at the creation of the watcher,
+    /// or `i64::MAX` if the client wants no previous values.
     previous_after: i64,
     /// The client allows a large response to be split into several.
     wants_fragments: bool,
@@ -29,7 +31,8 @@ impl Watcher {
     pub fn new(request: &WatchCreateRequest, store: &Store) -> Self {
         let passes = |filter| !request.filters.iter().any(|number| Filter::of(*number) == Some(filter));
         Watcher {
-            // A clone would keep the connection's whole read buffer alive, so the bytes are copied.
+            // A clone would keep the connection's whole read buffer alive, so the bytes are copied. An empty
+            // key stands for the smallest one.
             key: Bytes::copy_from_slice(if request.key.is_empty() { b"\0" } else { &request.key }),
             end: Bytes::copy_from_slice(&request.range_end),
             next: if request.start_revision == 0 { store.revision + 1 } else { request.start_revision },
@@ -49,7 +52,7 @@ impl Watcher {
 
     /// The memory of this watcher, with its place in the notifier.
     pub fn bytes(&self) -> usize {
-        self.key.len() + self.end.len() + 512
+        self.key.len() + self.end.len() + OVERHEAD_BYTES
     }
 
     /// Reads the events up to the revision `last`. It stops early if the budget is spent, but never within a revision:
@@ -88,7 +91,7 @@ impl Watcher {
         })
     }
 
-    /// Puts the events that were just read into one response, or into its fragments.
+    /// Puts the events that were just read into one response, or into fragments of at most 1.5 MiB where possible.
     pub fn respond(&mut self, watch_id: i64, events: Vec<Event>, out: &mut Vec<WatchResponse>) {
         if events.is_empty() {
             return;
@@ -113,5 +116,7 @@ impl Watcher {
     }
 }
 
+/// An estimate for the memory of a watcher without its keys.
+const OVERHEAD_BYTES: usize = 512;
 /// This covers the tag and the length of an event, and its share of the header.
 const FRAMING_BYTES: usize = 32;
