@@ -32,7 +32,7 @@ pub enum QueueError {
         bytes_max: usize,
     },
     /// The payload cannot be written as JSON, or cannot be read from it.
-    #[error("the payload does not fit its type: {0}")]
+    #[error("the payload does not fit its type: {0}; check the type's serde code, and the JSON that was pushed")]
     Payload(String),
     /// The queue has no room. Running jobs can still end.
     #[error("the queue has reached its limit of {bytes_max} bytes: {MAKE_ROOM}")]
@@ -82,6 +82,7 @@ impl From<QueueError> for slimcluster::Error {
             QueueError::Replicate(error) => error.into(),
             QueueError::Submit(error) => error.into(),
             QueueError::Read(error) => error.into(),
+            // Each of the others gets an HTTP status, and says whether the change was not applied or may have been.
             QueueError::Option { .. } | QueueError::Payload(_) => ExtensionError::not_applied(400, error).into(),
             QueueError::TooLarge { .. } => ExtensionError::not_applied(413, error).into(),
             QueueError::Full { .. } | QueueError::AllFull | QueueError::TooManyQueues => {

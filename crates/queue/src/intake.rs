@@ -55,7 +55,7 @@ pub struct Pending {
 #[non_exhaustive]
 pub struct Intake {
     queue: Queue<()>,
-    /// The fenced state machine, for the commands that all releases can read.
+    /// The state machine, for the commands that all releases can read. It is fenced by the relay's hold.
     plain: Replicated<Machine>,
     /// The same machine with the codec [`WithReceipts`], for the other commands.
     with_receipts: Replicated<Machine>,
@@ -111,10 +111,12 @@ impl JobText {
 }
 
 impl Pending {
+    /// The options of the job, and the size limit of its queue if that is not the default.
     fn options(&self) -> Result<(Options, Option<u64>), QueueError> {
         serde_json::from_str(&self.options).map_err(unreadable)
     }
 
+    /// Validates the row, and builds its push.
     fn checked(&self) -> Result<Push, QueueError> {
         check_name("the token", &self.token, KEY_BYTES_MAX)?;
         let (options, bytes_max) = self.options()?;
@@ -172,6 +174,7 @@ impl Intake {
         let commands =
             self.queue.read(spent).await?.chunks(BATCH_MAX).map(<[_]>::to_vec).map(Command::Forget).collect();
         match self.submit_all(commands).await.into_iter().find_map(Result::err) {
+            // `Unreadable` means that a node has an older build, which cannot read the command.
             None | Some(SubmitError::NotCommitted(Refused::Unreadable { .. })) => Ok(()),
             Some(error) => Err(error.into()),
         }
@@ -212,6 +215,7 @@ impl Intake {
 }
 
 impl Codec<(String, Command)> for WithReceipts {
+    /// Log entries store this number, so it must never change.
     fn id(&self) -> u8 {
         128
     }
@@ -225,6 +229,7 @@ impl Codec<(String, Command)> for WithReceipts {
     }
 }
 
+/// The error for options that cannot be converted to or from JSON.
 fn unreadable(error: serde_json::Error) -> QueueError {
     QueueError::option(
         "the column",

@@ -24,6 +24,7 @@ use crate::{NewJob, Pushed, Queue, QueueError};
 #[derive(Serialize, Deserialize)]
 #[serde(transparent, bound = "")]
 pub struct Jobs<J> {
+    /// The same state that each queue of `Queues` has.
     backlog: Backlog,
     #[serde(skip)]
     payloads: PhantomData<fn(J) -> J>,
@@ -118,6 +119,7 @@ impl<J: 'static> Queue<J> {
             command: move |_: &str, wrapped| command(QueueCommand(wrapped)),
             reply: move |wrapped| reply(wrapped).map(|reply| reply.0),
         };
+        // `None` tells the service that the queue is not in this crate's own state machine.
         Queue::new(name, || QueueService::new(Arc::new(store), &full_name, None))
     }
 }

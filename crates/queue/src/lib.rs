@@ -29,6 +29,10 @@ mod guide {}
 // The layers, from the top: `http`; the public handles (`queues`, `queue` with `operations`, and `jobs`); the
 // background tasks (`worker`, `rescuer`, `warnings`); `service` and `store`, through which all of them submit commands
 // and read; `state`, the replicated state machine that makes the decisions.
+//
+// A `Backlog` is the replicated state of one queue, and `Backlogs` finds such states by name. A queue is either in this
+// crate's own state machine (`Machine`), or embedded in a state machine of the user. A *slot* is a worker's capacity
+// for one running job. A *dead* job has no attempt left. The *rescuer* frees the jobs of workers that have died.
 mod boxed;
 mod error;
 #[cfg(feature = "http")]

@@ -22,8 +22,8 @@ pub struct NewJob<J> {
     pub(crate) options: Options,
 }
 
-/// The options as the user has given them, before validation. Do not rename the fields: outbox tables store them as
-/// JSON.
+/// The options as the user has given them, before validation. Each field belongs to a method of [`NewJob`]. Do not
+/// rename the fields: outbox tables store them as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
@@ -170,11 +170,12 @@ impl Options {
             return Err(QueueError::option("the delay", delay, "give at most 366 days"));
         }
         // Both ranges fit into 16 bits.
-        let short = |option, value: Option<u32>, range| {
+        let to_u16 = |option, value: Option<u32>, range| {
             value.map(|value| check_range(option, value, range).map(|value| value as u16)).transpose()
         };
-        let concurrency = short("the concurrency", concurrency, &CONCURRENCY)?;
-        let attempts = short("the number of attempts", attempts, &ATTEMPTS)?;
+        let concurrency = to_u16("the concurrency", concurrency, &CONCURRENCY)?;
+        let attempts = to_u16("the number of attempts", attempts, &ATTEMPTS)?;
+        // `Content` packs the job key and the payload together. An empty key stands for none.
         let content = Content::new(key.as_deref().unwrap_or_default(), payload);
         Ok(Push { content, due, priority, attempts, ordered, concurrency, rate, unique, idempotency, bytes_max })
     }
@@ -202,6 +203,7 @@ impl Pushed {
             Reply::TooLate => {
                 Err(QueueError::option("the date", format_args!("of the job"), "give one within 366 days"))
             }
+            // These answer other commands, so the closures of `Queue::within` have returned a wrong reply.
             Reply::Done | Reply::Conflict | Reply::Claimed(_) | Reply::NotClaimed(_) | Reply::Cleared { .. } => {
                 Err(QueueError::NoReply)
             }

@@ -66,6 +66,8 @@ impl<J> Queue<J> {
     /// # Errors
     /// [`QueueError::Submit`] says whether the change may have been applied.
     pub async fn retry(&self, id: JobId) -> Result<bool, QueueError> {
+        // `Retry` works only for a dead job, and `Hasten` only for a delayed one. `change` returns false if the job is
+        // in another state.
         if self.change(Command::Retry(id)).await? {
             return Ok(true);
         }
@@ -85,6 +87,7 @@ impl<J> Queue<J> {
     /// # Errors
     /// Like [`Queue::retry`].
     pub async fn release(&self, id: JobId) -> Result<bool, QueueError> {
+        // The command depends on who runs the job. `Recall` is the one for a Rust worker.
         let Some(command) = self.read(|queue| queue.release_of(id)).await? else { return Ok(false) };
         if let Command::Recall(..) = command {
             self.require_format_6().await?;
@@ -112,6 +115,7 @@ impl<J> Queue<J> {
         }
         self.require_format_6().await?;
         let mut cleared = 0;
+        // The jobs with ids below this one are still to be examined.
         let mut rest = Some(JobId::from(u64::MAX));
         while let Some(before) = rest {
             match self.submit(Command::Clear { state: filter.state, key: filter.key.clone(), before }).await {
@@ -182,6 +186,7 @@ impl<J> Queue<J> {
                 is_complete = queues.get(&self.name).is_none_or(|queue| queue.fill(&mut page, filter));
                 true
             };
+            // `fill` always returns true, so this is one linearizable read, without a wait.
             self.service.store.wait_for(&mut fill).await?;
             tokio::task::yield_now().await;
         }
@@ -190,6 +195,7 @@ impl<J> Queue<J> {
 
     async fn has_jobs_to_clear(&self, filter: &JobFilter) -> Result<bool, QueueError> {
         for state in filter.state.map_or(vec![JobState::Delayed, JobState::Ready], |state| vec![state]) {
+            // A page with the limit 0 "has more" if any job matches.
             if self.page(&filter.clone().state(state), None, 0).await?.has_more {
                 return Ok(true);
             }

@@ -25,8 +25,10 @@ const SCHEDULE_KEY_TTL: Duration = Duration::from_secs(86_400);
 /// Payloads are stored as JSON, so other languages can push and read them, and a new build can add fields with
 /// `#[serde(default)]`.
 pub struct Queue<J> {
+    /// Submits the commands and reads the state. All queues of one state machine share it.
     pub(crate) service: Arc<QueueService>,
     pub(crate) name: Arc<str>,
+    /// The size limit that the pushes of this handle carry. `None` stands for the default.
     pub(crate) bytes_max: Option<u64>,
     pub(crate) payloads: PhantomData<fn(J) -> J>,
 }
@@ -52,6 +54,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         &self,
         jobs: impl IntoIterator<Item = impl Into<NewJob<J>>>,
     ) -> Vec<Result<Pushed, QueueError>> {
+        // Only the valid jobs are submitted. Their replies are then merged with the errors of the others, in order.
         let mut commands = Vec::new();
         let encode = |job: NewJob<J>| job.encoded(self.bytes_max).map(|push| commands.push(Command::Push(push)));
         let checked: Vec<Result<(), QueueError>> = jobs.into_iter().map(Into::into).map(encode).collect();
@@ -92,6 +95,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
 }
 
 impl<J> Queue<J> {
+    /// `service` is called only for a valid name, because it may start background tasks.
     pub(crate) fn new(name: &str, service: impl FnOnce() -> Arc<QueueService>) -> Result<Self, QueueError> {
         check_name("the queue name", name, NAME_BYTES_MAX)?;
         Ok(Queue { service: service(), name: name.into(), bytes_max: None, payloads: PhantomData })
@@ -111,7 +115,8 @@ impl<J> Queue<J> {
     /// queues of [`Queues`](crate::Queues) together have at most 1 GiB.
     #[must_use]
     pub fn with_bytes_max(self, bytes: u64) -> Self {
-        self.service.sizes.note(&self.name, bytes);
+        // The health warning for a nearly full queue needs this limit, too.
+        self.service.size_limits.set(&self.name, bytes);
         Queue { bytes_max: Some(bytes), ..self }
     }
 

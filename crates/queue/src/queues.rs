@@ -20,10 +20,11 @@ pub struct Queues {
     pub(crate) service: Arc<QueueService>,
     /// The state machine with its usual codec.
     pub(crate) plain: Replicated<Machine>,
-    /// The same machine with the codec for an outbox's commands. See [`WithReceipts`].
+    /// The same machine with the codec [`WithReceipts`], which keeps the commands of a transactional outbox from nodes
+    /// that cannot read them.
     pub(crate) with_receipts: Replicated<Machine>,
     bytes_max: Option<u64>,
-    /// The handles from `also_serving`, by their names in the HTTP routes.
+    /// The queues in the user's state machines that the HTTP routes serve, too (`also_serving`), by their names there.
     #[cfg(feature = "http")]
     pub(crate) served: Arc<std::collections::BTreeMap<Arc<str>, Queue<()>>>,
 }
@@ -51,6 +52,7 @@ impl Queues {
             let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
             // MessagePack, because JSON would write each byte of a payload as a number.
             let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
+            // In this machine, the state has all queues, a command names its queue, and replies are not wrapped.
             let store = MachineAdapter {
                 machine: machine.clone(),
                 find: |state: &Machine, visit: ReadFn<'_>| visit(state),
@@ -72,7 +74,8 @@ impl Queues {
     /// Returns a handle that sets [`Queue::with_bytes_max`] for each of its queues, and for its HTTP routes.
     #[must_use]
     pub fn with_bytes_max(self, bytes: u64) -> Self {
-        self.service.sizes.note_for_all(bytes);
+        // The health warning for a nearly full queue needs this limit, too.
+        self.service.size_limits.set_default(bytes);
         Queues { bytes_max: Some(bytes), ..self }
     }
 
@@ -83,7 +86,10 @@ impl Queues {
     /// [`QueueError::Option`] unless the name has 1 to 128 bytes.
     pub fn queue<J>(&self, name: &str) -> Result<Queue<J>, QueueError> {
         let queue = Queue::new(name, || Arc::clone(&self.service))?;
-        Ok(self.bytes_max.into_iter().fold(queue, Queue::with_bytes_max))
+        Ok(match self.bytes_max {
+            Some(bytes) => queue.with_bytes_max(bytes),
+            None => queue,
+        })
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) async fn run(store: Arc<dyn QueueStore>, lock: String) {
             wait_for_workers(&*store, true).await;
             let as_rescuer = async {
                 if let Ok(guard) = lock.acquire().await {
+                    // `run` ends when the lock is lost.
                     let _ = guard.run(watch_workers(&store)).await;
                 }
                 sleep(RETRY_PAUSE).await;
@@ -81,7 +82,8 @@ async fn retire(store: Arc<dyn QueueStore>, queue: String, worker: WorkerId) {
     }
 }
 
-/// Records which jobs are suspected of the crash (`state/suspects.rs`), and then retires the worker.
+/// Submits the *verdicts*, and then retires the worker. A verdict concerns a job that an earlier crash has interrupted,
+/// too: the job becomes a suspected poison job, or is dead if it was one already (`state/suspects.rs`).
 async fn free_jobs(store: &(dyn QueueStore + 'static), queue: &str, worker: WorkerId) -> Result<(), QueueError> {
     let verdicts = store.read(|queues| queues.get(queue).map(|queue| queue.verdicts_after_death(worker))).await?;
     for command in verdicts.into_iter().flatten().chain([Command::Retire(worker)]) {

@@ -17,10 +17,13 @@ pub(crate) struct QueueService {
     pub store: Arc<dyn QueueStore>,
     #[cfg(feature = "http")]
     pub name: Arc<str>,
-    /// This crate's state machine, with a cache of `Machine::is_used`. It is `None` for a queue that is embedded in the
-    /// user's state machine.
-    own_machine: Option<(Replicated<Machine>, AtomicBool)>,
-    pub sizes: Arc<SizeLimits>,
+    /// This crate's state machine. It is `None` for a queue that is embedded in the user's state machine.
+    own_machine: Option<Replicated<Machine>>,
+    /// A read has shown that `own_machine` is in use, so no further read is needed.
+    was_used: AtomicBool,
+    /// The size limits of the queues, for the warnings.
+    pub size_limits: Arc<SizeLimits>,
+    /// The rescuer, which frees the jobs of dead workers, and the task for the warnings.
     tasks: [AbortHandle; 2],
     /// The metrics and the dashboard show the queues until this is dropped.
     _table: ShownTable,
@@ -29,21 +32,23 @@ pub(crate) struct QueueService {
 impl QueueService {
     /// `name` distinguishes this service from those of other state machines in the cluster.
     pub fn new(store: Arc<dyn QueueStore>, name: &str, own_machine: Option<Replicated<Machine>>) -> Arc<Self> {
-        // Do not change the lock's name: nodes of earlier releases must compete for the same lock.
+        // One node at a time is the rescuer, under this lock. Do not change its name: nodes of earlier releases must
+        // compete for the same lock.
         let rescuer =
             tokio::spawn(rescuer::run(Arc::clone(&store), format!("slimcluster/keeper/{name}"))).abort_handle();
-        let sizes = Arc::default();
-        let warnings =
-            tokio::spawn(warnings::run(Arc::clone(&store), Arc::clone(&sizes), own_machine.is_some())).abort_handle();
+        let size_limits = Arc::default();
+        let warnings = tokio::spawn(warnings::run(Arc::clone(&store), Arc::clone(&size_limits), own_machine.is_some()))
+            .abort_handle();
         let shown = Arc::clone(&store);
         let table = store.cluster().show_table(table(), move || rows(&*shown));
-        let own_machine = own_machine.map(|machine| (machine, AtomicBool::new(false)));
+        // The dashboard's actions need a weak reference to the service. It is unused without the feature `http`.
         Arc::new_cyclic(|_service| QueueService {
             store,
             #[cfg(feature = "http")]
             name: name.into(),
             own_machine,
-            sizes,
+            was_used: AtomicBool::new(false),
+            size_limits,
             tasks: [rescuer, warnings],
             #[cfg(feature = "http")]
             _table: crate::http::page::add_actions(table, _service.clone()),
@@ -60,6 +65,7 @@ impl QueueService {
         if let Command::Push(_) = command {
             self.check_memory()?;
         }
+        // `without_queue` is the reply for a queue that does not exist, unless the command would create the queue.
         if let Some(reply) = command.without_queue()
             && self.is_unused().await?
         {
@@ -86,12 +92,15 @@ impl QueueService {
 
     /// Whether this crate's state machine was never used, so that nodes may still run without it.
     async fn is_unused(&self) -> Result<bool, QueueError> {
-        let Some((machine, was_used)) = &self.own_machine else { return Ok(false) };
-        let is_used = was_used.load(Ordering::Relaxed)
-            || machine.read_local(Machine::is_used) == Ok(true)
+        let Some(machine) = &self.own_machine else { return Ok(false) };
+        if self.was_used.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        // The local read may be stale, so a linearizable read must confirm a "no".
+        let is_used = machine.read_local(Machine::is_used) == Ok(true)
             || machine.read(Machine::is_used).await.map_err(not_committed)?;
-        if is_used && !was_used.load(Ordering::Relaxed) {
-            was_used.store(true, Ordering::Relaxed);
+        if is_used {
+            self.was_used.store(true, Ordering::Relaxed);
         }
         Ok(!is_used)
     }
@@ -128,7 +137,7 @@ fn table() -> Table {
         .gauge("paused", "Whether the queue is paused.")
 }
 
-/// A node that has not caught up yet shows no queue.
+/// The name of each queue, with its values in the order of `table`. A node that has not caught up yet shows no queue.
 fn rows(store: &dyn QueueStore) -> Vec<(String, Vec<u64>)> {
     let now = store.cluster().wall_time();
     let mut rows = Vec::new();

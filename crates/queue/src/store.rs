@@ -22,6 +22,7 @@ pub(crate) trait QueueStore: Send + Sync {
     fn submit(&self, queue: &str, command: Command, fence: Option<&Hold>) -> BoxFuture<'_, Result<Reply, QueueError>>;
     fn submit_all(&self, queue: &str, commands: Vec<Command>) -> BoxFuture<'_, Vec<Result<Reply, QueueError>>>;
     fn read_local(&self, visit: ReadFn<'_>) -> Result<bool, ReadError>;
+    /// Calls `visit` until it returns true: first as a linearizable read, and then after each change of the state.
     fn wait_for<'a>(&'a self, visit: ReadFn<'a>) -> BoxFuture<'a, Result<(), ReadError>>;
     /// Reads once. The returned future completes when the set of workers may have changed since that read.
     fn read_and_subscribe<'a>(&'a self, visit: ReadFn<'a>) -> BoxFuture<'a, Result<BoxFuture<'static, ()>, ReadError>>;
@@ -93,6 +94,7 @@ impl dyn QueueStore {
             true
         };
         self.wait_for(&mut visit).await?;
+        // A successful `wait_for` has called `visit`, so this error does not occur.
         value.ok_or(ReadError::Behind)
     }
 }

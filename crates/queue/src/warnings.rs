@@ -24,11 +24,12 @@ pub(crate) struct SizeLimits {
 }
 
 impl SizeLimits {
-    pub fn note_for_all(&self, bytes_max: u64) {
+    /// Only the first call has an effect.
+    pub fn set_default(&self, bytes_max: u64) {
         self.of_others.get_or_init(|| bytes_max);
     }
 
-    pub fn note(&self, queue: &Arc<str>, bytes_max: u64) {
+    pub fn set(&self, queue: &Arc<str>, bytes_max: u64) {
         let mut sizes = self.lock();
         // The map is bounded, because a program may create handles for any number of names.
         if sizes.insert(Arc::clone(queue), bytes_max).is_none() && sizes.len() > 2 * QUEUES_MAX {
@@ -48,13 +49,14 @@ impl SizeLimits {
 /// Runs until the node has stopped. The limits for all queues together apply only to this crate's own state machine.
 pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<SizeLimits>, has_own_machine: bool) {
     let cluster = store.cluster();
-    let [mut names, mut all_bytes, mut bytes, mut workers] = <[LimitWarning; 4]>::default();
+    // Each warning shows a health problem while the last `update` has reported a value near its limit.
+    let [mut queue_count, mut all_bytes, mut bytes, mut workers] = <[LimitWarning; 4]>::default();
     while timeout(POLL_INTERVAL, cluster.stopped()).await.is_err() {
         // A node that cannot read its state keeps the last warnings.
         let _ = store.read_local(&mut |queues: &dyn Backlogs| {
             let all = queues.all();
             if has_own_machine {
-                names.update(cluster, "queues", all.len() as u64, QUEUES_MAX as u64);
+                queue_count.update(cluster, "queues", all.len() as u64, QUEUES_MAX as u64);
                 all_bytes.update(
                     cluster,
                     "bytes of all queues",
@@ -62,8 +64,8 @@ pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<SizeLimits>, has_
                     ALL_BYTES_MAX,
                 );
             }
-            // Only the fullest queue is named, so that the list of problems stays short. The fill level is rounded to
-            // tenths.
+            // Only the fullest queue is named, so that the list of problems stays short. The fill level is rounded down
+            // to tenths.
             let filled = all.iter().map(|(name, queue)| (*name, queue.bytes(), sizes.of(name)));
             let (name, used, limit) =
                 filled.max_by_key(|(_, used, limit)| used * 10 / limit.max(&1)).unwrap_or_default();

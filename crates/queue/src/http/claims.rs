@@ -26,6 +26,7 @@ use crate::state::{Backlog, Backlogs, Claimed, Command, Ended, Ending, Reply};
 const TTL_MS: RangeInclusive<u64> = 1_000..=30 * 86_400_000;
 const WAIT_MS: RangeInclusive<u64> = 0..=60_000;
 const PAUSE_MS: RangeInclusive<u64> = 0..=DELAY_MAX.as_millis() as u64;
+// The texts of a conflict, which follow "job ID".
 const NOT_CLAIMED: &str = "has no claim with this token: it has ended, or the claim has expired";
 const NOT_EXTENDED: &str = "was cancelled, has ended, or its claim has expired: stop the work, and then call /fail";
 
@@ -36,11 +37,12 @@ struct Whole(#[serde(deserialize_with = "whole_number")] u64);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClaimBody {
+    /// The name of the worker, which operators see.
     owner: String,
     ttl_ms: Whole,
     wait_ms: Option<Whole>,
     max: Option<Whole>,
-    /// The client treats an expired claim as a crash, and wants suspected jobs isolated. See `taking.rs`.
+    /// The client treats an expired claim as a crash, and wants each job that is suspected of one to run alone.
     #[serde(default)]
     trials: bool,
 }
@@ -77,6 +79,7 @@ struct FailBody {
     token: Whole,
     error: Option<String>,
     retry_after_ms: Option<Whole>,
+    /// The job is dead at once, even if it has attempts left.
     #[serde(default)]
     give_up: bool,
 }
@@ -150,6 +153,7 @@ pub(super) async fn claim(
                 format_args!("no job is ready, and the request cannot wait: {reason}"),
             )
         };
+        // This takes one of the limited places for waiting requests, and completes when the server or the node stops.
         let mut closing = Box::pin(long_wait.begin(queue.cluster()).map_err(not_waiting)?);
         let line = api.waiters.line(&queue.name);
         // The guard is kept across rounds, so a client that loses a job to another node stays first in line.
@@ -178,9 +182,9 @@ pub(super) async fn claim(
     Ok(Json(views.collect::<Vec<_>>()).into_response())
 }
 
-pub(super) async fn finish(named: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
+pub(super) async fn finish(path: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let FinishBody { token } = body.parse(r#"{"token":7}"#)?;
-    end(named, token, Ending::Finished).await
+    end(path, token, Ending::Finished).await
 }
 
 /// Finishes many jobs in one command. The response lists the jobs whose claims were no longer valid.
@@ -200,18 +204,20 @@ pub(super) async fn extend(QueuePath { queue, id }: QueuePath, _: NoParameters, 
     Ok(done_or_conflict(queue.change(Command::Extend { id, token, ttl }).await?, id, NOT_EXTENDED))
 }
 
-pub(super) async fn fail(named: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
+pub(super) async fn fail(path: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let FailBody { token, error, retry_after_ms, give_up } = body.parse(r#"{"token":7,"error":"no answer"}"#)?;
     let pause = retry_after_ms.map(|pause| millis("retry_after_ms", pause, &PAUSE_MS)).transpose()?;
     let error = error.unwrap_or_else(|| "the client has named no error".to_owned());
-    end(named, token, if give_up { Ending::GaveUp(error) } else { Ending::Failed(error, pause) }).await
+    end(path, token, if give_up { Ending::GaveUp(error) } else { Ending::Failed(error, pause) }).await
 }
 
-pub(super) async fn snooze(named: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
+/// Gives a job back until `delay_ms` has passed, without using an attempt.
+pub(super) async fn snooze(path: QueuePath, _: NoParameters, body: Content) -> Result<Response> {
     let SnoozeBody { token, delay_ms } = body.parse(r#"{"token":7,"delay_ms":60000}"#)?;
-    end(named, token, Ending::Snoozed(millis("delay_ms", delay_ms.unwrap_or(Whole(0)), &PAUSE_MS)?)).await
+    end(path, token, Ending::Snoozed(millis("delay_ms", delay_ms.unwrap_or(Whole(0)), &PAUSE_MS)?)).await
 }
 
+/// Ends a claim with this result. `shortened` cuts a long error text.
 async fn end(QueuePath { queue, id }: QueuePath, Whole(token): Whole, ending: Ending) -> Result<Response> {
     Ok(done_or_conflict(queue.change(Command::End(Ended(id, token, ending.shortened()))).await?, id, NOT_CLAIMED))
 }

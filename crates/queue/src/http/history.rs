@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(10);
-/// An hour, in 8 KiB.
+/// The samples of one hour. They take about 8 KiB for each queue.
 const SAMPLES_MAX: usize = 360;
 
 /// Three numbers: the total of finished jobs, the total of failed attempts, and the jobs that are ready now.

@@ -7,6 +7,11 @@
 //!   that it gets more jobs.
 //! * `operations` has the routes for operators.
 //! * `page` and `history` serve the dashboard.
+//!
+//! A `Queue<()>` is a handle whose payloads stay bytes. A `Backlog` is the replicated state of one queue.
+//! `queue.service.store` reads such states through a closure: `read_local` calls it once, and `wait_for` calls it after
+//! each change until it returns true. `queue.change` submits a command, and returns false if the job was not in the
+//! state that the command requires.
 
 mod batch_windows;
 mod claims;
@@ -37,6 +42,7 @@ impl Queues {
     /// `MACHINE/NAME`. Clients can then operate it, push to it and work for it, with the size limit of `queue`.
     #[must_use]
     pub fn also_serving<J>(mut self, queue: &Queue<J>) -> Self {
+        // The service of a queue in the user's state machine has the name `MACHINE/NAME`.
         let name = Arc::clone(if queue.service.has_own_machine() { &queue.name } else { &queue.service.name });
         let served =
             Queue { service: Arc::clone(&queue.service), name, bytes_max: queue.bytes_max, payloads: PhantomData };
@@ -105,6 +111,7 @@ impl FromRequestParts<Arc<Api>> for QueuePath {
         let id = id.map_or(Ok(0), |id| id.parse::<u64>().map_err(|_| id)).map_err(|id| {
             Invalid(format!("{id:?} is no id of a job: give the number that the push has returned")).into_response()
         })?;
+        // `served` has the queues from `also_serving`. Any other name is a queue in this crate's state machine.
         let queue = api.queues.served.get(&*queue).cloned().map_or_else(|| api.queues.queue(&queue), Ok);
         Ok(QueuePath { queue: queue.map_err(IntoResponse::into_response)?, id: id.into() })
     }

@@ -43,6 +43,7 @@ pub(super) async fn list(State(api): State<Arc<Api>>, _: NoParameters) -> Result
         queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts(now))).collect()
     };
     let mut all = api.queues.service.store.read(read).await?;
+    // These queues are in state machines of the user, so the read above does not have them.
     for queue in api.queues.served.values() {
         all.insert(queue.name().to_owned(), queue.counts().await?);
     }
@@ -86,11 +87,11 @@ pub(super) async fn clear(
     Ok(Json(json!({ "cleared": queue.clear(&JobFilter { state, key }).await? })).into_response())
 }
 
-pub(super) async fn dead(named: QueuePath, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
+pub(super) async fn dead(path: QueuePath, Parameters(query): Parameters<PageQuery>) -> Result<Response> {
     if query.state.is_some() {
         return Err(Invalid("`state` is refused here: /dead lists only dead jobs, so use /jobs".to_owned()).into());
     }
-    jobs(named, Parameters(PageQuery { state: Some(JobState::Dead), ..query })).await
+    jobs(path, Parameters(PageQuery { state: Some(JobState::Dead), ..query })).await
 }
 
 pub(super) async fn jobs(
@@ -100,6 +101,7 @@ pub(super) async fn jobs(
     let PageQuery { after, limit, state, key } = query;
     let limit = check_range("limit", limit.unwrap_or(LISTED_MAX), &(1..=LISTED_MAX))?;
     let Page { jobs, has_more, .. } = queue.page(&JobFilter { state, key }, after, limit).await?;
+    // The header tells whether another page follows.
     Ok(([("x-more", has_more.to_string())], Json(jobs.iter().map(job_view).collect::<Value>())).into_response())
 }
 

@@ -72,6 +72,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
         body.extend(piece.map_err(invalid)?);
     }
     let Asked { id, state, key, from } = serde_json::from_slice(&body).map_err(invalid)?;
+    // "jobs" lists jobs, and "job" shows one. The other actions change the queue, so they are logged.
     let is_read_only = ["jobs", "job"].contains(&action.name.as_str());
     if !is_read_only {
         let node = queue.service.store.cluster().node_name();
@@ -107,6 +108,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
         "resume" => queue.resume().await.map(|()| json!({ "paused": false }))?,
         other => return Err(invalid(format_args!("{other:?} is no action on a queue")).into()),
     };
+    // The response is sent in one piece, not as a stream.
     Ok(ActionAnswer::Whole(format!("{answer}\n").into_bytes()))
 }
 
@@ -114,6 +116,7 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
 async fn list(queue: &Queue<()>, state: JobState, from: Option<String>) -> Result<Value> {
     let from: Cursor = from.map_or(Ok(Cursor::default()), |text| serde_json::from_str(&text)).map_err(invalid)?;
     let read = |backlog: &Backlog| {
+        // `browse` returns the ids of one page, and the cursor of the next one.
         let (ids, next) = backlog.browse(state, from, JOBS_SHOWN);
         (ids.into_iter().filter_map(|id| backlog.job(id)).collect::<Vec<_>>(), next, backlog.worker_views())
     };

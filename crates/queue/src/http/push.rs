@@ -15,9 +15,13 @@ use crate::{JobId, Priority, Pushed};
 
 /// A lower `at_ms` is a date before 1974, so the client has probably sent seconds.
 const AT_MS_MIN: u64 = 100_000_000_000;
+/// The period of `rate` if the client gives no `rate_per_ms`: `rate=5` allows five starts in 1,000 ms.
 const RATE_PER_MS_DEFAULT: u64 = 1_000;
+/// By default, an idempotency key blocks duplicates for an hour.
 const IDEMPOTENCY_MS_DEFAULT: u64 = 3_600_000;
 
+/// The options of `NewJob`. `key` is the job key, to which `ordered`, `concurrency` and `rate` apply. `unique_name`
+/// makes the push a duplicate while a job with that name waits for its first start.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PushQuery {
@@ -40,6 +44,7 @@ pub(super) struct PushQuery {
 #[derive(Serialize)]
 struct PushedView {
     id: JobId,
+    /// False for a duplicate. `id` is then that of the earlier job.
     added: bool,
 }
 

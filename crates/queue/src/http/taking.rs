@@ -1,11 +1,12 @@
 //! Submits the claim of an HTTP worker, and decides which of the claimed jobs the worker gets.
 //!
 //! Usually it gets all of them. With `"trials": true`, an expired claim counts as a crash of the worker, and this file
-//! isolates poison jobs (see `state/suspects.rs` for the terms):
+//! isolates poison jobs, which crash the process that runs them:
 //!
-//! * A *suspect* is the only job of its response. That run is its *trial*.
-//! * A suspect and another *lost* job (one whose claim has expired before) never run at the same time. This holds
-//!   across all clients of the queue, because the queue does not know which of them share a process.
+//! * A job is *lost* once a claim of it has expired. After a further expiry, it is a *suspect*.
+//! * A suspect is the only job of its response. That run is its *trial*.
+//! * A suspect and another lost job never run at the same time. This holds across all clients of the queue, because
+//!   the queue does not know which of them share a process.
 //!
 //! A job that must not run now is given back to the queue, without using an attempt. Clients must ask for trials,
 //! because a claim can also expire without a crash.
@@ -95,12 +96,15 @@ fn choose(queue: &Backlog, claims: &[(JobId, u64)], trials: bool) -> ClaimOutcom
     for job in jobs {
         // `Some` if earlier claims have lost jobs that still run, and `Some(true)` if one of these is a suspect. It is
         // computed at most once, and only if needed.
+        // Claim tokens only rise, so the earlier claims are those below the first token of this one.
         let mut lost_elsewhere = || *lost_elsewhere.get_or_insert_with(|| queue.lost_at_clients(claims[0].1).max());
         let ending = if let Some(verdict) = queue.verdict_after_expiry(job.id) {
+            // The last claim has expired, and that makes the job a suspect, or dead.
             verdict
         } else if job.was_lost && lost_elsewhere().is_some_and(|has_suspect| has_suspect || job.is_suspect) {
             POSTPONE
         } else if outcome.given.first().is_some_and(|first| first.is_suspect || job.is_suspect) {
+            // A suspect must not share a response. This job is ready again at once.
             Ending::Returned
         } else {
             outcome.given.push(job);

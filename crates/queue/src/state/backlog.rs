@@ -34,7 +34,8 @@ const REMOVED_BYTES_MAX: u64 = 1 << 20;
 /// Do not rename the fields: snapshots store them by name.
 ///
 /// Invariant: each job is in the index of its stage, and in no other: `delayed`, `dated`, `ready`, `claims` or `dead`.
-/// A ready job is also in a priority lane of `lines`, unless it waits behind another ordered job.
+/// A ready job also has a *seat* (an entry) in `lines`, so that it can be chosen, unless it waits behind another
+/// ordered job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Backlog {
@@ -44,16 +45,18 @@ pub(crate) struct Backlog {
     pub(super) delayed: Sorted<(LogTime, JobId)>,
     /// The jobs that wait for a date, by that date.
     pub(super) dated: Sorted<(WallTime, JobId)>,
+    /// The number and the age of the ready jobs. Their ids are in `lines`.
     pub(super) ready: ReadyCounts,
     /// The running jobs.
     pub(super) claims: Sorted<JobId, Claim>,
     pub(super) dead: Sorted<JobId>,
 
-    /// The scheduler, which chooses the next job to start.
+    /// The scheduler, which chooses the next job to start. It has a *line* (a sub-queue) for each job key.
     pub(super) lines: Lines,
     pub(super) workers: Workers,
     /// When the claims of HTTP clients end.
     pub(super) expiries: Sorted<(LogTime, JobId)>,
+    /// The unique names and idempotency keys, including the *receipts*: such keys for the rows of an outbox.
     pub(super) duplicates: Duplicates,
     /// The last error of each job that has one.
     pub(super) errors: Sorted<JobId, Arc<str>>,
@@ -109,12 +112,15 @@ impl Backlog {
             Command::PushWithReceipt(receipt, push) => return Some(self.push_with_receipt(cx, &receipt, push, room)),
             Command::Forget(receipts) => receipts.iter().for_each(|receipt| self.duplicates.forget_receipt(receipt)),
             Command::Offer(worker, offer) => {
-                if self.workers.offer(worker, offer)? {
+                let is_new = self.workers.offer(worker, offer)?;
+                if is_new {
                     cx.emit(WorkersChanged);
                 }
             }
+            // A worker has really begun a job that was lost before, so another crash counts against that job.
             Command::Begin(id, token) => self.mark_witnessed(id, token)?,
             Command::Report(all) => all.into_iter().for_each(|ended| self.end_worker_claim(cx, ended)),
+            // The worker has stopped cleanly, or was found dead. Its remaining jobs (orphans) go back to the queue.
             Command::Leave(worker) | Command::Retire(worker) => {
                 self.workers
                     .mark_gone(worker, if matches!(command, Command::Leave(_)) { Gone::Left } else { Gone::Died });
@@ -141,9 +147,14 @@ impl Backlog {
                 JobStage::Delayed(_) | JobStage::Dated(_) => self.move_to(id, JobStage::Ready(self.wall))?,
                 _ => return None,
             },
+            // An operator releases a running job, so its worker must cancel the handler.
             Command::Recall(id, token) => self.recall(id, token)?,
             Command::Clear { state, key, before } => return Some(self.clear(&JobFilter { state, key }, before)),
-            Command::Delete(id) => self.dead.get(&id).copied().and_then(|()| self.delete(id))?,
+            Command::Delete(id) => {
+                // Only a dead job may be deleted.
+                self.dead.get(&id)?;
+                self.delete(id)?;
+            }
             Command::Remove => {
                 // This only checks. `Machine::apply` removes the queue.
                 let is_removable = self.jobs.is_empty() && self.workers.is_empty() && self.bytes() <= REMOVED_BYTES_MAX;
@@ -158,7 +169,7 @@ impl Backlog {
     /// When `on_deadline` has work next.
     pub fn deadline(&self) -> Option<LogTime> {
         // The last step has left work over: jobs of a departed worker, or jobs for free slots. Continue at once.
-        if self.workers.has_gone() || self.can_start() && self.workers.has_free_slot() {
+        if self.workers.has_gone_worker() || self.can_start() && self.workers.has_free_slot() {
             return Some(LogTime(0));
         }
         let first = |timers: &Sorted<(LogTime, JobId)>| timers.first().map(|((at, _), ())| *at);
@@ -280,13 +291,14 @@ impl Backlog {
             self.leave_order(id, &job);
         }
         self.lines.leave(self.now, self.line_of(&job));
+        // A later push may use the unique name of this job again.
         self.duplicates.free_name(id);
         self.set_error(id, None);
         self.bytes -= job.content.bytes();
         Some(())
     }
 
-    /// Makes a dead job ready, with all its attempts.
+    /// Makes a dead job ready, with all its attempts. Its counts of unreadable payloads and lost claims are reset, too.
     fn revive(&mut self, id: JobId) -> Option<()> {
         let job = self.jobs.get_mut(&id).filter(|job| job.stage == JobStage::Dead)?;
         job.attempt = 0;

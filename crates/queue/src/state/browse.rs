@@ -30,8 +30,14 @@ pub(crate) struct WorkerView {
     drained: bool,
 }
 
-/// A job, the position in the [`Cursor`] that belongs to its index, and its key in that index.
-type Item = (JobId, usize, (u64, u64));
+/// A job, as an index lists it.
+struct IndexEntry {
+    id: JobId,
+    /// The position in the [`Cursor`] that belongs to the index: 1 for `dated`, and 0 for all others.
+    position: usize,
+    /// The key of the job in that index. An index that is sorted by id alone has 0 as the first number.
+    key: (u64, u64),
+}
 
 impl Backlog {
     /// Returns one page of jobs, and the cursor for the next page if there is one.
@@ -40,32 +46,34 @@ impl Backlog {
     /// sorted by id, the newest first.
     pub fn browse(&self, state: JobState, mut cursor: Cursor, limit: usize) -> (Vec<JobId>, Option<Cursor>) {
         let from = JobId(cursor.0[0].1);
-        let items: &mut dyn Iterator<Item = Item> = match state {
+        let entry = |id, key| IndexEntry { id, position: 0, key };
+        let items: &mut dyn Iterator<Item = IndexEntry> = match state {
             JobState::Delayed => &mut self.by_due_time(cursor),
             JobState::Ready if self.ready.count() == 0 => return (Vec::new(), None),
-            JobState::Ready => &mut self.lines.seats_from(cursor.0[0]).map(|(id, seat)| (id, 0, seat)),
-            JobState::Running => &mut self.claims.iter_from(&from).map(|(id, _)| (*id, 0, (0, id.0))),
+            JobState::Ready => &mut self.lines.seats_from(cursor.0[0]).map(|(id, seat)| entry(id, seat)),
+            JobState::Running => &mut self.claims.iter_from(&from).map(|(id, _)| entry(*id, (0, id.0))),
             JobState::Dead => {
                 // This listing runs backwards. Its cursor has the inverted id, so that it starts at 0 and rises like
                 // the others.
                 let end = JobId((!from.0).saturating_add(1));
-                &mut self.dead.iter_below(end).map(|(id, ())| (*id, 0, (0, !id.0)))
+                &mut self.dead.iter_below(end).map(|(id, ())| entry(*id, (0, !id.0)))
             }
         };
         let mut found = Vec::new();
-        for (looked_at, (id, index, (high, low))) in items.enumerate() {
+        for (looked_at, IndexEntry { id, position, key: (high, low) }) in items.enumerate() {
             if found.len() == limit || looked_at == LOOKED_AT_MAX {
                 return (found, Some(cursor));
             }
-            // The lanes also have ordered jobs that wait behind another one and are still delayed. Skip those.
+            // `lines` also lists ordered jobs that wait behind another one and are still delayed. Skip those.
             if self.jobs.get(&id).is_some_and(|job| job.state() == state) {
                 found.push(id);
             }
-            cursor.0[index] = (high, low.saturating_add(1));
+            cursor.0[position] = (high, low.saturating_add(1));
         }
         (found, None)
     }
 
+    /// The workers, and then the HTTP clients. Clients are not registered, so they are found through their claims.
     pub fn worker_views(&self) -> Vec<WorkerView> {
         let mut clients = std::collections::BTreeMap::<&str, usize>::new();
         for ((_, id), ()) in self.expiries.iter().take(LOOKED_AT_MAX) {
@@ -81,14 +89,14 @@ impl Backlog {
     }
 
     /// Merges the indexes `delayed` (in log time) and `dated` (in wall-clock time) by due time.
-    fn by_due_time(&self, Cursor([delayed, dated]): Cursor) -> impl Iterator<Item = Item> {
+    fn by_due_time(&self, Cursor([delayed, dated]): Cursor) -> impl Iterator<Item = IndexEntry> {
         let mut delayed = self.delayed.iter_from(&(LogTime(delayed.0), JobId(delayed.1))).peekable();
         let mut dated = self.dated.iter_from(&(WallTime(dated.0), JobId(dated.1))).peekable();
         std::iter::from_fn(move || {
             let date = dated.peek().map(|((date, _), ())| *date);
             match delayed.next_if(|((at, _), ())| date.is_none_or(|date| self.wall + at.since(self.now) <= date)) {
-                Some(((at, id), ())) => Some((*id, 0, (at.0, id.0))),
-                None => dated.next().map(|((date, id), ())| (*id, 1, (date.0, id.0))),
+                Some(((at, id), ())) => Some(IndexEntry { id: *id, position: 0, key: (at.0, id.0) }),
+                None => dated.next().map(|((date, id), ())| IndexEntry { id: *id, position: 1, key: (date.0, id.0) }),
             }
         })
     }

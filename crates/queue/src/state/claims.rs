@@ -7,9 +7,9 @@
 //! attempts. But a lost claim does not prove that the job is at fault: a crash also interrupts the other jobs of the
 //! process, and a dead worker is assigned jobs until its lock expires.
 //!
-//! So a lost claim makes a job dead only if the claim is *witnessed*: the log shows that the job has begun, alone.
-//! Otherwise the last attempt is given back, and is repeated as a *trial*, in which the job runs alone. `suspects.rs`
-//! adds trials before the last attempt.
+//! So a lost claim makes a job dead only if the claim is *witnessed*: the log shows that a worker has really
+//! begun the job, or that a client has got only this job. Otherwise the last attempt is given back, and is repeated as
+//! a *trial*, in which the job runs alone. `suspects.rs` adds trials before the last attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +63,7 @@ impl Backlog {
                 return;
             }
             let Some(id) = self.lines.next() else { return };
+            // `refusals` counts the runs in which a worker could not read the payload. They use no attempt.
             let is_retry = self.jobs.get(&id).is_some_and(|job| job.attempt > 0 || job.refusals > 0 || job.was_lost);
             let Some(worker) = self.workers.next_free(is_retry) else { return };
             let token = self.start(id, Holder::Worker(worker));
@@ -80,6 +81,7 @@ impl Backlog {
         let mut runs_alone = false;
         while claimed.len() < max.min(BATCH_MAX) && bytes < ANSWER_BYTES_MAX && !runs_alone && !self.is_paused {
             let Some((id, job)) = self.lines.next().and_then(|id| Some((id, self.jobs.get(&id)?))) else { break };
+            // The argument is the number of the attempt that would begin now.
             runs_alone = job.must_run_alone(job.attempt.saturating_add(1));
             bytes += job.content.payload().len();
             if !runs_alone || claimed.is_empty() {
@@ -97,6 +99,7 @@ impl Backlog {
     fn start(&mut self, id: JobId, holder: Holder) -> u64 {
         self.move_to(id, JobStage::Running);
         self.count_attempt(id, 1);
+        // A unique name blocks other pushes only until its job starts.
         self.duplicates.free_name(id);
         self.last_token += 1;
         self.claims.insert(id, Claim { token: self.last_token, holder, is_witnessed: false, is_cancelled: false });
@@ -153,7 +156,8 @@ impl Backlog {
     }
 
     pub(super) fn end_client_claim(&mut self, cx: &ApplyContext, Ended(id, token, ending): Ended) -> Option<()> {
-        matches!(self.holder(id, token)?, Holder::Client { .. }).then(|| self.end(cx, id, ending))?
+        let Holder::Client { .. } = self.holder(id, token)? else { return None };
+        self.end(cx, id, ending)
     }
 
     /// Takes back one batch of jobs from workers that have left or died.

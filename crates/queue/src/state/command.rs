@@ -4,7 +4,8 @@
 //!
 //! Take care with a new variant, too. Nodes tell each other which commands they can read, but only for a plain enum,
 //! and this one is nested in a tuple or in the user's command. So a new variant needs a guard that keeps it from older
-//! nodes: a new `VERSION` and `since` of the state machine, a new codec, or a new format of the log.
+//! nodes: a new `StateMachine::VERSION` with `since` (the version that a command requires), a new codec, or a new
+//! format of the log.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ pub(crate) enum Command {
     Report(Vec<Ended>),
     /// The worker has stopped cleanly. The jobs that it has not reported have not begun, so they lose no attempt.
     Leave(WorkerId),
-    /// The rescuer has found the worker's lock free, so the worker is dead. Its jobs may have begun.
+    /// The worker is dead: `rescuer.rs` has got the lock that the worker held while it ran. Its jobs may have begun.
     Retire(WorkerId),
 
     // These are the commands of HTTP clients.
@@ -59,9 +60,10 @@ pub(crate) enum Command {
     /// Forgets a queue that has neither jobs nor workers.
     Remove,
 
-    // Send these only with the codec `WithReceipts`.
-    /// A push from an outbox, with its receipt (see `intake.rs`). It is needed if the user has set the idempotency key
-    /// of the push, which otherwise carries the receipt.
+    // Send these only with the codec `WithReceipts` of `intake.rs`, because release 0.1.2 cannot read them.
+    /// A push from a transactional outbox, with its *receipt*: a key that never expires, and that prevents a second
+    /// push of the same row. It is needed if the user has set the idempotency key, which otherwise carries the
+    /// receipt.
     PushWithReceipt(String, Push),
     /// Forgets these receipts.
     Forget(Vec<String>),
@@ -101,6 +103,7 @@ pub(crate) enum Reply {
     Duplicate(JobId),
     /// The queue has reached this limit of bytes.
     Full(u64),
+    /// All queues together have reached their limit.
     AllFull,
     TooManyQueues,
     /// The date of a job is too far ahead.
@@ -119,6 +122,7 @@ pub(crate) enum Reply {
 /// A validated job with its options, which `NewJob` documents.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Push {
+    /// The job key and the payload.
     pub content: Content,
     #[serde(default, skip_serializing_if = "is_default")]
     pub due: Due,
@@ -136,6 +140,7 @@ pub(crate) struct Push {
     pub unique: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub idempotency: Option<(String, Duration)>,
+    /// The size limit of the queue for this push, if it is not the default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bytes_max: Option<u64>,
 }
@@ -197,6 +202,7 @@ impl Ending {
             && error.len() > ERROR_BYTES_MAX
         {
             let head = truncated(error, ERROR_BYTES_MAX / 3);
+            // The longest end that still fits, and that begins at a character boundary.
             let end = (error.len() + head.len() + GAP.len() - ERROR_BYTES_MAX..).find_map(|start| error.get(start..));
             *error = [head, GAP, end.unwrap_or_default()].concat();
         }

@@ -26,6 +26,7 @@ pub(crate) struct Page<J> {
     /// The last job that was looked at.
     after: Option<JobId>,
     limit: usize,
+    /// The size of the payloads in `jobs`.
     bytes: usize,
 }
 
@@ -66,6 +67,7 @@ impl Backlog {
     pub fn fill<J>(&self, page: &mut Page<J>, filter: &JobFilter) -> bool {
         let from = JobId::after(page.after);
         let with_record = |id: &JobId| Some((*id, self.jobs.get(id)?));
+        // Dead and running jobs have their own indexes by id. The other states need a scan of all jobs.
         let jobs: &mut dyn Iterator<Item = (JobId, &Record)> = match filter.state {
             Some(JobState::Dead) => &mut self.dead.iter_from(&from).filter_map(|(id, ())| with_record(id)),
             Some(JobState::Running) => &mut self.claims.iter_from(&from).filter_map(|(id, _)| with_record(id)),
@@ -91,6 +93,7 @@ impl Backlog {
     /// front of it was deleted first.
     pub(super) fn clear(&mut self, filter: &JobFilter, before: JobId) -> Reply {
         let batch: Vec<_> = self.jobs.iter_below(before).take(CLEARED_AT_ONCE).collect();
+        // After a full batch, older jobs may be left. The next step continues below its last id.
         let next = batch.get(CLEARED_AT_ONCE - 1).map(|(id, _)| *id);
         let ids: Vec<JobId> = batch.into_iter().filter(|(_, job)| filter.clears(job)).map(|(id, _)| *id).collect();
         Reply::Cleared { count: ids.into_iter().filter_map(|id| self.delete(id)).count() as u64, next }

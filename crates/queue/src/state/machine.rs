@@ -36,7 +36,7 @@ pub(crate) struct Machine {
     deadlines: BTreeSet<(LogTime, String)>,
     /// The size of all queues.
     bytes: u64,
-    /// The highest id or token of all removed queues. A new queue of the same name must not repeat them.
+    /// The highest job id or claim token of all removed queues. A new queue of the same name must not repeat them.
     last_number: u64,
 }
 
@@ -53,8 +53,10 @@ impl Backlogs for Machine {
 impl StateMachine for Machine {
     type Command = (String, Command);
     type Reply = Reply;
+    /// Every step is short, so the event loop may apply the commands itself.
     const INLINE: bool = true;
 
+    /// A clone is cheap, so a snapshot is written from one while commands continue.
     fn frozen(&self) -> Option<Self> {
         Some(self.clone())
     }
@@ -62,6 +64,7 @@ impl StateMachine for Machine {
     fn apply(&mut self, cx: &ApplyContext, (name, command): (String, Command)) -> Reply {
         let is_new = !self.queues.contains_key(&name);
         if is_new {
+            // The commands that do not create a queue have a fixed reply.
             if let Some(reply) = command.without_queue() {
                 return reply;
             }

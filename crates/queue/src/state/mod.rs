@@ -13,11 +13,22 @@
 //! **Claims.** A running job has a claim with a claim token. The claim of a worker lasts as long as that worker's lock.
 //! The claim of an HTTP client has a time to live.
 //!
+//! **Order.** An *ordered* job waits *behind* the earlier ordered jobs of its key. A job that waits only for its line's
+//! turn has a *seat* in that line.
+//!
+//! **Workers and clients.** A *worker* runs in a node, and *offers* a number of *slots*: the jobs that it can run at
+//! the same time. It *holds* the jobs that are assigned to it. A *client* is a worker that claims jobs over HTTP.
+//!
+//! **Poison jobs.** A job is *lost* if its worker dies or its claim expires. After a second loss, it is a *suspect*,
+//! and runs only in *trials*, apart from other jobs.
+//!
+//! **Old releases.** *Format 6* is the first version of the cluster's stored data that release 0.1.2 cannot read.
+//!
 //! **Bounded steps.** A call moves jobs in batches of 128, and deletes at most 1,024. If work is left, the
 //! deadline is in the past, and the next entry of the log continues it.
 //!
 //! Reading order: `command` (also the backoff), `record`, `backlog` (also the deadlines) with `push`, `claims`,
-//! `suspects`, `views` and `filter`; their parts `lines`, `rate`, `workers`, `duplicates` and `ready_counts`;
+//! `suspects`, `views`, `filter` and `browse`; their parts `lines`, `rate`, `workers`, `duplicates` and `ready_counts`;
 //! `machine`, which has queues by name; `sorted`, the map behind all of them.
 //!
 //! # The path of a job

@@ -25,7 +25,8 @@ impl Push {
 impl Backlog {
     /// `room` is the number of bytes that are left within the limit for all queues.
     pub(super) fn push(&mut self, cx: &ApplyContext, mut push: Push, room: u64) -> Reply {
-        // Check this before the limits: a retried push must learn that its job exists, even if the queue is full now.
+        // Check the idempotency key before the limits: a retried push must learn that its job exists, even if the queue
+        // is full now.
         if let Some(id) = self.duplicates.seen(&push) {
             return Reply::Duplicate(id);
         }
@@ -36,7 +37,8 @@ impl Backlog {
         let waiting = self.duplicates.waiting(&push);
         let idempotency = push.idempotency.take();
         let job_bytes = push.content.bytes() + push.unique.as_deref().map_or(0, bytes_of);
-        let bytes = waiting.map_or(job_bytes, |_| 0) + idempotency.as_ref().map_or(0, |(key, _)| bytes_of(key));
+        let key_bytes = idempotency.as_ref().map_or(0, |(key, _)| bytes_of(key));
+        let bytes = if waiting.is_some() { key_bytes } else { job_bytes + key_bytes };
         let bytes_max = push.bytes_max.unwrap_or(QUEUE_BYTES_DEFAULT);
         if bytes > bytes_max.saturating_sub(self.bytes()) {
             return Reply::Full(bytes_max);
@@ -73,10 +75,12 @@ impl Backlog {
         self.duplicates.bytes()
     }
 
+    /// Creates the job, and enters it into the indexes and into the scheduler `lines`.
     fn add(&mut self, cx: &ApplyContext, push: Push) -> JobId {
         let Push { content, due, priority, attempts, ordered, concurrency, rate, unique, .. } = push;
         self.last_id += 1;
         let id = JobId(self.last_id);
+        // A hash of the job key selects the line. The first push chooses the random seed of that hash.
         self.lines.seed(|| cx.rng().next());
         let line = self.lines.of(content.key_bytes());
         self.lines.join(self.now, line, concurrency, rate);

@@ -21,13 +21,14 @@ pub(super) struct Rate {
     tolerance_micros: u64,
     /// The time of the next start without the tolerance (GCRA's theoretical arrival time), or 0 before the first start.
     planned: LogTime,
-    /// The line's entry in `Lines::wakes`, if it has one.
+    /// The timer that the scheduler (`lines.rs`) has set for this key, if there is one.
     pub wake: Option<LogTime>,
 }
 
 impl Rate {
     /// Sets or changes the rate.
     pub fn set(&mut self, starts: u32, per: Duration) {
+        // Log time counts microseconds, so this converts the period into that unit.
         let per = (LogTime(0) + per).0;
         let has_started = self.planned > LogTime(0);
         let last = if has_started { self.planned.0.checked_sub(self.spacing_micros) } else { None };

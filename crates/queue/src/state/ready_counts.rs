@@ -8,6 +8,7 @@ use super::sorted::Sorted;
 
 const SECOND_MICROS: u64 = 1_000_000;
 
+/// serde sees this type under its name in earlier releases, because a codec may store or check that name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename = "Census", deny_unknown_fields)]
 pub(super) struct ReadyCounts {

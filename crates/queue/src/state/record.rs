@@ -18,6 +18,7 @@ use crate::limits::ITEM_BYTES;
 pub struct JobId(pub(super) u64);
 
 impl JobId {
+    /// The lowest id above `last`, at which a listing continues.
     pub(super) fn after(last: Option<JobId>) -> JobId {
         JobId(last.map_or(0, |last| last.0.saturating_add(1)))
     }
@@ -72,6 +73,7 @@ pub(super) struct Record {
     pub refusals: u8,
     /// A claim of this job was lost: its worker has died, or its time to live has expired. The job may be the cause.
     pub was_lost: bool,
+    /// The time of the push.
     #[serde(default, skip_serializing_if = "Stamp::is_unsaved")]
     pub pushed: Stamp,
     /// The start of the last attempt.
@@ -89,6 +91,7 @@ pub(super) struct Record {
 pub(super) struct Stamp(i32);
 
 impl Stamp {
+    /// The start of 2020 in Unix time.
     const FIRST_SECOND: u64 = 1_577_836_800;
 
     pub fn of(cx: &ApplyContext) -> Stamp {
@@ -160,7 +163,7 @@ impl Content {
         self.parts().unwrap_or_default().1
     }
 
-    /// The size with which the job counts towards the queue's limit.
+    /// The size with which the job counts towards the queue's limit. It includes a fixed overhead.
     pub(super) fn bytes(&self) -> u64 {
         (self.key_bytes().len() + self.payload().len()) as u64 + ITEM_BYTES
     }

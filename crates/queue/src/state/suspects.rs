@@ -41,6 +41,7 @@ impl Backlog {
         let Some(worker) = self.workers.get(id) else { return Vec::new() };
         let verdict = |&(token, id): &(u64, JobId)| {
             let job = self.jobs.get(&id).filter(|job| job.attempt < job.attempts)?;
+            // `is_witnessed` says that the job was lost before, and that the worker has really begun it.
             if !self.claims.get(&id)?.is_witnessed {
                 return None;
             }
@@ -48,9 +49,13 @@ impl Backlog {
             Some(Ended(id, token, ending_of(job, &format!("{node} {WORKER_HAS_DIED}"))))
         };
         let verdicts: Vec<Ended> = worker.holds.iter().filter_map(verdict).collect();
+        if verdicts.is_empty() {
+            return Vec::new();
+        }
         // The verdicts free slots. Withdraw these first, or the dead worker would be assigned new jobs.
-        let no_slots = verdicts.first().map(|_| Command::Offer(id, Offer { slots: 0, ..worker.offer.clone() }));
-        no_slots.into_iter().chain(verdicts.chunks(BATCH_MAX).map(|some| Command::Report(some.to_vec()))).collect()
+        let no_slots = Command::Offer(id, Offer { slots: 0, ..worker.offer.clone() });
+        let reports = verdicts.chunks(BATCH_MAX).map(|batch| Command::Report(batch.to_vec()));
+        std::iter::once(no_slots).chain(reports).collect()
     }
 
     /// The verdict for a job that a client has just claimed, if its previous claim has expired.
@@ -60,7 +65,8 @@ impl Backlog {
     #[cfg(feature = "http")]
     pub fn verdict_after_expiry(&self, id: JobId) -> Option<Ending> {
         let job = self.jobs.get(&id)?;
-        // `attempt` includes the claim that was just made.
+        // `attempt` includes the claim that was just made. So a lost job becomes a suspect from its third claim on,
+        // unless that is its last attempt, which `apply` handles. A suspect is dead after a further counted attempt.
         let is_due = match job.is_suspect() {
             true => job.attempt > CRASHES_MAX,
             false => job.was_lost && (CRASHES_MAX..job.attempts).contains(&job.attempt),
@@ -77,6 +83,7 @@ impl Backlog {
     /// Yields for each whether it is a suspect.
     #[cfg(feature = "http")]
     pub fn lost_at_clients(&self, token: u64) -> impl Iterator<Item = bool> {
+        // `expiries` has exactly the claims of HTTP clients.
         let earlier = self.expiries.iter().map(|((_, id), ())| id);
         let earlier = earlier.filter(move |id| self.claims.get(id).is_some_and(|claim| claim.token < token));
         earlier.filter_map(|id| self.jobs.get(id)).filter(|job| job.was_lost).map(Record::is_suspect)
@@ -84,6 +91,8 @@ impl Backlog {
 }
 
 /// The verdict for another loss: a suspect is dead, and any other job becomes a suspect.
+///
+/// These texts are stored as the job's error, so the digests of the golden scripts depend on them.
 fn ending_of(job: &Record, cause: &str) -> Ending {
     match job.is_suspect() {
         true => Ending::GaveUp(format!("the job seems to kill its process: its trial has ended, because {cause}")),

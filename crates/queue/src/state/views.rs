@@ -78,7 +78,7 @@ pub struct StoredJob<J> {
     pub state: JobState,
     /// The attempts that have counted so far.
     pub attempt: u32,
-    /// The beginning of the last error: 1,024 bytes, or 100 if very many jobs have failed.
+    /// The last error, shortened to 1,024 bytes, or to 100 if very many jobs have failed.
     pub error: Option<String>,
     /// The node or the client that runs the job.
     pub owner: Option<String>,
@@ -127,9 +127,12 @@ impl<J> fmt::Debug for StoredJob<J> {
 #[derive(Clone, Debug)]
 pub(crate) struct Claimed {
     pub id: JobId,
+    /// The claim token.
     pub token: u64,
+    /// The number of this attempt, and how many the job may have.
     pub attempt: u32,
     pub attempts: u32,
+    /// The job key and the payload.
     pub content: Content,
     /// An earlier claim of this job was lost, perhaps by a crash that the job has caused.
     pub was_lost: bool,
@@ -222,7 +225,7 @@ impl Backlog {
     }
 
     /// The claim tokens of the jobs whose handlers this worker must cancel.
-    pub fn cancelled_at(&self, worker: WorkerId) -> impl Iterator<Item = u64> {
+    pub fn cancelled_tokens(&self, worker: WorkerId) -> impl Iterator<Item = u64> {
         self.workers.get(worker).into_iter().flat_map(|worker| worker.cancelled.iter().map(|(token, ())| *token))
     }
 

@@ -25,8 +25,8 @@ impl WorkerId {
     }
 }
 
-/// The event that a worker has come or gone, which wakes the rescuer. Events are identified by their type's name, so do
-/// not rename it.
+/// The event that a worker has come or gone, which wakes the task that watches for dead workers (`rescuer.rs`).
+/// Events are identified by their type's name, so do not rename it.
 #[derive(Serialize)]
 pub(crate) struct WorkersChanged;
 
@@ -39,6 +39,7 @@ pub(super) struct Workers(BTreeMap<WorkerId, Worker>);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Worker {
+    /// The worker's registration: its node, its slots and its backoff.
     pub offer: Offer,
     /// The assigned jobs, by their claim tokens.
     pub holds: Sorted<u64, JobId>,
@@ -93,7 +94,7 @@ impl Workers {
         }
     }
 
-    pub fn has_gone(&self) -> bool {
+    pub fn has_gone_worker(&self) -> bool {
         self.0.values().any(|worker| worker.gone.is_some())
     }
 
@@ -113,6 +114,7 @@ impl Workers {
     /// A broken worker that fails every job at once always has the fewest jobs, and would get all retries. So for a
     /// retry, the number of jobs is ignored.
     pub fn next_free(&self, is_retry: bool) -> Option<WorkerId> {
+        // A reserve is a worker on a node that should take no jobs, such as a drained one. It is the last resort.
         let wants_jobs = |worker: &Worker| worker.offer.slots > 0 && !worker.offer.is_reserve;
         let needs_reserves = !self.present().any(|(_, worker)| wants_jobs(worker));
         let is_free = |worker: &Worker| {

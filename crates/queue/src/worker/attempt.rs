@@ -27,7 +27,7 @@ pub(super) async fn run(
     let mut permit = None;
     let attempt = async {
         if job.was_lost {
-            // The box keeps this rare wait out of the task of every job.
+            // `Hold::run` gives up if the hold is lost. The box keeps this rare wait out of the task of every job.
             match Box::pin(hold.run(admit(&context, worker, &job))).await.unwrap_or(Err(Ending::Returned)) {
                 Ok(given) => permit = Some(given),
                 Err(ending) => return ending,
@@ -47,9 +47,10 @@ pub(super) async fn run(
             ending = time_limit_exceeded(&context, &hold) => ending,
         }
     };
+    // Unlike `Hold::run`, this lets the handler go on for a short time when the node stops gracefully.
     let ending = match hold.run_to_the_end(attempt).await {
         // The hold is lost, for example because the node stops. A handler that notices this usually returns an error,
-        // which must not use an attempt.
+        // which must not use an attempt. `None` means that the handler has not chosen a pause with `retry_after`.
         Ok(Ending::Failed(_, None)) if !hold.is_held() => Ending::Returned,
         Ok(ending) => ending,
         Err(_) => Ending::Returned,

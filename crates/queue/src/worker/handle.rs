@@ -32,21 +32,24 @@ pub struct Work {
 /// A running worker. It continues if this handle is dropped, and keeps the node running.
 pub struct Worker {
     queue: Arc<str>,
-    /// The time that the running jobs get after a stop.
+    /// `None` until the worker is stopped, and then the time that the running jobs still get.
     stop: watch::Sender<Option<Duration>>,
     task: JoinHandle<()>,
 }
 
 /// The values that all tasks of one worker share.
 pub(super) struct WorkerContext {
+    /// Submits the commands and reads the state.
     pub service: Arc<QueueService>,
     pub queue: Arc<str>,
     pub work: Work,
+    /// Keeps a suspected poison job apart from the other jobs of this node.
     pub isolation: Arc<Isolation>,
     pub handler: Handler,
     pub stop: watch::Receiver<Option<Duration>>,
 }
 
+/// The user's handler, with the decoding of the payload in front of it.
 type Handler = Box<dyn Fn(Claimed, Hold) -> BoxFuture<'static, Ending> + Send + Sync>;
 
 impl Work {
@@ -120,9 +123,10 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
 
 impl Worker {
     fn start(service: Arc<QueueService>, queue: Arc<str>, work: Work, handler: Handler) -> Worker {
-        let (stop, is_stopped) = watch::channel(None);
+        let (stop, stop_receiver) = watch::channel(None);
         let isolation = Isolation::of(service.store.cluster().node_id());
-        let context = WorkerContext { service, queue: Arc::clone(&queue), work, isolation, handler, stop: is_stopped };
+        let context =
+            WorkerContext { service, queue: Arc::clone(&queue), work, isolation, handler, stop: stop_receiver };
         Worker { queue, stop, task: tokio::spawn(runner::run_all(Arc::new(context))) }
     }
 

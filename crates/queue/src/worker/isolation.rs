@@ -35,7 +35,7 @@ pub(super) struct Isolation {
     /// A trial has the write lock, and other jobs that were lost before have read locks. The value is the earliest
     /// start of the next trial.
     lost: Arc<RwLock<Instant>>,
-    /// A trial has the write lock, and each worker that offers slots has a read lock.
+    /// A trial has the write lock, and each worker has a read lock while it offers slots or lets its jobs finish.
     open: Arc<RwLock<()>>,
     /// The worker whose trial is closing the node, if there is one. It tells all workers to give up their read locks.
     closer: watch::Sender<Option<WorkerId>>,
@@ -47,10 +47,12 @@ pub(super) enum Permit {
     BesideOthers(#[expect(dead_code, reason = "the guard is only held")] OwnedRwLockReadGuard<Instant>),
 }
 
+/// The guard of a running trial. Dropping it reopens the node.
 pub(super) struct IsolatedRun {
     isolation: Arc<Isolation>,
-    /// The write lock on `Isolation::lost`.
+    /// The write lock on `Isolation::lost`, whose value is the earliest start of the next trial.
     next_at: OwnedRwLockWriteGuard<Instant>,
+    /// When the trial began to close the node. It is `None` once the node is reopened.
     closed_since: Option<Instant>,
     /// The write lock on `Isolation::open`, until the node is reopened.
     closed: Option<OwnedRwLockWriteGuard<()>>,

@@ -71,4 +71,5 @@ fn error_chain_text(error: &(dyn std::error::Error + 'static)) -> String {
     })
 }
 
+/// The most sources of an error that its text includes.
 const SOURCES_MAX: usize = 8;

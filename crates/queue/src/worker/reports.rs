@@ -23,13 +23,15 @@ const LONG_PAUSE: Duration = Duration::from_secs(5);
 pub(super) async fn send_all(context: &WorkerContext, mut ended: UnboundedReceiver<(Ended, Option<Permit>)>) {
     let mut batch = Vec::new();
     while ended.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        // The permits are dropped only after the report is committed. See `attempt::run`.
+        // A permit keeps other jobs away from a job that may crash the process. It is dropped only after the report is
+        // committed, so that a crash by a later job is not blamed on this one.
         let (report, _permits): (Vec<Ended>, Vec<Option<Permit>>) = batch.drain(..).unzip();
         submit_until_done(context, Command::Report(report), None).await;
     }
 }
 
-/// Returns `None` if the node stops, or if the hold `fence` is lost.
+/// Submits a command until it has a reply. With a `fence`, the cluster rejects the command once that hold is lost.
+/// Returns `None` in that case, or if the node stops.
 pub(super) async fn submit_until_done(
     context: &WorkerContext,
     command: Command,

@@ -59,6 +59,7 @@ impl WorkerContext {
     /// prevent a rollback to a build without queues.
     async fn take_lock(&self) -> (WorkerId, Guard) {
         loop {
+            // Each `RandomState` has new random keys, so this is a random number.
             let id = WorkerId(RandomState::new().hash_one(self.cluster().node_id()));
             if self.service.store.wait_for(&mut |queues: &dyn Backlogs| queues.get(&self.queue).is_some()).await.is_ok()
                 && let Ok(guard) = self.cluster().lock(id.lock()).acquire().await
@@ -170,6 +171,8 @@ impl JobRunner<'_> {
     fn start(&self, running: &mut Running, job: Claimed) {
         let id = job.id;
         let token = job.token;
+        // The attempt gets its own hold, with the claim token as its fencing token. It is lost with the worker's lock,
+        // or when this value is dropped.
         let hold = self.hold.part(job.token);
         let task = running.tasks.spawn(attempt::run(Arc::clone(self.context), self.id, job, hold.clone()));
         running.jobs.insert(task.id(), (id, token));
@@ -178,6 +181,7 @@ impl JobRunner<'_> {
 
     /// Watches the state, and sends each new assignment and cancellation once. Never returns.
     async fn watch(&self, assignment_sender: UnboundedSender<Assignment>) {
+        // The highest claim token that was sent. Tokens only rise, so `given_to` returns only the new assignments.
         let mut seen = 0;
         let mut cancelled = BTreeSet::new();
         // The closure returns false, so `wait_for` calls it again after each change of the state.
@@ -187,7 +191,7 @@ impl JobRunner<'_> {
                 seen = job.token;
                 let _ = assignment_sender.send(Assignment::Given(job));
             }
-            let before = std::mem::replace(&mut cancelled, queue.cancelled_at(self.id).collect());
+            let before = std::mem::replace(&mut cancelled, queue.cancelled_tokens(self.id).collect());
             cancelled.difference(&before).for_each(|token| drop(assignment_sender.send(Assignment::Cancelled(*token))));
             false
         };
@@ -217,9 +221,10 @@ impl JobRunner<'_> {
                     () = self.end_begins() => {}
                     () = self.offer_slots() => return,
                 }
-                self.offer(0, false).await;
+                self.withdraw_slots().await;
                 pending().await
             };
+            // Offer until a trial closes the node. `closer` is the worker that runs that trial.
             let closer = tokio::select! {
                 () = offering => return,
                 closer = isolation.next_closer(None) => closer,
@@ -236,7 +241,8 @@ impl JobRunner<'_> {
 
     /// Withdraws the slots, and waits until the state shows at most `left` jobs for this worker.
     async fn let_jobs_end(&self, left: usize) {
-        self.offer(0, false).await;
+        self.withdraw_slots().await;
+        // All claim tokens are above 0, so this goes through all jobs of the worker.
         let mut have_ended = |queues: &dyn Backlogs| {
             queues.get(&self.context.queue).is_none_or(|queue| queue.given_to(self.id, 0).nth(left).is_none())
         };
@@ -271,6 +277,12 @@ impl JobRunner<'_> {
         pending().await
     }
 
+    async fn withdraw_slots(&self) {
+        self.offer(0, false).await;
+    }
+
+    /// Registers this worker with its slots. A reserve gets jobs only if no other worker has slots.
+    ///
     /// The command is fenced by the worker's lock. Otherwise a delayed offer could bring back a retired worker.
     async fn offer(&self, slots: u32, is_reserve: bool) -> Option<Reply> {
         let node = self.context.cluster().node_name().to_owned();

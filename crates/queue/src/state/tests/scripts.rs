@@ -158,7 +158,11 @@ impl Queues {
                 let seen = args.get("seen").unwrap_or(0);
                 let own = queue.workers().map(|worker| {
                     let jobs = ids(queue.given_to(worker, seen).map(|job| job.id));
-                    format!("{} has {jobs}, must end {:?}", worker.lock(), Vec::from_iter(queue.cancelled_at(worker)))
+                    format!(
+                        "{} has {jobs}, must end {:?}",
+                        worker.lock(),
+                        Vec::from_iter(queue.cancelled_tokens(worker))
+                    )
                 });
                 return Some(own.chain(queue.worker_views().iter().map(|view| format!("{view:?}"))).collect());
             }
