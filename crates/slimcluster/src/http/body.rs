@@ -1,6 +1,7 @@
 //! Wrappers for streamed HTTP bodies, and the timeout of a forwarded request.
 //!
-//! * [`AnswerTimer`] times a forwarded request. It tells a slow client from a slow target node.
+//! * [`AnswerTimer`] times a forwarded request. It tells a slow client from a slow *target*: the node to which the
+//!   request is forwarded.
 //! * [`ObservedBody`] reports each poll of a body, so that the server knows which side it is waiting for.
 //! * [`DrainOnDrop`] drains a request body that the handler has not read.
 
@@ -34,9 +35,10 @@ pub(super) struct AnswerTimer {
 struct TimerState {
     /// When the running timeout began.
     since: Instant,
+    /// The request waits for its client's next frame, and not for the target node.
     for_client: bool,
-    /// The request's permit in the limit `DELEGATED_MAX`. It is released at the first wait for the client, so that slow
-    /// uploads cannot use up that limit.
+    /// The request's permit in the limit of requests that this node forwards at a time. It is released at the first
+    /// wait for the client, so that slow uploads cannot use up that limit.
     slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -75,7 +77,7 @@ impl AnswerTimer {
 
     /// Gives a new attempt the full timeout, however long the request has waited for a node.
     pub fn restart(&self) {
-        self.note_poll(false);
+        self.record_poll(false);
     }
 
     fn remaining(&self) -> Duration {
@@ -85,7 +87,7 @@ impl AnswerTimer {
     }
 
     /// Restarts the timeout after progress, or when the request begins to wait for its client.
-    pub fn note_poll(&self, for_client: bool) {
+    pub fn record_poll(&self, for_client: bool) {
         let mut wait = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         // A repeated poll without data is no progress. A restart here would let a silent client wait forever.
         if for_client && wait.for_client {

@@ -6,6 +6,9 @@
 //! A request was *not sent* if no connection could be made, or if the connection was closed before the first byte was
 //! written. In the second case, hyper returns the request. After any other failure, the outcome is *unknown*, and this
 //! client does not repeat the request.
+//!
+//! A pooled connection may have died unnoticed. So the pool follows this node's *link* to the same peer: its separate
+//! connection for Raft and gossip, whose failures are noticed quickly.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -36,7 +39,7 @@ use crate::{Cluster, NodeId, descriptors};
 pub(super) enum Route {
     /// To `HOST:PORT`, unencrypted.
     Plain(String),
-    /// Encrypted with the cluster key, through the node port (the port of Raft and gossip) of the node `to`.
+    /// Encrypted (*sealed*) with the cluster key, through the node port (the port of Raft and gossip) of the node `to`.
     Sealed { from: Cluster, to: NodeId, address: SocketAddr },
 }
 
@@ -243,11 +246,13 @@ impl fmt::Display for Route {
 }
 
 async fn connect_sealed(from: &Cluster, to: NodeId, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
+    // The event loop connects to the node port and does the key handshake. `session` has the resulting keys.
     let ForwardedStream { carrier, session, .. } = from.shared().forwarded_streams.dial(address).await?;
+    // The node's transport is TCP, or another one such as QUIC, whose streams each come with a permit of its limit.
     let mut stream = match carrier {
         Carrier::Tcp(stream) => EncryptedStream::new(prepare_stream(TcpStream::from_std(stream)?)?, session, None),
-        Carrier::Other(stream, room) => {
-            EncryptedStream::new(stream.into_inner().unwrap_or_else(PoisonError::into_inner), session, Some(room))
+        Carrier::Other(stream, permit) => {
+            EncryptedStream::new(stream.into_inner().unwrap_or_else(PoisonError::into_inner), session, Some(permit))
         }
     };
     confirm_server_id(to, &mut stream).await?;
@@ -302,12 +307,13 @@ fn describe_error(authority: &str, error: impl std::error::Error) -> String {
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// A live node accepts within a millisecond. A dead one is about to be replaced.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// This includes the wait for other handshakes, and for a busy application. A failed probe ends it earlier.
+/// This includes the wait for other handshakes, and for a busy application. The caller gives up earlier if the target
+/// fails its health probe.
 const SEALED_TIMEOUT: Duration = Duration::from_secs(30);
 /// A waiting request also polls the pool, because `connection_returned` may have woken a request for another node
 /// instead.
 const POOL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A busy node delegates about this many requests at the same time.
+/// A busy node forwards about this many requests at the same time.
 const IDLE_MAX: usize = 256;
 /// Shorter than the idle timeout of servers, because a request that meets a closing connection has an unknown outcome.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -20,10 +20,12 @@ impl IntoResponse for SubmitError {
             SubmitError::NotCommitted(reason) => refusal(reason, &self),
             // The text of this error recommends `resubmit`, which an HTTP client cannot call.
             SubmitError::Unknown { id } => answers::unknown_command(*id, "the outcome is unknown"),
+            // The node has stopped applying commands, or no longer remembers this command's outcome.
             SubmitError::Halted { id, .. } | SubmitError::Forgotten { id } => answers::unknown_command(*id, &self),
             SubmitError::NodeStopped => {
                 answers::unknown("the outcome is unknown: the command may have been applied, or may still be")
             }
+            // The command was applied, but its reply cannot be decoded.
             SubmitError::Reply(_) => {
                 answers::with_outcome(answers::text(StatusCode::INTERNAL_SERVER_ERROR, &self), "applied")
             }
@@ -64,7 +66,7 @@ impl IntoResponse for RateError {
     }
 }
 
-/// The response of the original error.
+/// The status and the outcome that the error of the extension crate has chosen.
 impl IntoResponse for ExtensionError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -103,7 +105,8 @@ impl IntoResponse for TransferError {
     }
 }
 
-/// 503: it is always safe to read again. 409: leases are off.
+/// 503: it is always safe to read again. 409: lease reads are not enabled. 500: the read was called from within
+/// `apply`.
 impl IntoResponse for ReadError {
     fn into_response(self) -> Response {
         match self {
@@ -114,7 +117,7 @@ impl IntoResponse for ReadError {
     }
 }
 
-/// 410: the events are gone. 400: the text is no position. 503: ask another node.
+/// 410: the events are gone. 400: the position to resume from cannot be parsed. 503: ask another node.
 impl IntoResponse for EventError {
     fn into_response(self) -> Response {
         match self {

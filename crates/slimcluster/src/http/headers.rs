@@ -1,5 +1,8 @@
 //! The library's own HTTP headers, and the header rules of a reverse proxy: which headers of a forwarded request or its
 //! response are removed, and which are added.
+//!
+//! A node forwards (*delegates*) a request to the leader, or to the owner of a shard key. It also probes the health of
+//! those nodes.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -34,7 +37,7 @@ static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 
-/// The most headers of a client over HTTP/1.1. This is also the default of hyper.
+/// The most headers that a client's request may have in HTTP/1.1. This is also the default of hyper.
 pub(super) const COUNT_MAX: usize = 100;
 /// Forwarding adds at most this many.
 pub(super) const ADDED_MAX: usize = 8;
@@ -65,6 +68,7 @@ pub(super) fn of_owner(cluster: ClusterUuid, node: NodeId, shards: &str) -> (Hea
     (ascii_value(format!("{cluster}/{echo}")), ascii_value(echo))
 }
 
+/// Whether a value of [`TO`] names a shard owner, and not a leader.
 pub(super) fn names_an_owner(addressee: &HeaderValue) -> bool {
     addressee.as_bytes().split(|byte| *byte == b'/').nth(2) == Some(b"shards")
 }
@@ -206,8 +210,8 @@ pub(super) fn takes_trailers(headers: &HeaderMap) -> bool {
 
 /// Whether the comma-separated values of a header include `word`.
 fn header_contains(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
-    let mut header_contains = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-    header_contains.any(|list| list.split(',').any(|element| element.trim().eq_ignore_ascii_case(word)))
+    let mut lists = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    lists.any(|list| list.split(',').any(|element| element.trim().eq_ignore_ascii_case(word)))
 }
 
 /// Makes a header value of printable ASCII. Other text becomes `-`, which equals no real value.

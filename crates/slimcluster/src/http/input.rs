@@ -86,6 +86,7 @@ impl Content {
     /// # Errors
     /// The body is no such object. The sentence shows `example`.
     pub fn parse<T: DeserializeOwned>(&self, example: &str) -> Result<T, Invalid> {
+        // Skip a byte order mark, which some Windows tools write.
         let body = self.0.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.0);
         let refused = |error| Invalid(format!("the JSON body is refused: {error}; give an object such as {example}"));
         serde_json::from_slice(body).map_err(refused)
@@ -97,8 +98,8 @@ impl Content {
 pub struct LongWait(ShutdownSignal);
 
 impl LongWait {
-    /// Takes one of the connections that may wait. The future keeps it, and ends when the handler must answer, because
-    /// the server or the node stops.
+    /// Takes a slot in the server's limit of long-lived requests. The future keeps it, and ends when the handler must
+    /// answer, because the server or the node stops.
     ///
     /// # Errors
     /// Too many requests wait already. The sentence names the limit.
@@ -141,7 +142,7 @@ pub fn whole_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D
     whole.ok_or_else(|| D::Error::custom(format_args!("{number} is no whole number from 0 to {}", u64::MAX)))
 }
 
-/// Checks the length of a key, a lock or an owner.
+/// Checks the length of a key, or of the name of a lock or its owner. `what` says which one it is.
 pub(super) fn check_name(what: &str, name: &str, bytes_max: usize) -> Result<(), Invalid> {
     if name.is_empty() || name.len() > bytes_max {
         return Err(Invalid(format!("the {what} {} is refused: give it 1 to {bytes_max} bytes", Excerpt(name))));

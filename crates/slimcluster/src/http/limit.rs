@@ -66,6 +66,7 @@ pub struct LimitRequests {
     cluster: Cluster,
     limit: Limit,
     name: Arc<NameOf>,
+    /// Requests pass if the limit cannot be checked.
     fails_open: bool,
     last_warning: Arc<Mutex<Option<Instant>>>,
 }
@@ -92,6 +93,7 @@ impl LimitRequests {
         if permits == 0 {
             return Some(answers::refused(StatusCode::TOO_MANY_REQUESTS, "too many requests: the limit is 0"));
         }
+        // The inner result says whether a permit was left, or how long until the next. The outer error means "unknown".
         let error = match self.cluster.limit(name, self.limit).take().await {
             Ok(Ok(())) => return None,
             Ok(Err(wait)) => {

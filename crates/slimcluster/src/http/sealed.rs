@@ -20,6 +20,7 @@ use crate::transport::Stream;
 /// A byte stream that encrypts its writes and decrypts its reads.
 pub(super) struct EncryptedStream {
     stream: Box<dyn Stream>,
+    /// The keys from the handshake: its `sealer` encrypts records, and its `opener` decrypts them.
     session: Session,
     /// Received ciphertext that is not a whole record yet.
     ciphertext: BytesMut,

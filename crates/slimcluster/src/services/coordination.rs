@@ -10,7 +10,7 @@ use crate::replicated::{CommandCodec, Replicated};
 
 impl Cluster {
     /// Returns a handle of the built-in state machine, which the node registers at its start. Fails on a node without
-    /// consensus.
+    /// consensus: one that only gossips, and has no Raft log.
     pub(super) fn coordination(&self) -> Result<Replicated<Coordination>, ReplicateError> {
         // The codec is MessagePack, because values are bytes, which JSON would write as arrays of numbers.
         self.attach(BUILT_IN.to_owned(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK))

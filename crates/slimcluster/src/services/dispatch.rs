@@ -35,7 +35,9 @@ impl Hooks for Services {
         node: NodeId,
         generation: Generation,
     ) -> Result<ServicesOnApply, MachineError> {
+        // This process owns locks under its node id and its generation, which counts the starts of the node.
         let owner = Owner { node, generation };
+        // Register the built-in state machine (locks, keys, rate limits) with `host`, which runs all state machines.
         let observer = Observer::register(host, owner)?;
         shared.attach(BUILT_IN, observer.machine());
         self.owner.change(owner);
@@ -71,6 +73,7 @@ impl Hooks for Services {
 /// The parts of all services that run in the event loop.
 pub(crate) struct ServicesOnLoop {
     services: Arc<Services>,
+    /// Lets background tasks pass inputs to the event loop, such as the answer of a message handler.
     arrivals: Arrivals,
     locks: LocksOnLoop,
     keys: KeysOnLoop,
@@ -96,10 +99,13 @@ impl LoopHooks for ServicesOnLoop {
         let inbox = &shared.inbox;
         match output {
             Output::Lock(event) => {
+                // The program has now waited for the log. If it attaches a state machine after this, it gets a warning,
+                // because that order would deadlock at its next start.
                 shared.late_attach.on_waited();
                 self.locks.on_event(event, &services.owner, clock, inbox);
             }
             Output::LockRefused { waiter, refused } => self.locks.on_refused(waiter, refused),
+            // A tenure is the time for which this node, as the leader, may run leader tasks.
             Output::Tenure(tenure) => tasks::on_tenure(tenure, &services.tasks, clock, inbox),
             Output::Message(output) => self.messages.on_output(output, &services.topics, &self.arrivals),
             _ => {}
@@ -112,7 +118,9 @@ impl LoopHooks for ServicesOnLoop {
         self.services.reported.add_to(problems);
     }
 
+    /// Runs before the event loop publishes a new status.
     fn before_view(&mut self, node: &Node) {
+        // The base is the offset that keeps the revisions of keys increasing after a disaster recovery.
         self.services.keys.set_revision_base(node.revision_base());
         self.near_limits = self.services.limits.problems(node);
     }
@@ -137,16 +145,18 @@ impl ApplyObserver for ServicesOnApply {
         self.services.owner.change(owner);
     }
 
+    /// Runs after a batch is applied, and before readers learn the new applied index.
     fn before_publish(&mut self, shared: &Shared) {
         self.keys_before = self.observer.keys();
         if let Some(own_locks) = self.observer.poll_own_locks() {
             shared.inbox.report(Input::OwnLocks(own_locks));
         }
-        self.services.limits.note(self.observer.usage());
-        self.services.locks.note_client_grant(self.observer.client_granted());
-        self.services.locks.note_shard_changes(self.observer.shard_changes());
+        self.services.limits.record_usage(self.observer.usage());
+        self.services.locks.record_client_grant(self.observer.client_granted());
+        self.services.locks.record_shard_changes(self.observer.shard_changes());
     }
 
+    /// Runs after readers have learned the new applied index. `previous` is the old one.
     fn after_publish(&mut self, previous: Index) {
         // Wake the watchers for a new change. Also wake them if the last change belongs to an entry that is published
         // only now: keys may expire just before an entry that then has to wait.
@@ -156,10 +166,12 @@ impl ApplyObserver for ServicesOnApply {
         }
     }
 
+    /// The node has tested whether the state of `machine` can be saved and loaded again.
     fn on_checked(&mut self, shared: &Shared, machine: &str, check: Result<(), MachineError>) {
         replicas::on_checked(&self.services, shared, machine, check);
     }
 
+    /// The node has taken digests of its states, to compare them with those of its peers.
     fn on_sample(&mut self, sample: Sample, is_requested: bool) {
         self.services.replicas.on_sample(sample, is_requested);
     }

@@ -26,6 +26,7 @@ use crate::driver::Clock;
 #[derive(Clone)]
 pub(super) struct Grant {
     shared: Arc<SharedGrant>,
+    /// Set if this handle stands for a child lease, and not for the whole grant.
     part: Option<Arc<Part>>,
 }
 
@@ -133,7 +134,8 @@ impl Grant {
         *self.shared.stage.borrow() == GrantStage::Held && self.is_valid()
     }
 
-    /// Whether work may go on. After [`Grant::lost`], a task of a stopping node still has some seconds to end in order.
+    /// Whether work may go on. Unlike [`Grant::is_held`], this stays true while the holder finishes: after
+    /// [`Grant::lost`], a task of a stopping node still has some seconds to end in order.
     pub fn is_valid(&self) -> bool {
         self.remaining().is_some() && !self.has_part_ended()
     }

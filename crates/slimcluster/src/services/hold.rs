@@ -1,5 +1,6 @@
 //! [`Hold`], the application's handle of a lease on a lock, a task or a shard. It has the fencing token, tells when the
-//! lease is lost, and fences commands. `grant.rs` has the lease's deadline.
+//! lease is lost, and *fences* commands: it adds a condition with which the log rejects them once another process may
+//! have the lease. `grant.rs` has the lease's deadline.
 
 use std::fmt;
 use std::future::poll_fn;

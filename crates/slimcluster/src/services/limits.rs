@@ -41,12 +41,13 @@ pub(super) struct BuiltInLimits {
     coordination: Mutex<[(usize, Option<Instant>); Coordination::LIMITS.len()]>,
 }
 
-/// Expired budgets of rate limits are removed only when a new one needs room. So a high count is a problem only if it
-/// has grown within this time.
+/// The cluster stores one token bucket (a *budget*) for each rate limit. Expired budgets are removed only when a new
+/// one needs room. So a high count is a problem only if it has grown within this time.
 const BUDGETS_MATTER_FOR: Duration = Duration::from_secs(60);
 
 impl BuiltInLimits {
-    pub fn note(&self, usage: [usize; Coordination::LIMITS.len()]) {
+    /// `usage` has the numbers for keys, locks and rate limits, in the order of `Coordination::LIMITS`.
+    pub fn record_usage(&self, usage: [usize; Coordination::LIMITS.len()]) {
         let mut all = self.coordination.lock().unwrap_or_else(PoisonError::into_inner);
         for ((known, grown), used) in all.iter_mut().zip(usage) {
             if std::mem::replace(known, used) < used {

@@ -9,7 +9,7 @@ use slimcluster_core::{Generation, NodeId};
 
 use crate::settings::Settings;
 
-/// The owner changes when the node takes a new id.
+/// The owner changes when the node takes a new id, for example after it has abandoned a bootstrap.
 pub(super) struct ProcessOwner(Mutex<Owner>);
 
 impl ProcessOwner {
@@ -33,5 +33,6 @@ impl Default for ProcessOwner {
 /// the process loses its locks and its `while_running` keys.
 pub(super) fn presence_lasts(settings: &Settings) -> Duration {
     let election_timeout = settings.consensus.as_ref().map(|raft| raft.options.election_timeout_max);
+    // The lease must outlast an election, so the core derives it from the election timeout.
     Holder::lasts(election_timeout.unwrap_or_default())
 }

@@ -85,6 +85,8 @@ impl Cluster {
                 };
                 let created = match found {
                     Ok(Some(value)) => return Ok(Secret(value)),
+                    // First raise the cluster's data format to the one with secrets. A node of an older release
+                    // prevents that.
                     Ok(None) => match self.use_format(FORMAT_SECRETS).await {
                         Ok(()) => state.submit(Command::KeepSecret { name: name.to_owned(), value: random()? }).await,
                         Err(refused) => Err(SubmitError::NotCommitted(refused)),

@@ -4,9 +4,9 @@
 //! the handler must finish (`orphans.rs`). So each request has an id, and the forwarding node cancels the request by
 //! sending that id as a [message](Cluster::send).
 //!
-//! The message takes the link between the nodes, so it works with and without a cluster key, and with any HTTP server.
-//! A second HTTP request would have to pass the application's routes and layers. Older releases ignore the message, and
-//! if it is lost, the handler finishes.
+//! The message takes the connection that the nodes have for Raft and gossip, so it works with and without a cluster
+//! key, and with any HTTP server. A second HTTP request would have to pass the application's routes and layers. Older
+//! releases ignore the message, and if it is lost, the handler finishes.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
@@ -47,6 +47,7 @@ impl RequestId {
 
 /// Cancels a request when it is dropped, because a server drops the future of a client that has left.
 pub(super) struct CancelOnDrop<'a> {
+    /// `None` if no cancellation is to be sent.
     pub cluster: Option<&'a Cluster>,
     pub target: NodeId,
     pub request: RequestId,

@@ -44,7 +44,9 @@ pub(super) struct Delegate {
 
 /// The state that all clones of a layer share.
 pub(super) struct Shared {
+    /// `None` only in tests with scripted nodes.
     pub cluster: Option<Cluster>,
+    /// Finds the node that must handle a key: the leader, or the owner of its shard.
     pub locator: Box<dyn Locator>,
     key_of: Box<KeyOf>,
     pub client: Client,
@@ -81,6 +83,7 @@ impl Delegate {
     pub fn new(cluster: Option<Cluster>, locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
         let [first_attempts, retries, orphans] = [(); 3].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
+        // Share the connection pool with the health probes, which keep a connection to each target open.
         let client = cluster.as_ref().map(|cluster| cluster.probes().client.clone()).unwrap_or_default();
         let shared = Shared {
             cluster,
@@ -119,6 +122,7 @@ impl Delegate {
                 Decision::Handle(mut request, HandlerContext { extensions, guard }, echo) => {
                     request.extensions_mut().extend(extensions);
                     let mut response = layer.handle(request, inner).await?;
+                    // The guard has kept the key's shard from moving gracefully while the handler ran.
                     drop(guard);
                     headers::strip_internal(response.headers_mut());
                     if let Some(echo) = echo {
@@ -130,7 +134,8 @@ impl Delegate {
         })
     }
 
-    pub fn ring(&self) -> Option<&Keyring> {
+    /// The cluster keys, with which the client's address is signed and verified.
+    pub fn keyring(&self) -> Option<&Keyring> {
         Some(&self.cluster()?.shared().settings.ring)
     }
 
@@ -161,8 +166,9 @@ impl Delegate {
         let origin = if self.is_transparent { request.extensions_mut().remove::<ClientAddress>() } else { None };
         let Some(origin) = origin else { return inner.call(request).await.map(IntoResponse::into_response) };
         origin.set_connect_info(&mut request);
+        // The forwarding node sends this id in a message if its client disconnects, which cancels the handler.
         let id = request.extensions_mut().remove::<RequestId>();
-        // Start listening here too, because the layer may have been created outside a runtime.
+        // Start listening for those messages here too, because the layer may have been created outside a runtime.
         self.cluster().inspect(|cluster| Cancellations::listen(cluster));
         let (parts, body) = request.into_parts();
         let body = match Box::pin(Payload::of(body, &parts)).await {
@@ -214,7 +220,7 @@ impl Delegate {
         let is_named_once = headers::is_exactly(request.headers(), &headers::TO, addressee);
         match locator.check_forwarded(addressee, key.as_deref()) {
             Verdict::Accepted { context, echo } if is_named_once => {
-                let origin = ClientAddress::of(&request, self.ring(), addressee);
+                let origin = ClientAddress::of(&request, self.keyring(), addressee);
                 request.extensions_mut().insert(origin);
                 if let Some(id) = RequestId::of(request.headers()) {
                     request.extensions_mut().insert(id);

@@ -16,7 +16,8 @@ use crate::http::grpc;
 /// The response body. If the connection to the target node or to the client breaks, the other one is closed.
 pub(super) struct ResponseBody {
     incoming: Incoming,
-    /// The connection to the target node, and the permit in the layer's limit of streams. `None` after the last frame.
+    /// The connection to the target node, and the permit in the limit of WebSockets and HTTP/2 requests that this node
+    /// forwards at a time. `None` after the last frame.
     connection: Option<(Connection, Option<OwnedSemaphorePermit>)>,
     /// Resolves with a reason when this node must end the response early, for example because the target has vanished.
     end: BoxFuture<'static, String>,

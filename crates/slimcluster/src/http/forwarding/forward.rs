@@ -6,6 +6,10 @@
 //!   sent again. The client then gets 503.
 //! * A request that the target may have handled is retried only once, and only with a safe method such as GET and a
 //!   buffered body. Otherwise the client gets 504.
+//!
+//! The *layer* is the middleware that calls this file, and has the settings. An *optional* layer forwards only to save
+//! time: it runs the request on this node instead of retrying. The layer's *locator* finds the target, and knows the
+//! health of this node's *link* to it: the separate connection for Raft and gossip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +77,13 @@ struct StreamPermits {
     _web_socket: Option<WebSocketSlot>,
 }
 
+/// The head of the target's response, with everything that must live until its body has ended.
+struct TargetResponse {
+    response: Response<Incoming>,
+    connection: Connection,
+    permits: StreamPermits,
+}
+
 /// Why one attempt has failed.
 enum Failure {
     /// Certainly not handled.
@@ -126,9 +137,7 @@ impl<'a> Forward<'a> {
             let mut changes = locator.changes();
             let refusal = match locator.locate(&self.key) {
                 Location::Here(context) => return self.here(context),
-                Location::There(target)
-                    if optional.is_some_and(|it| it.avoids(&target) || !outgoing::fits_header_limits(&self.parts)) =>
-                {
+                Location::There(target) if self.prefers_this_node(&target) => {
                     return self.here(HandlerContext::default());
                 }
                 Location::NodeStopped => break "this node has stopped".to_owned(),
@@ -182,7 +191,7 @@ impl<'a> Forward<'a> {
             (Some(_), Some(error)) => answers::incomplete_upload(StatusCode::BAD_REQUEST, error),
             (None, Some(error)) => answers::unreadable_body(error),
             (Some(_), None) if self.timer.is_client_late() => {
-                answers::incomplete_upload(StatusCode::REQUEST_TIMEOUT, "its rest did not arrive in time")
+                answers::incomplete_upload(StatusCode::REQUEST_TIMEOUT, "the client did not send the rest in time")
             }
             (Some(reason), None) => answers::unknown(
                 self.layer.error_for_client(format!("the outcome is unknown: {reason}"), OUTCOME_UNKNOWN),
@@ -192,23 +201,31 @@ impl<'a> Forward<'a> {
         })
     }
 
+    /// Whether an optional layer keeps the request: `target` has refused one lately, or could refuse this one for the
+    /// size of its headers.
+    fn prefers_this_node(&self, target: &Target) -> bool {
+        let Some(optional) = &self.layer.optional else { return false };
+        optional.avoids(target) || !outgoing::fits_header_limits(&self.parts)
+    }
+
     fn here(self, context: HandlerContext) -> Routed {
         Routed::Here(Request::from_parts(self.parts, self.payload.for_local_handler()), context)
     }
 
     /// Makes one attempt. Returns the head of the response, if it comes from the handler on `target`.
-    async fn attempt(&self, target: &Target) -> Result<(Response<Incoming>, Connection, StreamPermits), Failure> {
+    async fn attempt(&self, target: &Target) -> Result<TargetResponse, Failure> {
         let permits = self.take_permits().map_err(Failure::NotRetryable)?;
         let health = self.check_probe(target).await?;
         let (response, connection) = self.send(target, health.as_deref()).await?;
         let authority = &target.authority;
         let role = self.layer.shared.locator.role();
+        // The target's layer names its node in the response, which proves that the right node has handled the request.
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::WrongServer(response.status())),
             _ if is_echoed => {
-                health.inspect(|health| health.note_answer());
-                Ok((response, connection, permits))
+                health.inspect(|health| health.record_answer());
+                Ok(TargetResponse { response, connection, permits })
             }
             // A 421 without the expected header means that no handler saw the request (RFC 9110, 15.5.20).
             StatusCode::MISDIRECTED_REQUEST => Err(Failure::NotAccepted(format!("{authority} is not the {role}"))),
@@ -268,6 +285,8 @@ impl<'a> Forward<'a> {
         let authority = &target.authority;
         // The loop ends, because each attempt uses up an idle connection, and a new connection is the last attempt.
         loop {
+            // The link is replaced when it dies. If that happens from now on, this HTTP connection has probably died
+            // too.
             let replacements = locator.link(target.node).replacements;
             let is_dead =
                 || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
@@ -277,13 +296,14 @@ impl<'a> Forward<'a> {
                 connection = client.connection(&route, self.protocol, replacements) => {
                     connection.map_err(Failure::NotAccepted)?
                 }
-                () = wait_until_stable(is_unusable) => return Err(Failure::NotReady(fallen_silent(target))),
+                () = wait_until_stable(is_unusable) => return Err(Failure::NotReady(silence_error(target))),
             };
             let body = self.payload.for_attempt(&self.timer);
             let Some(mut request) = outgoing::request(self.layer, &self.parts, body, target, connection.version())
             else {
                 return Err(Failure::NotAccepted(format!("the advertised address {authority:?} cannot be used")));
             };
+            // If the client disconnects, this future is dropped, and `cancel` tells the target to stop the handler.
             let cancel = CancelOnDrop { cluster: self.layer.cluster(), target: target.node, request: RequestId::new() };
             cancel.request.add_to(request.headers_mut());
             self.timer.restart();
@@ -293,7 +313,7 @@ impl<'a> Forward<'a> {
                 () = self.timer.expired() => {
                     Err(SendError::Unknown { reason: format!("{authority} has not answered in time") })
                 }
-                () = wait_until_stable(is_dead) => Err(SendError::Unknown { reason: fallen_silent(target) }),
+                () = wait_until_stable(is_dead) => Err(SendError::Unknown { reason: silence_error(target) }),
             };
             cancel.disarm();
             match sent {
@@ -306,11 +326,12 @@ impl<'a> Forward<'a> {
     }
 
     /// Builds the response for the client, and connects it to the rest of the target's response.
-    fn answer(self, answer: (Response<Incoming>, Connection, StreamPermits), target: Target) -> Response {
-        let (mut response, connection, permits) = answer;
+    fn answer(self, answer: TargetResponse, target: Target) -> Response {
+        let TargetResponse { mut response, connection, permits } = answer;
         self.payload.stop_recording();
         let shared = Arc::clone(&self.layer.shared);
         let key = self.key;
+        // Makes the future that resolves, with a reason, when this node must cut the response off.
         let end = move |kind| -> BoxFuture<'static, String> {
             Box::pin(async move {
                 let locator = &*shared.locator;
@@ -319,7 +340,7 @@ impl<'a> Forward<'a> {
                     ResponseKind::Events => end_of_stream(locator, &key, &target, Duration::ZERO).await,
                     ResponseKind::Finite => {
                         wait_until_stable(|| has_vanished(locator, &key, &target)).await;
-                        fallen_silent(&target)
+                        silence_error(&target)
                     }
                 }
             })
@@ -355,8 +376,8 @@ fn not_applied(layer: &Delegate, reason: String) -> Response {
     ))
 }
 
-fn fallen_silent(target: &Target) -> String {
-    format!("the connection to {} has fallen silent", target.authority)
+fn silence_error(target: &Target) -> String {
+    format!("the connection to {} has fallen silent: that node may be down or cut off", target.authority)
 }
 
 fn too_many(things: &str, role: &str) -> String {

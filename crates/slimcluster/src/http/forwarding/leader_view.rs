@@ -1,4 +1,7 @@
 //! Finds the leader for the layer `DelegateToLeader`, from this node's status and without a round trip.
+//!
+//! A forwarded request names its cluster, leader and term in a header (the *addressee*). The leader names itself in a
+//! header of the response (the *echo*). So a request never runs on the wrong node unnoticed.
 
 use futures_util::future::BoxFuture;
 use http::HeaderValue;
@@ -14,6 +17,7 @@ use crate::{Cluster, Leader, MemberState, Status};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LeaderView {
     pub cluster: Option<ClusterUuid>,
+    /// The id of this node.
     pub own: NodeId,
     pub leader: Option<Leader>,
     /// Why this node is waiting or has stopped. `None` if it works.
@@ -25,11 +29,12 @@ pub(crate) trait LeaderSource: Send + Sync + 'static {
     fn leader_view(&self) -> LeaderView;
     /// Whether the node is a member that is neither declared dead nor has left.
     fn is_present(&self, node: NodeId) -> bool;
+    /// The health of this node's connection for Raft and gossip to `node`.
     fn link(&self, node: NodeId) -> LinkHealth;
     /// Returns a receiver whose value changes after every change of the view.
     fn changes(&self) -> watch::Receiver<u64>;
     fn stopping(&self) -> BoxFuture<'static, ()>;
-    /// `None` for the scripted nodes of tests, which have neither a key nor members.
+    /// `None` for the scripted nodes of tests, which have neither a cluster key nor members.
     fn cluster(&self) -> Option<Cluster> {
         None
     }
@@ -63,6 +68,7 @@ impl<S: LeaderSource> Locator for LeaderLocator<S> {
 
     /// Accepts a forwarded request only if it names this cluster and node, and the term in which this node leads.
     fn check_forwarded(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+        // This layer does not select the request, and it is addressed to a shard owner: leave it to that layer.
         if key.is_none() && headers::names_an_owner(addressee) {
             return Verdict::ForOtherLayer;
         }
@@ -95,6 +101,7 @@ impl<S: LeaderSource> Locator for LeaderLocator<S> {
 
 impl LeaderSource for Cluster {
     fn cluster(&self) -> Option<Cluster> {
+        // A layer must not keep the node running.
         Some(self.unowned())
     }
 

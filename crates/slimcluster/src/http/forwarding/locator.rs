@@ -1,5 +1,5 @@
-//! The trait [`Locator`], which finds the node that must handle a request (the *target*). The layers for the leader and
-//! for shard owners differ only in their locator.
+//! The trait [`Locator`], which finds the node that must handle a request (the *target*). The forwarding layers (tower
+//! middleware) for the leader and for shard owners differ only in their locator.
 //!
 //! The functions below use a locator to notice that a request or a stream to a target must be given up.
 
@@ -57,7 +57,7 @@ pub(super) enum Verdict {
 pub(super) struct HandlerContext {
     /// The handler finds these in its request.
     pub extensions: Extensions,
-    /// This value lives until the handler has returned.
+    /// This value lives until the handler has returned, and delays a graceful move of the shard meanwhile.
     pub guard: Option<Box<dyn Send>>,
 }
 
@@ -122,6 +122,6 @@ pub(super) async fn next_change(changes: &mut watch::Receiver<u64>) {
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_IN_A_ROW: u32 = 3;
-/// The delay before an outdated stream is closed. A handler that ends its stream after `lost()` is faster than this, so
-/// its last message still arrives.
+/// The delay before an outdated stream is closed. A handler that ends its stream when its node loses the shard
+/// (`Hold::lost`) is faster than this, so its last message still arrives.
 const OUTDATED_STREAM_GRACE: Duration = Duration::from_secs(1);

@@ -23,7 +23,9 @@ use crate::spawn::boxed;
 /// A handler that moves to a task of its own if it is dropped too early. So the usual request needs no further task.
 pub(super) struct FinishOnDisconnect<T: 'static> {
     pub handler: Option<BoxFuture<'static, T>>,
+    /// A second handle of the request body, to check whether all of it has arrived.
     pub body: Payload,
+    /// The forwarding layer that has accepted the request. It has the limit of orphans, and their timeout.
     pub layer: Delegate,
     /// `None` if an older release has forwarded the request.
     pub request: Option<RequestId>,

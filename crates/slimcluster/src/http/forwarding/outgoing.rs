@@ -43,15 +43,18 @@ pub(super) fn request(
 
     let mut headers = parts.headers.clone();
     headers::strip_hop_by_hop(&mut headers);
+    // A transparent layer hides the forwarding from handlers, so it leaves the headers of an earlier proxy unchanged.
     let add_forwarded_headers =
         if layer.is_transparent { headers::add_missing_forwarded_headers } else { headers::add_forwarded_headers };
     add_forwarded_headers(&mut headers, client.map(|client| client.ip().to_canonical()), requested_host);
+    // Pass the client's address on, signed with the cluster key so that no client can forge it.
     if let Some(signed_address) =
-        layer.ring().zip(client).and_then(|(ring, client)| origin::signed_address(ring, client, &target.addressee))
+        layer.keyring().zip(client).and_then(|(ring, client)| origin::signed_address(ring, client, &target.addressee))
     {
         headers.insert(&headers::CLIENT, signed_address);
     }
     headers::add_via(&mut headers, parts.version);
+    // Name the node that must handle the request, so that any other node refuses it.
     headers.insert(&headers::TO, target.addressee.clone());
     let takes_trailers = headers::takes_trailers(&parts.headers);
     if takes_trailers {
@@ -134,5 +137,6 @@ impl http_body::Body for GatedBody {
 
 /// How long to wait for `100 Continue`, which a server need not send (RFC 9110, 10.1.1). curl waits as long.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
-/// hyper takes 16 KiB with HTTP/2, and counts 32 more bytes for each header.
+/// The largest head that `fits_header_limits` accepts. With HTTP/2, hyper's server takes 16 KiB by default, and counts
+/// 32 more bytes for each header.
 const HEAD_BYTES_MAX: usize = 12 << 10;

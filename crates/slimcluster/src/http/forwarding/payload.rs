@@ -1,7 +1,7 @@
 //! The body of a forwarded request, made replayable for retries.
 //!
-//! A short body is buffered whole. A longer one is streamed, and its first 64 KiB are recorded. If the target refuses
-//! the request, the next attempt replays the recorded frames, and then continues with the client's stream.
+//! A short body is buffered whole. A longer one is streamed, and its first 64 KiB are recorded. If the target node
+//! refuses the request, the next attempt replays the recorded frames, and then continues with the client's stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -178,7 +178,7 @@ impl http_body::Body for Reader {
         }
         let polled = replayable.poll_next(cx);
         if let Some(timer) = &self.timer {
-            timer.note_poll(polled.is_pending());
+            timer.record_poll(polled.is_pending());
         }
         polled
     }

@@ -39,8 +39,11 @@ pub(crate) struct Probes {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct AdvertisedServer {
     node: NodeId,
+    /// The node port (for Raft and gossip). `http` is the address of the HTTP server.
     address: SocketAddr,
     http: String,
+    /// `Custom` is the application's own server. `Plain` is that of `Cluster::serve`, and `Sealed` is the same if it
+    /// also accepts encrypted connections through the node port.
     server: HttpServer,
 }
 
@@ -49,8 +52,10 @@ pub(super) struct TargetHealth {
     pub route: Route,
     /// The result of the probes. `None` before the end of the first one.
     verdict: watch::Sender<Option<Result<(), ProbeFailure>>>,
+    /// When the probing began.
     began: Instant,
-    /// A layer has asked about this target since the last probe. Probing ends a minute after the last such use.
+    /// A forwarding layer (the middleware) has asked about this target since the last probe. Probing ends a minute
+    /// after the last such use.
     was_used: AtomicBool,
     /// The target has responded to a forwarded request since the prober last checked.
     has_answered: AtomicBool,
@@ -92,6 +97,8 @@ impl ProbeFailure {
     /// the node is alive, because then no other node will take over its role.
     pub fn will_outlast(&self, wait: Duration, cluster: &Cluster, node: NodeId) -> bool {
         let is_alive = with_member(cluster, node, |member| member.state == MemberState::Alive && !member.restarting);
+        // A silent link (the connection for Raft and gossip) is an early sign that the node is about to be declared
+        // dead.
         is_alive == Some(true)
             && !cluster.link(node).is_silent
             && (self.kind != FailureKind::Unreachable || self.since.elapsed() >= wait)
@@ -139,7 +146,7 @@ impl TargetHealth {
         matches!(*self.verdict.borrow(), Some(Err(_)))
     }
 
-    pub fn note_answer(&self) {
+    pub fn record_answer(&self) {
         self.has_answered.store(true, Ordering::Relaxed);
     }
 }
@@ -237,7 +244,7 @@ impl Prober {
         if !is_right {
             return Err(ProbeFailure::new(
                 FailureKind::WrongServer,
-                format!("another server answers at {}", self.health.route),
+                format!("another server answers at {}, and not that node", self.health.route),
             ));
         }
         // The server accepts encrypted streams, but gossip has not told this node yet. Wait for that, so that no
@@ -259,6 +266,7 @@ impl Prober {
         let Prober { cluster, target, health } = self;
         let mut protocol = Protocol::Http1;
         loop {
+            // Use no pooled connection from before the last failure of the node's own connection to this peer.
             let replacements = cluster.link(target.node).replacements;
             let mut connection = cluster.probes().client.connection(&health.route, protocol, replacements).await?;
             let origin = if protocol == Protocol::Http2 { format!("http://{}", target.http) } else { String::new() };
@@ -312,9 +320,11 @@ fn has_cluster_key(cluster: &Cluster) -> bool {
 }
 
 const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// The unit of the probe timeout. It is also the pause after a probe without a response.
 const TICK: Duration = Duration::from_millis(250);
 /// Three seconds. So requests avoid a hung application after at most four.
 const TIMEOUT_TICKS: u32 = 12;
+/// How many probes in a row must succeed after a timeout.
 const PROBES_AFTER_TIMEOUT: u32 = 5;
 /// How long requests wait for the first probe of a new target.
 const FIRST_PROBE_WAIT: Duration = Duration::from_millis(500);
@@ -322,4 +332,5 @@ const FIRST_PROBE_WAIT: Duration = Duration::from_millis(500);
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 /// An unreachable server becomes a health problem after this time. Starting or stopping a server takes less.
 const REPORTED_AFTER: Duration = Duration::from_secs(10);
+/// The longest body of a probe's response that is read, so that its connection can be reused.
 const ANSWER_BYTES_MAX: usize = 64 << 10;

@@ -1,4 +1,6 @@
 //! The public tower layer that forwards selected HTTP requests to the leader. `delegate.rs` has the mechanism.
+//!
+//! The public names call forwarding *delegation*.
 
 use std::fmt;
 use std::future::Future;

@@ -30,7 +30,8 @@ impl Shards {
     /// request, for example with [`path_param`]. A request without a key stays on this node.
     ///
     /// The handler runs on a node that holds the shard of the key, and can extract that [`Shard`]. An orderly move of
-    /// the shard waits up to 3 s for the handler. A stream that outlives the handler must end itself after `lost()`.
+    /// the shard waits up to 3 s for the handler. A stream that outlives the handler must end itself when the shard is
+    /// [lost](crate::Hold::lost).
     ///
     /// ```
     /// # async fn example(cluster: slimcluster::Cluster) -> Result<(), slimcluster::BoxError> {
@@ -87,8 +88,8 @@ impl<S: Sync> FromRequestParts<S> for Shard {
             }
             _ => answers::refused(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                "not applied: the handler needs a shard, but no delegate_to_owner has found a key in the request, or an \
-                 outer layer has delegated it first",
+                "not applied: the handler extracts a Shard, but this request has none. Put the layer delegate_to_owner \
+                 on this route, check that it finds a shard key, and that no outer layer forwards the request first",
             ),
         })
     }
@@ -169,7 +170,8 @@ impl OwnerLocator {
     /// Returns `None` unless this node holds the shard of `key`.
     fn context(&self, key: &str) -> Option<HandlerContext> {
         let shard = self.0.hold_of(key)?;
-        let guard = Box::new(shard.work());
+        // A graceful move of the shard waits for this guard, and so for the handler.
+        let guard = Box::new(shard.work_guard());
         let mut extensions = Extensions::new();
         // Check again after taking the guard, because a move of the shard that began before does not wait for it.
         let is_held = shard.is_held();
@@ -202,6 +204,7 @@ impl Locator for OwnerLocator {
         let Some(authority) = member.and_then(|member| member.http.clone()) else {
             return Location::Unavailable(format!("the owner, {}, advertises no HTTP address", owner.node_name));
         };
+        // The header values that name the owner: in the request (`addressee`), and in its response (`echo`).
         let (addressee, echo) = headers::of_owner(cluster, owner.node, name);
         Location::There(Target { node: owner.node, authority, addressee, echo })
     }

@@ -1,7 +1,8 @@
 //! Authorization for the routes under `/admin` and `/v1`.
 //!
 //! * Without a cluster key, there is no API token, and only clients on this host have access.
-//! * With a cluster key, a client needs the API token. Only direct clients on this host may use `/v1` without it.
+//! * With a cluster key, a client needs the API token. Only *direct* clients on this host, whose requests show no sign
+//!   of a proxy, may use `/v1` without it.
 //!
 //! A proxy on the same host connects from a loopback address, as a local client does. So a node can only guess which of
 //! the two it has, and `require_token` turns the guess off.
@@ -136,7 +137,7 @@ fn is_from_this_host(request: &Request) -> bool {
         && !is_forwarded
 }
 
-/// Whether nothing points to a proxy. By default, nginx speaks HTTP/1.0, and side-cars connect from 127.0.0.6.
+/// Whether nothing points to a proxy. By default, nginx speaks HTTP/1.0, and Istio's sidecars connect from 127.0.0.6.
 fn is_direct(request: &Request) -> bool {
     let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
     let is_proxy_header = |name: &HeaderName| PROXY_HEADER_PREFIXES.iter().any(|mark| name.as_str().starts_with(mark));
@@ -170,8 +171,8 @@ impl IntoResponse for Denial {
     fn into_response(self) -> Response {
         let (challenge, problem) = match self {
             Denial::NotLocal => {
-                let reason = "without a key, only clients on the host of this node may do this, by 127.0.0.1 or \
-                              localhost: set SLIMCLUSTER_KEY";
+                let reason = "without a cluster key, only clients on the host of this node may do this, by 127.0.0.1 \
+                              or localhost: set SLIMCLUSTER_KEY";
                 return answers::text(StatusCode::FORBIDDEN, reason);
             }
             // RFC 6750, 3.

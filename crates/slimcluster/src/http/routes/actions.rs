@@ -27,8 +27,10 @@ const HEADERS: [(&str, &str); 2] = [("content-type", "application/x-ndjson"), ("
 /// Less than the CLI's timeout of 30 s, so that the CLI gets a response.
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Runs the action `name` on the object `row` of `table`.
 pub(super) async fn act(cluster: Cluster, table: String, name: String, row: String, body: Body) -> Result<Response> {
-    let unknown = format!("this node has no {} {}: GET /cluster lists the tables", Excerpt(&table), Excerpt(&row));
+    let unknown =
+        format!("this node has no {} {}: GET /cluster lists the names under `tables`", Excerpt(&table), Excerpt(&row));
     let (pieces, received) = mpsc::channel(1);
     let answering = cluster.act(&table, Action { name, row, body: received });
     let answering = answering.ok_or_else(|| answers::refused(StatusCode::NOT_FOUND, unknown))?;
@@ -51,8 +53,8 @@ pub(super) async fn act(cluster: Cluster, table: String, name: String, row: Stri
     Ok(response(&cluster, answer))
 }
 
-/// `POST /admin/convert` runs the action `convert` of a database, with other responses for success and for a wrong
-/// name.
+/// `POST /admin/convert` runs the action `convert`, which moves a database of release 0.1.2 to the current storage
+/// engine. Unlike [`act`], it has its own responses for success and for a wrong name.
 pub(super) async fn convert(cluster: Cluster, row: String) -> Result<Response> {
     let unknown = format!("{} is no database of slimcluster-sqlite on this node", Excerpt(&row));
     let action = Action { name: "convert".to_owned(), row: row.clone(), body: mpsc::channel(1).1 };

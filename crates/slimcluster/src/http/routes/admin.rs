@@ -41,7 +41,7 @@ struct NextLeader {
 /// request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Whom {
+struct TargetQuery {
     name: Option<String>,
     /// A node that forwards the request adds the target's id, because another node may have its address by now.
     id: Option<String>,
@@ -105,6 +105,7 @@ impl Cluster {
             .route("/admin/compare", post(|| compare(compared)))
             .route("/admin/transfer", post(transfer))
             .route("/admin/remove", post(remove));
+        // Require the API token.
         self.guard(routes, Access::Operators)
     }
 }
@@ -112,11 +113,14 @@ impl Cluster {
 /// Middleware that forwards the request if it names another node. That node checks the API token itself.
 async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -> Response {
     let refuse = |reason| ChangeError { reason }.into_response();
-    let name = match Query::<Whom>::try_from_uri(request.uri()) {
-        Ok(Query(Whom { id: Some(id), .. })) if id != cluster.node_id().to_string() => {
-            return refuse(format!("nothing was done: {} now has the address of the node {id:?}", cluster.node_name()));
+    let name = match Query::<TargetQuery>::try_from_uri(request.uri()) {
+        Ok(Query(TargetQuery { id: Some(id), .. })) if id != cluster.node_id().to_string() => {
+            return refuse(format!(
+                "nothing was done: {} now has the address of the node {id:?}, for which the request was meant",
+                cluster.node_name()
+            ));
         }
-        Ok(Query(Whom { name, .. })) => name.filter(|name| name != cluster.node_name()),
+        Ok(Query(TargetQuery { name, .. })) => name.filter(|name| name != cluster.node_name()),
         Err(error) => return error.into_response(),
     };
     let Some(name) = name else { return next.run(request).await };
@@ -127,11 +131,14 @@ async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -
     if !member.is_present() {
         return refuse(format!("{name:?} is dead or has left: start it again first"));
     }
-    // The other node probably has these routes on the same kind of port as this one.
+    // The other node probably has these routes on the same kind of port as this one: the application's HTTP port, or
+    // the separate port for operators (`ops`).
     let http = member.http.as_ref();
     let ops = member.ops.as_ref();
     let address = if request.extensions().get::<OnOpsPort>().is_some() { ops.or(http) } else { http.or(ops) };
-    let Some(address) = address else { return refuse(format!("{name:?} has no HTTP server")) };
+    let Some(address) = address else {
+        return refuse(format!("{name:?} has no HTTP server, so the request cannot be passed on to it"));
+    };
     // `Router::nest` removes its prefix from the URI of the request.
     let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
     let target = format!("{}?id={}", uri.path(), member.id);
@@ -175,6 +182,7 @@ async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
 
 /// Asks for a run of a schedule. The request is durable, so it outlasts a change of the leader.
 async fn run(cluster: &Cluster, name: &str) -> Response {
+    // A task is a schedule if it has due times.
     if !cluster.tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
         let text = format_args!("{} is no schedule of this node: `slimcluster tasks` lists them", Excerpt(name));
         return answers::text(StatusCode::CONFLICT, text);
@@ -213,9 +221,10 @@ async fn take_snapshot(cluster: &Cluster) -> Response {
     match timeout(cluster.shared().settings.request_timeout.now(), saved).await {
         Ok(saved) => Json(json!({ "index": saved.index.0, "bytes": saved.bytes })).into_response(),
         Err(_) => match cluster.status().problems.iter().find(|problem| problem.kind == ProblemKind::SnapshotFailed) {
-            Some(problem) => {
-                answers::text(StatusCode::ACCEPTED, format_args!("the last attempt has failed: {problem}"))
-            }
+            Some(problem) => answers::text(
+                StatusCode::ACCEPTED,
+                format_args!("the last attempt to write a snapshot has failed: {problem}"),
+            ),
             None => {
                 answers::text(StatusCode::ACCEPTED, "the node is still writing the snapshot; /cluster shows the result")
             }

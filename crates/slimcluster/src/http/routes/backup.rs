@@ -16,6 +16,7 @@ pub(super) async fn backup(cluster: Cluster) -> Result<Response> {
         error => not_applied(error),
     })?;
     let bytes = export.bytes;
+    // The file consists of sections, each of which yields its bytes in pieces (frames).
     let frames = export.into_sections().into_iter().flatten();
     // Reading the next frame may block on the disk, so it must not run on the runtime's own threads.
     let frames = stream::unfold(frames, |mut frames| async {

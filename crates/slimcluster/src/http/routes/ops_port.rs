@@ -53,10 +53,12 @@ impl Cluster {
 
     fn spawn_ops_server(&self, listener: TcpListener, more: Router) -> Result<SocketAddr> {
         let bound = listener.local_addr()?;
+        // Warn if remote clients could come through a local proxy, and so without the API token.
         self.warn_of_proxies(bound.ip());
         let node = self.node_name();
         match reachable(bound, self.self_node().address) {
             Some(advertised) => {
+                // Gossip spreads the node's tags to the other members.
                 self.tag(OPS_TAG, &advertised.to_string())?;
                 log!(INFO, node, "serving operators on {bound}, advertised as {advertised}");
             }
@@ -90,6 +92,7 @@ impl Cluster {
 
     fn serve_ops_until<'a>(&'a self, address: &'a str, done: oneshot::Receiver<()>) -> SyncBoxFuture<'a, ()> {
         Box::pin(async move {
+            // The future that ends the wait for a missing address is ready at once, so this binds without waiting.
             match bind(&address, async {}).await {
                 Ok(listener) => serve_until(listener, self.starting_router(None), async { drop(done.await) }).await,
                 Err(error) => {
@@ -107,8 +110,9 @@ impl Cluster {
 /// The address at which the peers of a node at `own` reach a listener at `bound`, if they can.
 fn reachable(bound: SocketAddr, own: SocketAddr) -> Option<SocketAddr> {
     let ip = if bound.ip().is_unspecified() { own.ip() } else { bound.ip() };
-    let is_unreachable = ip.is_loopback() && !own.ip().is_loopback() || bound.is_ipv4() && ip.is_ipv6();
-    (!is_unreachable).then(|| SocketAddr::new(ip, bound.port()))
+    let is_local_only = ip.is_loopback() && !own.ip().is_loopback();
+    let lacks_ipv6 = bound.is_ipv4() && ip.is_ipv6();
+    if is_local_only || lacks_ipv6 { None } else { Some(SocketAddr::new(ip, bound.port())) }
 }
 
 #[cfg(test)]

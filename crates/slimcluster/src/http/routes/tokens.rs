@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use slimcluster_seal::{Key, Keyring};
 
 pub(crate) struct Tokens {
-    /// One API token for each accepted cluster key. Empty without a cluster key.
+    /// One API token for each accepted cluster key, of which there are several during a key rotation. Empty without a
+    /// cluster key.
     pub(super) accepted: Vec<String>,
     /// How many requests were refused.
     pub(super) refusals: AtomicU64,

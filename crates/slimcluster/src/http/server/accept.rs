@@ -1,8 +1,8 @@
 //! The accept loop of the HTTP server, and the task that serves HTTP/1.1 or HTTP/2 on each connection.
 //!
-//! Connections come from the TCP listener, or from other nodes through the node port. The latter are encrypted
-//! (*sealed*). In a graceful shutdown, each connection waits briefly for requests that are already on their way, and
-//! then finishes its running requests.
+//! Connections come from the TCP listener, or from other nodes through the node port (the port of Raft and gossip). The
+//! latter are encrypted (*sealed*). In a graceful shutdown, each connection waits briefly for requests that are already
+//! on their way, and then finishes its running requests.
 
 use std::convert::Infallible;
 use std::io;
@@ -42,7 +42,7 @@ pub(super) struct Server {
     app: Router,
     pub connections: Connections,
     stopping: watch::Sender<bool>,
-    /// The node for which this server answers probes.
+    /// The node for which this server answers the health probes of forwarding nodes.
     pub node: Option<Cluster>,
     /// The encrypted connections on which other nodes forward requests.
     pub sealed: Option<mpsc::Receiver<ForwardedStream>>,
@@ -99,6 +99,8 @@ impl Server {
         Ok(())
     }
 
+    /// Waits for room within the connection limit, and starts the connection's task. `carrier` is the socket, and
+    /// `session` has the keys if the connection is encrypted.
     async fn admit(&mut self, carrier: Carrier, session: Option<Session>, peer: SocketAddr) -> io::Result<()> {
         let (is_sealed, node) = (session.is_some(), self.node.clone());
         let socket = self.connections.admit(carrier, session).await?;
@@ -126,6 +128,7 @@ impl Server {
 struct ConnectionTask {
     app: Router,
     peer: SocketAddr,
+    /// Records whether the server is waiting for this client, so that slow clients can be evicted.
     activity: Arc<Activity>,
     stopping: watch::Receiver<bool>,
     node: Option<Cluster>,
@@ -175,7 +178,8 @@ impl ConnectionTask {
             biased;
             _ = connection.as_mut() => return,
             () = stop => {}
-            () = self.activity.retire.notified() => {}
+            // The server is at its connection limit, and other clients are waiting.
+            () = self.activity.go_away.notified() => {}
             () = self.idle_for(IDLE_TIMEOUT) => {}
         }
         // GOAWAY tells the client which of its requests are handled, so it can send the others elsewhere.
@@ -187,6 +191,7 @@ impl ConnectionTask {
     }
 
     fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+        // An exchange is one request with its response. It keeps `activity` up to date.
         let (mut request, exchange) = self.activity.begin_exchange(request);
         // Handlers and the check of access read `Host`, for which HTTP/2 has the authority of the URI.
         if request.version() == Version::HTTP_2
@@ -237,6 +242,7 @@ impl ConnectionTask {
         let node = self.node.as_ref()?;
         let mut answer = StatusCode::NO_CONTENT.into_response();
         headers::add_probe_response(answer.headers_mut(), node.node_id());
+        // Tell the prober if this node advertises encrypted connections. The closure only reads what is advertised.
         if node.shared().advertise(|meta| HttpServer::of(meta)) == Some(HttpServer::Sealed) {
             answer.headers_mut().insert(&headers::SEALED, HeaderValue::from_static("?1"));
         }

@@ -32,7 +32,7 @@ pub(super) struct Activity {
     /// Another node forwards requests on this connection.
     is_from_node: AtomicBool,
     /// Tells an HTTP/2 connection to send GOAWAY, and so to take no further requests.
-    pub retire: Notify,
+    pub go_away: Notify,
     /// The connection has become a WebSocket. Its socket keeps this value alive.
     pub upgraded: OnceLock<streams::WebSocketSlot>,
 }
@@ -42,7 +42,8 @@ struct ActivityState {
     open: usize,
     /// Those of them in which the client waits for the server.
     busy: usize,
-    /// Those of them whose answer is a stream that the client can continue.
+    /// Those of them whose answer is a stream that the client can resume after a reconnect: server-sent events, or
+    /// gRPC.
     streams: usize,
     /// The time of the last progress.
     since: Instant,
@@ -59,6 +60,7 @@ pub(super) struct Exchange {
     is_http2: bool,
     // These change only under the lock of `activity`.
     is_busy: AtomicBool,
+    /// The handler has returned the head of its response.
     is_answered: AtomicBool,
     is_stream: AtomicBool,
     has_upload_failed: AtomicBool,
@@ -74,7 +76,7 @@ impl Activity {
             is_at_limit,
             had_request,
             is_from_node,
-            retire: Notify::new(),
+            go_away: Notify::new(),
             upgraded: OnceLock::new(),
         }
     }
@@ -174,7 +176,7 @@ impl Exchange {
         // At the connection limit, close the connection after this response, so that waiting clients get their turn.
         if self.activity.is_at_limit.load(Ordering::Relaxed) && !response.status().is_informational() {
             if self.is_http2 {
-                self.activity.retire.notify_one();
+                self.activity.go_away.notify_one();
             } else {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
@@ -182,7 +184,8 @@ impl Exchange {
         // Events as the answer to another method are no stream that a client could continue.
         let is_stream = (self.is_get && streams::has_events(response.headers()))
             || (self.is_http2 && grpc::has_messages(response.headers()));
-        // Keep a node's connection longer, because a request that meets a closing connection has an unknown outcome.
+        // These headers mark the response to a forwarding node. Keep such a connection longer, because a request that
+        // meets a closing connection has an unknown outcome.
         let is_node = [&headers::FROM, &headers::PROBE].into_iter().any(|name| response.headers().contains_key(name));
         self.activity.is_from_node.fetch_or(is_node, Ordering::Relaxed);
         let idle_grace = if is_node { client::IDLE_TIMEOUT } else { Duration::ZERO };

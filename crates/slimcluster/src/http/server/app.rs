@@ -67,7 +67,8 @@ impl Cluster {
         result
     }
 
-    /// The server has its own task, because some SQL drivers block the setup's task while they run migrations.
+    /// The server has its own task, because some SQL drivers block the setup's task while they run migrations. `app`
+    /// gets the application's routes once the setup has built them.
     fn spawn_server(&self, address: String, app: LateRoutes) -> JoinSet<Result<()>> {
         let starting = self.starting_router(Some(app.clone()));
         let answer = move |request: Request| app.borrow().as_ref().unwrap_or(&starting).clone().oneshot(request);
@@ -75,7 +76,7 @@ impl Cluster {
         let cluster = self.clone();
         let served = async move {
             match bind(&address, cluster.stopping()).await {
-                // A stop has ended the wait for the address.
+                // A stop has ended the wait for the address. `serve_with` then only runs the node's graceful shutdown.
                 Err(_) if cluster.is_stopping() => cluster.serve_with(async { io::Result::Ok(()) }).await,
                 bound => cluster.serve_if_bound(address, bound, routes).await,
             }

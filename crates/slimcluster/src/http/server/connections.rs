@@ -6,7 +6,8 @@
 //! connection with nothing but streams of events or of gRPC is closed, because its client can continue.
 //!
 //! A WebSocket leaves this count with its upgrade, because its handler owns it then. It still needs a file descriptor
-//! outside the reserve that the node keeps for its log and its peers, and each layer limits those that it forwards.
+//! outside the reserve that the node keeps for its log and its peers, and each forwarding middleware limits the
+//! WebSockets that it forwards.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -44,14 +45,18 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Waits until there is room for the connection.
+    /// Waits until there is room for the connection. `carrier` is its socket. `session` has the keys if it is an
+    /// encrypted connection from another node.
     pub async fn admit(&mut self, carrier: Carrier, session: Option<Session>) -> io::Result<Socket> {
-        let (mut stream, room): (Box<dyn Stream>, _) = match carrier {
+        // A stream of another transport, such as QUIC, needs no file descriptor. It brings a permit of its own limit.
+        let (mut stream, permit): (Box<dyn Stream>, _) = match carrier {
             Carrier::Tcp(stream) => (Box::new(self.find_room(stream).await?), None),
-            Carrier::Other(stream, room) => (stream.into_inner().unwrap_or_else(PoisonError::into_inner), Some(room)),
+            Carrier::Other(stream, permit) => {
+                (stream.into_inner().unwrap_or_else(PoisonError::into_inner), Some(permit))
+            }
         };
         if let Some(session) = session {
-            stream = Box::new(EncryptedStream::new(stream, session, room));
+            stream = Box::new(EncryptedStream::new(stream, session, permit));
         }
         let activity = Arc::new(Activity::new(Arc::clone(&self.is_at_limit)));
         Ok(Socket { stream, unread: Vec::new(), activity, _open: self.sockets.subscribe() })
@@ -63,7 +68,8 @@ impl Connections {
             if !self.make_room().await && !self.evict_stream().await {
                 self.warn();
             }
-            // The copy gets the lowest free descriptor number, which may be below the reserve now.
+            // The highest descriptor numbers are reserved for the node. A copy gets the lowest free number, which may
+            // be outside that reserve now.
             stream = stream.try_clone().unwrap_or(stream);
         }
         self.is_at_limit.store(false, Ordering::Relaxed);

@@ -90,10 +90,13 @@ impl Cluster {
         })
     }
 
-    /// Publishes the HTTP address by gossip. With a cluster key, also accepts encrypted requests through the node port.
+    /// Publishes the HTTP address by gossip. With a cluster key, also accepts encrypted requests through the node port
+    /// (the port of Raft and gossip). The gossip also names the kind of server: `Sealed` with such encryption, `Plain`
+    /// without, and `Custom` for one that the application runs itself.
     fn advertise_listener(&self, listener: &TcpListener, server: &mut Server) -> io::Result<()> {
         let bound = listener.local_addr()?;
         let own = self.self_node();
+        // Warn if remote clients could come through a local proxy, and so without the API token.
         self.warn_of_proxies(bound.ip());
         self.warn_of_proxies(own.address.ip());
         let as_bound = || {
@@ -111,7 +114,9 @@ impl Cluster {
             // advertised one only if the ports are equal, or if the settings map the advertised port to this one.
             let is_mapped =
                 settings.is_http_mapped && meta.http == settings.meta.http && settings.http.iter().all(has_port);
-            if (has_port(&advertised) || is_mapped) && matches!(HttpServer::of(meta), None | Some(HttpServer::Custom)) {
+            let is_advertised = has_port(&advertised) || is_mapped;
+            let is_first_server = matches!(HttpServer::of(meta), None | Some(HttpServer::Custom));
+            if is_advertised && is_first_server {
                 announce_http(meta, if settings.has_key() { HttpServer::Sealed } else { HttpServer::Plain });
                 if HttpServer::of(meta) == Some(HttpServer::Sealed) {
                     server.sealed = Some(self.shared().forwarded_streams.listen());
@@ -141,6 +146,7 @@ pub(crate) async fn bind(
         } else {
             lookup_host(cleaned).await.map(|found| found.map(bindable).collect())
         };
+        // The name does not resolve, or the host has none of its addresses yet, as early in a boot. Wait, and retry.
         if let Some(missing) = found.as_deref().map_or(Some(Missing::name_in(cleaned)), all_absent) {
             tokio::select! {
                 has_time = wait.waits_for(missing) => if has_time { continue },
@@ -165,6 +171,7 @@ async fn accept(server: &mut Server, listener: &TcpListener, until: impl Future<
     }
 }
 
+/// How long `serve_until` waits for the requests under way.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 /// The last frames of WebSockets may take this long after the node has stopped.
 const WEB_SOCKET_CLOSE_WAIT: Duration = Duration::from_millis(250);

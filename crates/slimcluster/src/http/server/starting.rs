@@ -26,7 +26,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(in crate::http) type LateRoutes = watch::Receiver<Option<Router>>;
 
 impl Cluster {
-    /// The probes and the routes for operators never wait. Without `app`, no request does.
+    /// The routes for the time of the setup. Health checks and the routes for operators respond at once. Other requests
+    /// wait for `app`, or get a 503 if it is `None`.
     pub(in crate::http) fn starting_router(&self, app: Option<LateRoutes>) -> Router {
         let cluster = self.unowned();
         let early = move |request: Request| answer_early(cluster, app, request);
@@ -58,7 +59,7 @@ async fn answer_early(cluster: Cluster, app: Option<LateRoutes>, request: Reques
 }
 
 async fn wait_for(app: &mut LateRoutes) -> Option<Router> {
-    // Waiting requests must leave connections for the probes.
+    // Take a slot in the limit of long-lived requests, so that connections stay free for health checks.
     let _slot = StreamSlot::take().ok()?;
     timeout(WAIT_MAX, app.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
 }

@@ -28,7 +28,8 @@ const KEPT_FREE_MAX: usize = 1_024;
 /// A refused browser comes back after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// The descriptors belong to the process, so all its nodes count together.
+/// The number of [`StreamSlot`]s, and below that of [`WebSocketSlot`]s. File descriptors belong to the process, so all
+/// its nodes count together.
 static SLOTS_TAKEN: AtomicUsize = AtomicUsize::new(0);
 static SOCKETS_TAKEN: AtomicUsize = AtomicUsize::new(0);
 
@@ -84,8 +85,8 @@ fn long_lived_max(connections: usize) -> usize {
     connections - (connections / 4).min(KEPT_FREE_MAX)
 }
 
-/// The WebSockets and requests of HTTP/2 that one layer forwards at a time. Each needs up to two descriptors, so a
-/// quarter of the connections stays free.
+/// The WebSockets and requests of HTTP/2 that one middleware forwards to other nodes at a time. Each needs up to two
+/// descriptors, so a quarter of the connections stays free.
 pub(crate) fn forwarded_max() -> usize {
     connections_max() * 3 / 8
 }
@@ -99,8 +100,8 @@ pub(crate) fn events(events: impl Stream<Item = Event> + Send + 'static) -> Resp
     ([("x-accel-buffering", "no")], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
 }
 
-/// An event that is not a change of a key, such as `compacted`. It has the fields of a change, because older clients
-/// read them in every event.
+/// An event that is not a change of a key, such as `refused`, or `stale` in a watch of keys. It has the fields of a
+/// change, because older clients read them in every event.
 pub(crate) fn notice(name: &str, reason: Option<String>) -> Event {
     let mut data = json!({ "key": null, "value": null, "revision": null });
     if let Some(reason) = reason {

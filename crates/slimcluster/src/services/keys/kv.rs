@@ -40,12 +40,12 @@ use crate::services::owner::presence_lasts;
 /// ```
 #[derive(Clone)]
 pub struct Kv {
-    /// `None` on a node without consensus.
+    /// The built-in state machine, which stores the keys. `None` on a node without consensus (without a Raft log).
     state: Option<Replicated<Coordination>>,
     /// If set, a write is applied only while this lock or leadership is still held.
     fence: Option<Fence>,
-    /// The lease behind a handle from [`Hold::kv`]. The log does not know when a part of a hold ends, so each write
-    /// checks that here.
+    /// The lease behind a handle from [`Hold::kv`]. The log does not know when a [part](Hold::part) of a hold (a child
+    /// lease) ends, so each write checks that here.
     grant: Option<Grant>,
 }
 
@@ -198,10 +198,12 @@ impl Kv {
     /// Reads at most `limit` keys that begin with `prefix` and come after `after`.
     #[cfg(feature = "http")]
     pub(crate) async fn page(&self, prefix: &str, after: &str, limit: usize) -> Result<Page, ReadError> {
+        // `through` is the last log entry that is completely applied to `keys`.
         let (keys, through) = self.state()?.latest_keys().await?;
         // A slow client must not keep all keys of this moment in memory, so only its page is kept.
         let mut found = keys.list_after(prefix, after);
         let entries = found.by_ref().take(limit).filter_map(|(key, found)| entry(key, found)).collect();
+        // Use the revision of the last change, but none beyond `through`, whose changes may be incomplete.
         let revision = keys.position().revision.min(keys.revision_at(through)).0;
         Ok(Page { entries, revision, has_more: found.next().is_some() })
     }
@@ -334,7 +336,7 @@ impl Write {
         }
         let mut keys = BTreeSet::new();
         if let Some(twice) = self.writes.iter().find(|write| !keys.insert(&write.key)) {
-            return invalid(format!("the key {:?} stands there twice; write it once", twice.key));
+            return invalid(format!("the key {:?} occurs twice in one write; write it once", twice.key));
         }
         let bytes: usize = self.writes.iter().filter_map(|write| write.value.as_ref()).map(Bytes::len).sum();
         if bytes > VALUES_BYTES_MAX {
@@ -364,7 +366,8 @@ impl IntoFuture for Write {
             {
                 return Err(SubmitError::from(full).into());
             }
-            // After a recovery, the revisions must get their new base first, or this write could reuse a revision.
+            // A disaster recovery may have lost the end of the log. Raise the offset of the revisions first, or this
+            // write could reuse one.
             state.rebase().await.map_err(|refused| SubmitError::from(Refused::new(refused, shared)))?;
             let of_process = |write: &&mut KeyWrite| matches!(write.lifetime, Lifetime::Process { .. });
             for write in self.writes.iter_mut().filter(of_process) {
@@ -372,12 +375,14 @@ impl IntoFuture for Write {
                     // The key would outlive the process.
                     return Err(SubmitError::NotCommitted(Refused::ShuttingDown).into());
                 }
+                // Tie the key to this process's lease in the log (its *presence*), which expires unless it is renewed.
                 let owner = services.owner.current();
                 let lasts = presence_lasts(&shared.settings);
                 write.lifetime = Lifetime::Process { owner, lasts };
             }
             let reply = state.submit(Command::Write { writes: self.writes, fence: self.kv.fence }).await?;
             if matches!(reply, Reply::Full) {
+                // The event loop turns this into the health problem `keys_full`.
                 services.keys.has_refused_a_key.store(true, Ordering::Relaxed);
             }
             outcome(reply)
@@ -405,4 +410,4 @@ const WRITES_MAX: usize = 128;
 pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
-const NO_CONSENSUS: &str = "it has no consensus, so it has no keys; call .consensus(..) on the builder";
+const NO_CONSENSUS: &str = "it has no consensus, so it has no key-value store; call .consensus(..) on the builder";

@@ -2,7 +2,7 @@
 //! disaster recovery.
 //!
 //! A revision is a log index plus a *base*. A recovery or restore can lose the end of the log, so indexes repeat. The
-//! command `Rebase` then raises the base, before any key is written or watched (rule 50).
+//! command `Rebase` then raises the base, before any key is written or watched (rule 50 in `docs/extend/rules.md`).
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -35,9 +35,11 @@ impl Replicated<Coordination> {
     }
 
     /// Waits until the cluster has formed. After a recovery, also until the revisions have their new base (rule 50).
+    /// The error type has few variants, so an unknown outcome of `Rebase` is reported as `NoLeader`.
     pub(super) async fn rebase(&self) -> Result<(), io::Refused> {
         let shared = self.cluster().shared();
         let keys = &self.cluster().services().keys;
+        // The state machine gets its id from the log, so this waits until the cluster has formed.
         self.attachment.machine_id(shared.deadline()).await?;
         // Two sources for the base: the log, or the cluster's uuid as in release 0.1.2. Both are 0 without a recovery.
         let of_recovery = self.cluster().recovery_base();
@@ -56,7 +58,8 @@ impl Replicated<Coordination> {
         }
         match Box::pin(self.submit(Command::Rebase { base })).await {
             Ok(_) => Ok(()),
-            // A node of release 0.1.1 must not stop the keys. The base follows after its upgrade.
+            // A node of release 0.1.1 cannot read `Rebase`. That must not block the key-value store. The base follows
+            // after its upgrade.
             Err(SubmitError::NotCommitted(Refused::Unreadable { .. })) => {
                 *refused_at() = Some(Instant::now());
                 Ok(())

@@ -44,12 +44,14 @@ use crate::stream::from_steps;
 pub struct Watch {
     /// `None` on a node without consensus.
     state: Option<Replicated<Coordination>>,
-    /// The position of this watch among the changes.
+    /// The core's cursor. It `read`s pages of changes from the state, `hear`s broadcast batches, and queues both for
+    /// `poll_seen`.
     watcher: Watcher,
     /// The broadcast of new changes. `None` until a linearizable read has confirmed that this node is up to date.
     events: Option<Receiver<Batch>>,
     /// Since when the watch waits for that.
     unconfirmed_since: Option<Instant>,
+    /// [`Change::Stale`] was returned, and [`Change::Current`] not yet.
     is_stale: bool,
     /// When to check again whether this node is still up to date.
     next_check: Instant,
@@ -117,15 +119,15 @@ impl Watch {
 
     /// A revision to continue from: all changes up to it were returned. It is 0 until all present keys were returned.
     pub fn revision(&self) -> u64 {
-        let told = self.last_broadcast();
+        let last_broadcast = self.last_broadcast();
         let has_received_all = self.events.as_ref().is_some_and(Receiver::is_empty);
-        self.watcher.revision(told, has_received_all).0
+        self.watcher.revision(last_broadcast, has_received_all).0
     }
 
     /// The last change that was broadcast. Call this before checking `events`: if that is still empty afterwards, this
     /// watch has received everything up to the returned position.
     fn last_broadcast(&self) -> Position {
-        self.state.as_ref().map(|state| state.cluster().services().keys.watchers.told()).unwrap_or_default()
+        self.state.as_ref().map(|state| state.cluster().services().keys.watchers.last_broadcast()).unwrap_or_default()
     }
 
     /// Waits for the next change. Returns `None` once the node has stopped.
@@ -149,7 +151,9 @@ impl Watch {
                     Err(_) => sleep(RETRY_PAUSE).await,
                 }
             } else if self.watcher.must_read() {
+                // More pages of missed changes are left. Yield now and then, so that a long list blocks no other task.
                 tokio::task::coop::consume_budget().await;
+                // `through` is the last log entry that is completely applied to `keys`.
                 let (keys, through) = self.state.as_ref()?.local_keys().ok()?;
                 self.watcher.read(&keys, through);
             } else if std::mem::take(&mut self.is_stale) {
@@ -175,6 +179,7 @@ impl Watch {
             let (keys, through) = state.latest_keys().await?;
             let is_own = |origin: String| shared.view.load().status.uuid.is_some_and(|own| own.to_string() == origin);
             if !self.origin.take().is_none_or(is_own) {
+                // The revision comes from another cluster, so begin anew with `Compacted`.
                 self.watcher.lose();
             }
             self.watcher.read(&keys, through);
@@ -185,10 +190,11 @@ impl Watch {
 
     /// Waits for the next batch of changes, but not beyond `next_check`. Returns `None` if the node has stopped.
     async fn receive_batch(&mut self) -> Option<()> {
-        let told = self.last_broadcast();
+        let last_broadcast = self.last_broadcast();
         let events = self.events.as_mut()?;
         if events.is_empty() {
-            self.watcher.heard_all(told);
+            // Advance the cursor, so that it does not fall behind while only other keys change.
+            self.watcher.heard_all(last_broadcast);
         }
         let continues = match timeout_at(self.next_check, events.recv()).await {
             Ok(Ok(batch)) => self.watcher.hear(&batch),

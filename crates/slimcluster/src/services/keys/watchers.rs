@@ -27,8 +27,10 @@ pub(in crate::services) struct Watchers {
 #[derive(Default)]
 struct Subscriptions {
     by_prefix: BTreeMap<String, broadcast::Sender<Batch>>,
-    /// Remembers the last change that was broadcast, and cuts the later ones into batches.
+    /// Remembers the last change that was broadcast, and cuts the later ones into batches. Its method `told` returns
+    /// that last change.
     notifier: Notifier,
+    /// Counts the calls of `subscribe`.
     subscriptions: usize,
 }
 
@@ -47,7 +49,7 @@ impl Watchers {
     }
 
     /// The position of the last change that was broadcast.
-    pub fn told(&self) -> Position {
+    pub fn last_broadcast(&self) -> Position {
         self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).notifier.told()
     }
 
@@ -65,7 +67,8 @@ impl Watchers {
         let side_thread = SideThread::new("key watchers");
         loop {
             self.changed.notified().await;
-            // Read the index before the keys. Later changes may belong to an entry that is not completely applied yet.
+            // `through` is the last log entry whose changes may be broadcast. Read it before the keys. Later changes
+            // may belong to an entry that is not completely applied yet.
             let through = shared.applied.borrow().index;
             let Ok(keys) = machine.read(|state| state.keys().clone()) else { continue };
             if self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).skip_if_unwatched(&keys, through) {

@@ -34,7 +34,7 @@ pub(crate) enum ClientAnswer {
     Busy {
         owner: Option<String>,
     },
-    /// There are too many callers in all queues.
+    /// The cluster has reached its limit of callers that hold or await a lock.
     TooMany,
     /// The client has no lock, and can wait no longer on this node.
     Stopping,
@@ -45,7 +45,9 @@ pub(crate) struct HeldLock {
     pub name: String,
     /// The name that a client gave itself, or the name of the node.
     pub owner: String,
+    /// The fencing token.
     pub token: u64,
+    /// When the lock expires without a renewal.
     pub until: LogTime,
 }
 
@@ -133,10 +135,12 @@ impl AcquireAttempt {
         let mut is_closing = false;
         let mut asked = Instant::now();
         let mut reply = self.submit_acquire(until).await;
-        // Wait while the client is in the queue. A request without a wait skips this, because its `give_up` could
-        // remove the waiter of another request of the same client.
+        // Wait while the client is in the queue: the reply has no fencing token yet, and `since` identifies its waiter.
+        // A request without a wait skips this, because its `give_up` could remove the waiter of another request of the
+        // same client.
         while waits && let Ok(Reply::ClientLock { token: None, since, .. }) = reply {
-            // The waiter needs no further renewal if it lasts until the deadline.
+            // One command keeps the waiter in the queue for at most `WAIT_AT_ONCE`. It needs no further renewal if that
+            // reaches the deadline.
             let is_last = until <= asked + WAIT_AT_ONCE;
             let asks_again = tokio::select! {
                 granted = timeout_at(if is_last { until } else { asked + WAIT_RENEWED_EVERY }, self.granted()) => {
@@ -197,6 +201,7 @@ impl AcquireAttempt {
     /// Waits until this client has the lock. Meanwhile, evicts a holder that had stopped waiting before it got the
     /// lock.
     async fn granted(&self) {
+        // This changes whenever the log grants a lock to any client.
         let mut client_granted = self.locks.state.cluster().services().locks.client_grants();
         let lock = &self.lock;
         let owner = &self.owner;

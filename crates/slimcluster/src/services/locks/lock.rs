@@ -83,7 +83,7 @@ impl Cluster {
     /// A process holds its locks as long as it lives and wants them; there is no time limit to choose. If the process
     /// is cut off for four seconds, it loses them. [`Guard`] knows that before anybody else gets the lock.
     ///
-    /// Attach all state machines with [`Cluster::replicate`] before.
+    /// Attach all state machines with [`Cluster::replicate`] before you acquire a lock.
     ///
     /// ```
     /// # async fn number_invoices(_: u64) {}
@@ -123,7 +123,7 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future leaves the queue, and gives up a lock that was granted meanwhile.
     pub async fn acquire(&self) -> Result<Guard, LockError> {
-        // This caller waits, so the lock is never busy for it.
+        // This caller waits, so `take` never returns `None` ("busy") for it.
         self.take(true).await?.ok_or(LockError::TooMany)
     }
 
@@ -163,8 +163,10 @@ impl Lock {
             }
             let coordination = self.cluster.coordination().map_err(|_| LockError::NoConsensus)?;
             let refused = |refused| LockError::Refused(Refused::new(refused, shared));
+            // Wait until the cluster has formed, and the built-in state machine, which stores the locks, is ready.
             coordination.attachment.machine_id(shared.deadline()).await.map_err(refused)?;
-            // Dropping this future drops the waiter, which leaves the queue.
+            // The event loop takes the request from `inbox`. Dropping this future drops the waiter, which leaves the
+            // queue.
             let number = self.cluster.services().locks.next_waiter();
             let waiter = Waiter { number, shared: Arc::clone(shared) };
             let request = LockRequest { lock: name, permits: self.permits, waits, is_share: self.is_share };

@@ -41,7 +41,7 @@ impl ServiceRequest for Request {
 #[derive(Clone, Debug)]
 pub(in crate::services) enum NoLock {
     Busy,
-    /// There are too many callers in all queues.
+    /// The cluster has reached its limit of callers that hold or await a lock.
     Full,
     Refused(Refused),
 }
@@ -87,17 +87,21 @@ impl LocksOnLoop {
         match event {
             LockEvent::Granted { waiter, token, until } => {
                 let Some(answer) = self.waiting.remove(&waiter) else { return };
+                // The fence lets the log reject a command of this holder after it has lost the lock.
                 let grant = Grant::new(token, Fence::Lock { owner: owner.current(), waiter, token }, clock, until);
                 self.grants.insert(waiter, grant.clone());
                 let _ = answer.send(Ok(grant));
             }
+            // This process has renewed its lease, which extends all its locks.
             LockEvent::Held { until } => {
                 for (waiter, _) in self.grants.iter().filter(|(_, grant)| !grant.extend(until)) {
                     // The grant has expired before this renewal. That is final, so release the lock for others.
                     let _ = inbox.push_for_service(Request::Release { waiter: *waiter, answer: None });
                 }
             }
+            // The node shuts down, so all holders should finish their work.
             LockEvent::Ending => self.grants.values().for_each(Grant::ask_to_finish),
+            // Another process should get this lock, so that the tasks are spread evenly.
             LockEvent::GiveBack { waiter } => self.grants.get(&waiter).into_iter().for_each(Grant::ask_to_finish),
             LockEvent::Lost { waiter } => self.end_grant(waiter),
             LockEvent::Refused { waiter, why } => {
@@ -127,7 +131,8 @@ impl LocksOnLoop {
     }
 }
 
-/// Without the event loop, nobody renews the grants. The next process of this node may use the locks at once.
+/// Without the event loop, nobody renews the grants. So they end now, because a restarted process of this node may take
+/// the locks at once.
 impl Drop for LocksOnLoop {
     fn drop(&mut self) {
         self.grants.values().for_each(Grant::end);

@@ -11,7 +11,7 @@ pub(in crate::services) struct LockState {
     last_waiter: AtomicU64,
     /// The last log entry that granted a lock to an HTTP client.
     client_granted: watch::Sender<Index>,
-    /// Counts the changes of the locks of shards.
+    /// Counts the changes of the locks of shards. Each shard is a lock, and its holder is the shard's owner.
     shard_changes: watch::Sender<u64>,
 }
 
@@ -22,11 +22,11 @@ impl LockState {
     }
 
     /// Wakes the waiting clients if `entry` is new.
-    pub fn note_client_grant(&self, entry: Index) {
+    pub fn record_client_grant(&self, entry: Index) {
         self.client_granted.send_if_modified(|last| std::mem::replace(last, entry) != entry);
     }
 
-    pub fn note_shard_changes(&self, count: u64) {
+    pub fn record_shard_changes(&self, count: u64) {
         self.shard_changes.send_if_modified(|last| std::mem::replace(last, count) != count);
     }
 

@@ -40,7 +40,8 @@ impl Cluster {
 }
 
 impl TaskLock {
-    /// Waits until this process has the lock. A drained node does not queue for it, and only polls.
+    /// Waits until this process has the lock. A drained node does not queue for it, and only polls, so that any other
+    /// node gets it first.
     pub async fn take(&self) -> HeldTaskLock {
         let mut drained = self.cluster.shared().drained.subscribe();
         loop {

@@ -28,7 +28,8 @@ pub(in crate::services) enum Request {
 }
 
 impl ServiceRequest for Request {
-    /// Messages may fill only half of the inbox, so that they cannot crowd out commands.
+    /// Messages may fill only half of the event loop's request queue (the *inbox*), so that they cannot crowd out
+    /// commands.
     fn room(&self) -> Room {
         match self {
             Request::Send(topics::Input::Broadcast { bytes, .. } | topics::Input::Send { bytes, .. })
@@ -70,8 +71,10 @@ impl MessagesOnLoop {
 
     pub fn on_output(&mut self, output: Output, topics: &Topics, arrivals: &Arrivals) {
         match output {
+            // A message has arrived, or messages of this sender may have been lost.
             Output::Heard { from, topic, bytes } => topics.on_heard(from, &topic, &bytes),
             Output::Missed { from } => topics.on_missed(from),
+            // A peer has sent a request. Its answer must repeat `number`.
             Output::Asked { from, number, topic, bytes } => {
                 on_peer_request(topics, arrivals.clone(), from, number, topic, bytes)
             }
@@ -80,11 +83,13 @@ impl MessagesOnLoop {
     }
 }
 
-/// Starts the handler of a request, and gives its answer to the core when it is ready.
+/// Starts the handler of a request, and gives its answer to the core when it is ready. `arrivals` is the channel into
+/// the event loop.
 fn on_peer_request(topics: &Topics, arrivals: Arrivals, from: NodeId, number: u64, topic: String, bytes: Bytes) {
     let started = topics.start(from, &topic, bytes);
     spawn_local(async move {
         let answer = async {
+            // The permit is this request's part of the sender's quota.
             let (task, _permit) = started?;
             match task.await {
                 Ok(answer) if answer.len() > BYTES_MAX => Err(Unanswered::TooLarge),

@@ -116,13 +116,15 @@ impl Cluster {
         if members > MEMBERS_MAX {
             return Err(MessageError::TooManyMembers { members });
         }
-        if members > self.services().topics.strangers_max {
+        if members > self.services().topics.members_max_by_files {
             return Err(MessageError::TooFewFiles { members, files: descriptors::needed_for(members) });
         }
-        match to.filter(|to| !present.any(|member| member.id == *to)) {
-            Some(id) => Err(MessageError::UnknownMember { id }),
-            None => Ok((checked_topic(topic)?, bytes)),
+        if let Some(id) = to
+            && !present.any(|member| member.id == id)
+        {
+            return Err(MessageError::UnknownMember { id });
         }
+        Ok((checked_topic(topic)?, bytes))
     }
 }
 

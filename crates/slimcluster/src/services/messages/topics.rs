@@ -17,7 +17,8 @@ use tokio::task::JoinHandle;
 use super::message::{Message, MessageError};
 use crate::descriptors;
 
-/// The most bytes of all senders that wait in one subscription.
+/// The most bytes of all senders that wait in one subscription (its *mailbox*). `QUEUE_BYTES_MAX` is the limit for one
+/// sender.
 const MAILBOX_BYTES_MAX: usize = 8 * QUEUE_BYTES_MAX;
 /// The most bytes of one sender's requests that a handler works on.
 const HANDLED_BYTES_MAX: usize = 16 << 20;
@@ -37,14 +38,18 @@ type StartHandler = Box<dyn Fn(NodeId, Bytes) -> JoinHandle<Bytes> + Send>;
 pub(in crate::services) struct Topics {
     registry: Mutex<Registry>,
     has_backlog: Notify,
-    /// The most links to nodes outside the Raft configuration that the limit of open files allowed at the
-    /// start.
-    pub(super) strangers_max: usize,
+    /// The most members with which messages work, because each needs a connection. It follows from the limit of open
+    /// files at the start.
+    pub(super) members_max_by_files: usize,
 }
 
 impl Default for Topics {
     fn default() -> Self {
-        Topics { registry: Mutex::default(), has_backlog: Notify::new(), strangers_max: descriptors::strangers_max() }
+        Topics {
+            registry: Mutex::default(),
+            has_backlog: Notify::new(),
+            members_max_by_files: descriptors::strangers_max(),
+        }
     }
 }
 
@@ -53,6 +58,7 @@ struct Registry {
     subscribed: BTreeMap<String, Subscribers>,
     /// The topics with a backlog, in round-robin order. Invariant: each of them is here once.
     round_robin: VecDeque<String>,
+    /// Counts the calls of `subscribe`.
     subscriptions: usize,
     handlers: BTreeMap<String, Handler>,
     is_closed: bool,
@@ -241,7 +247,8 @@ struct Queue {
 
 impl FairQueue {
     fn push(&mut self, from: NodeId, message: Option<Bytes>) {
-        // Only the markers for missed messages may exceed the limit. So here, thousands of them are waiting already.
+        // Only the markers for missed messages may exceed the limit. Far beyond it, thousands of them are waiting
+        // already, so even a marker is dropped.
         if self.bytes > MAILBOX_BYTES_MAX + QUEUE_BYTES_MAX {
             return;
         }
@@ -274,6 +281,7 @@ impl FairQueue {
     }
 }
 
+/// The bytes that a message counts towards the limits, with a fixed amount for its bookkeeping.
 fn cost(message: &Option<Bytes>) -> usize {
     OVERHEAD_BYTES + message.as_ref().map_or(0, Bytes::len)
 }

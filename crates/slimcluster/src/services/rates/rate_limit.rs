@@ -30,7 +30,7 @@ impl Cluster {
     /// Limits something for all nodes together: `permits` in each `per`. At most twice as many are spent in any such
     /// period, because a budget that was not used for a while is full. [`RateLimit::burst`] makes the limit strict.
     ///
-    /// Limits share a budget if they have the same name and the same numbers.
+    /// Limits share a budget if they have the same name and the same numbers (permits, period and burst).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -131,7 +131,8 @@ impl Drop for CountedCaller<'_> {
 }
 
 impl RateLimit {
-    /// Spends a local permit, or else fetches permits from the cluster, unless another caller has just done so.
+    /// Spends a local permit, or else fetches permits from the cluster, unless another caller has just done so. The
+    /// inner error is the time until the next permit. With `waits`, the caller will stay until it has one.
     async fn take_or_fetch(&self, waits: bool) -> Result<Result<(), Duration>, RateError> {
         let failures = self.budget.failures.load(Ordering::Relaxed);
         let mut last_failure = self.budget.fetching.lock().await;
@@ -151,6 +152,7 @@ impl RateLimit {
                 *last_failure = Some(error.clone());
                 self.budget.failures.fetch_add(1, Ordering::Relaxed);
             })?;
+            // Store the fetched permits, and try to spend one. `None` means that another fetch is needed.
             if let Some(known) = self.budget.local().answered(asked, self.budget.now(), permits, waits) {
                 return Ok(known);
             }
@@ -160,10 +162,11 @@ impl RateLimit {
     fn fetch_permits(&self, waits: bool) -> SyncBoxFuture<'_, Result<Permits, RateError>> {
         Box::pin(async move {
             let state = self.checked().map_err(|problem| RateError::Invalid { problem })?;
-            let submit = async |rate| {
+            // Asks the budget of this name for enough permits for all waiting callers.
+            let submit = async |budget_name| {
                 let callers = self.budget.callers.load(Ordering::Relaxed);
-                let question = self.budget.local().question(rate, self.budget.now(), callers, waits);
-                match state.submit(question).await {
+                let command = self.budget.local().question(budget_name, self.budget.now(), callers, waits);
+                match state.submit(command).await {
                     Ok(Reply::Permits(permits)) => Ok(permits),
                     Ok(_) => Err(RateError::TooMany),
                     Err(SubmitError::NotCommitted(refused)) => Err(RateError::Refused(refused)),
@@ -172,8 +175,8 @@ impl RateLimit {
             };
             if self.budget.limit.burst.is_none() && self.continues_plain_budget(&state).await? {
                 let permits = submit(self.budget.name.clone()).await?;
-                // If the reply does not fit our numbers, another limit shares that budget. Use the one of this limit
-                // then.
+                // If the wait in the reply is impossible under this limit, a limit with other numbers shares that old
+                // budget. Then use the budget that is named after this limit's numbers, below.
                 if self.budget.limit.explains(permits) {
                     return Ok(permits);
                 }
@@ -182,8 +185,8 @@ impl RateLimit {
         })
     }
 
-    /// Whether to keep using the budget of release 0.1.1, which is identified by its name alone. Later budgets are
-    /// identified by name and numbers. The old one stays in use unless two limits of this process have its name.
+    /// Whether to keep using the *plain* budget of release 0.1.1, which is identified by its name alone. Later budgets
+    /// are identified by name and numbers. The old one stays in use unless two limits of this process have its name.
     async fn continues_plain_budget(&self, state: &Replicated<Coordination>) -> Result<bool, RateError> {
         let continues = |state: &Coordination| self.budget.limit.continues_plain_budget(&self.budget.name, state);
         let continues = match state.read_local(continues) {

@@ -13,7 +13,7 @@ use crate::driver::Clock;
 use crate::error::Refused;
 use crate::time::Time;
 
-/// The budgets by their names and numbers.
+/// The local state (the *budget*) of each rate limit, by its name and its numbers: permits, period and burst.
 #[derive(Default)]
 pub(in crate::services) struct Budgets(Mutex<BTreeMap<(String, Limit), Arc<Budget>>>);
 
@@ -86,6 +86,7 @@ impl Budgets {
 
     /// Whether two limits of this process have this name.
     pub(super) fn is_name_shared(&self, name: &str) -> bool {
+        // This is the lowest key with this name. If the second entry from there has the name too, there are two.
         let first = (name.to_owned(), Limit { permits: 0, per: Duration::ZERO, burst: None });
         lock(&self.0).range((Included(first), Unbounded)).nth(1).is_some_and(|((other, _), _)| other == name)
     }
@@ -101,7 +102,7 @@ impl Budget {
     }
 
     /// Decides without the cluster if possible: `Ok` spends a permit, and `Err` is the time until the next one. `None`
-    /// means that the caller must fetch permits.
+    /// means that the caller must fetch permits. `waits` says that the caller will stay until it has one.
     pub fn take_local(&self, waits: bool) -> Option<Result<(), Duration>> {
         self.local().take(self.now(), waits)
     }
@@ -115,4 +116,5 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// At this size of the cache, the unused budgets are evicted.
 const BUDGETS_KEPT: usize = 65_536;

@@ -2,15 +2,16 @@
 //! node's in-memory state machines at one place in the log. This file sends this node's samples to its peers, answers
 //! theirs, and reports differences as the health problem `replicas_differ`.
 //!
-//! All of this runs on the thread of the node, so it outlives any runtime of the application. It uses requests, because
-//! plain messages would make the node dial every member. A node of an earlier release answers that it has no handler.
+//! All of this runs on the thread of the node, so it outlives any runtime of the application. It uses requests
+//! (`Cluster::request`), because a node that sends plain messages connects to every member. A node of an earlier
+//! release answers that it has no handler.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::machine::{Difference, Host, MachineError, Sample, StateComparison};
+use slimcluster_core::machine::{Difference, Host, Sample, StateComparison};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 
@@ -19,7 +20,7 @@ use crate::driver::{Request, Shared};
 use crate::services::messages::ask;
 use crate::services::state::Services;
 use crate::spawn::{boxed, spawn_local};
-use crate::{LogTime, NodeId, ProblemKind, Unanswered, log};
+use crate::{LogTime, NodeId, ProblemKind, Unanswered};
 
 /// The topic for samples. The request has new ones, and the answer has the peer's samples at the same log positions.
 const SAMPLES: &str = "slimcluster/samples";
@@ -31,6 +32,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(in crate::services) struct Replicas {
     comparison: Mutex<StateComparison>,
+    /// Notified when this node has taken a new sample.
     added: Notify,
     /// The last sample that an operator has asked for.
     pub(super) requested: watch::Sender<Sample>,
@@ -53,8 +55,8 @@ impl Replicas {
         self.comparison.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the comparison. If no state has changed since the last sample, that sample is first extended up to the
-    /// applied entry.
+    /// Locks the comparison. If no state has changed since the last sample, that sample is first declared valid up to
+    /// the applied entry, so that it can be compared with later samples of peers.
     fn extended(&self, shared: &Shared) -> MutexGuard<'_, StateComparison> {
         let applied = shared.applied.borrow().clone();
         let mut comparison = self.comparison();
@@ -63,13 +65,14 @@ impl Replicas {
     }
 }
 
+/// Makes `host`, which runs the state machines, take samples, and starts their exchange with the peers.
 pub(in crate::services) fn start(services: &Arc<Services>, shared: &Arc<Shared>, host: &mut Host) {
     host.take_samples(*BUILD_HASH);
     let exchange = Exchange { services: Arc::clone(services), shared: Arc::clone(shared) };
     exchange.answer(SAMPLES, |exchange, peer, bytes| Sample::encode_all(&exchange.on_samples(peer, bytes)));
     exchange.answer(TAKE_SAMPLE, |exchange, _, bytes| {
         if let Ok(at) = bytes.try_into().map(|at| LogTime(u64::from_le_bytes(at))) {
-            // The asker reports a node without a sample.
+            // Ignore a failure: the asking node then lists this one as not compared.
             let _ = exchange.shared.inbox.push(Request::Sample { at: Some(at), answer: oneshot::channel().0 });
         }
         Bytes::new()
@@ -109,6 +112,7 @@ impl Exchange {
             let count = {
                 let comparison = replicas.extended(&self.shared);
                 for peer in peers {
+                    // A new peer gets only the latest sample.
                     let unsent = comparison.after(*sent.entry(peer).or_insert(comparison.count() - 1));
                     if !unsent.is_empty() {
                         answers.push((
@@ -188,21 +192,4 @@ pub(crate) fn difference(machine: &str, mut differing: Vec<String>, mut equal: V
     };
     let equal = if equal.is_empty() { "no other node".to_owned() } else { equal.join(", ") };
     Some(format!("the state of {machine:?} differs from that on {others}, and equals that on {equal}{odd}"))
-}
-
-/// Reports the result of the check that a state can be saved and loaded again. A failure stays a health problem until a
-/// check succeeds, because the log cannot be compacted until then.
-pub(in crate::services) fn on_checked(
-    services: &Services,
-    shared: &Shared,
-    machine: &str,
-    check: Result<(), MachineError>,
-) {
-    let text = check
-        .err()
-        .map(|error| format!("snapshots of {machine:?} are unusable, so the log cannot be compacted: {error}"));
-    let was_known = services.reported.set_for(ProblemKind::SnapshotFailed, machine, text.clone());
-    if !was_known && let Some(text) = text {
-        log!(ERROR, node = shared.settings.node_name, "{text}");
-    }
 }

@@ -8,11 +8,14 @@
 //! * `exchange` sends each sample to the peers, and shows the differences as health problems.
 //! * `on_request` compares all states now, for an operator.
 //! * `program` computes a hash that identifies this build.
+//! * `snapshot_check` reports a state whose snapshot cannot be loaded again.
 
 mod exchange;
 #[cfg(feature = "http")]
 mod on_request;
 mod program;
+mod snapshot_check;
 
 pub(crate) use exchange::difference;
-pub(super) use exchange::{Replicas, on_checked, start};
+pub(super) use exchange::{Replicas, start};
+pub(super) use snapshot_check::on_checked;

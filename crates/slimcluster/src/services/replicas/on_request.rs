@@ -39,6 +39,7 @@ impl Cluster {
         let (shared, replicas) = (self.shared(), &self.services().replicas);
         let mut requested = replicas.requested.subscribe();
         let (answer, chosen) = oneshot::channel();
+        // Without `at`, this node chooses the log time of the sample, and returns it.
         shared.inbox.push(Request::Sample { at: None, answer }).ok()?;
         let log_time = timeout_at(deadline, chosen).await.ok()?.ok()?;
         let at = Bytes::copy_from_slice(&log_time.0.to_le_bytes());
@@ -46,9 +47,12 @@ impl Cluster {
         let answers: Vec<_> = present_peers(shared).into_iter().map(request_sample).collect();
         let mut awaited = Vec::new();
         for (peer, answer) in answers {
-            awaited.extend(answer.await.is_ok().then_some(peer));
+            if answer.await.is_ok() {
+                awaited.push(peer);
+            }
         }
         timeout_at(deadline, requested.changed()).await.ok()?.ok()?;
+        // This is the node's own sample. `first` is the first log entry after which the states were like this.
         let Sample { first, states, .. } = requested.borrow().clone();
 
         // Count only the peers that have accepted the request. An earlier sample of a stopped peer may match this

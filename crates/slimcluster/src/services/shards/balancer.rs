@@ -37,6 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct Balancer {
+    /// The entry of these loops in `slimcluster tasks`, and the handle of the cluster.
     pub runner: Runner,
     pub table: Arc<Table>,
 }
@@ -64,6 +65,8 @@ impl Balancer {
                 continue;
             }
             let part = if *drained.borrow_and_update() { Part::Reserves } else { Part::Candidates };
+            // The semaphore has no real limit. Start over if the request takes longer than this process's lease in the
+            // log.
             let granted = timeout(presence_lasts(&cluster.shared().settings), self.acquire(part, u32::MAX)).await;
             let Ok(guard) = granted else { continue };
             tokio::select! {
@@ -111,6 +114,7 @@ impl Balancer {
         });
         if let Some(text) = new_error {
             log!(ERROR, node = cluster.node_name(), "{text}");
+            // Show it among the dashboard's events.
             cluster.shared().note(text, None);
         }
     }
@@ -119,6 +123,7 @@ impl Balancer {
     pub async fn balance(self) {
         let table = &self.table;
         let process = &self.runner.cluster.services().owner;
+        // Wait until this process is a candidate. It is the first if no shard has an owner yet.
         let is_first = table.wait_for(|owners| owners.is_candidate(process.current()).then(|| owners.is_empty())).await;
         if is_first {
             sleep(STARTUP_WAIT).await;
@@ -156,7 +161,8 @@ impl Balancer {
         let usable = async {
             let guard = self.acquire(Part::Shard(number), 1).await;
             let token = Index(guard.fencing_token());
-            // The lock alone is not enough: nodes with another shard count may still own the same keys (rule 52).
+            // The lock alone is not enough: nodes with another shard count may still own the same keys (rule 52 in
+            // `docs/extend/rules.md`).
             let becomes_owner = table.wait_for(|owners| table.set.may_use(owners, number, token).then_some(()));
             guard.run(becomes_owner).await.ok().map(|()| guard)
         };
@@ -177,6 +183,7 @@ impl Balancer {
         number
     }
 
+    /// Acquires one of the locks of this set of shards, and retries until it succeeds.
     async fn acquire(&self, part: Part, permits: u32) -> Guard {
         let cluster = &self.runner.cluster;
         loop {
@@ -186,7 +193,12 @@ impl Balancer {
                     progress.stage = TaskStage::Failed;
                     progress.last_error = Some(error.to_string());
                 }),
-                Err(error) => log!(DEBUG, node = cluster.node_name(), "the {} retry a lock: {error}", self.runner.name),
+                Err(error) => log!(
+                    DEBUG,
+                    node = cluster.node_name(),
+                    "a lock for the {} was refused, and is retried: {error}",
+                    self.runner.name
+                ),
             }
             sleep(RETRY_PAUSE).await;
         }

@@ -74,6 +74,7 @@ pub enum ShardError {
 }
 
 impl ShardError {
+    /// The error if the current owners use another shard count than this node.
     pub(super) fn of_count(table: &Table, owners: &Owners) -> Option<Self> {
         let count = table.set.count();
         let in_force = owners.count();
@@ -192,7 +193,8 @@ impl Shards {
         }
     }
 
-    /// `None` while shards move.
+    /// The result of [`Shards::ready`], or `None` while shards move. A *candidate* is a process that wants shards, and
+    /// the owners are *settled* when each candidate has its equal part.
     fn readiness(&self, owners: &Owners) -> Option<Result<(), ShardError>> {
         let table = &self.table;
         let own = self.cluster.services().owner.current();
@@ -254,7 +256,8 @@ async fn run_for(runner: Runner, table: Arc<Table>, number: u32, task: TaskFn<Sh
         let is_held = |shard: &Option<Shard>| shard.as_ref().is_some_and(|shard| shard.is_held());
         // The sender lives in the table.
         let Ok(Some(shard)) = own.wait_for(is_held).await.map(|shard| shard.clone()) else { return };
-        let _work = shard.work();
+        // A graceful move of the shard waits for this guard.
+        let _work = shard.work_guard();
         runner.run_during(RunsAs::Owner(number), &shard, &|| task(shard.clone())).await;
     }
 }

@@ -34,7 +34,7 @@ impl Shard {
     }
 
     /// Returns a guard for a piece of work. A graceful move of the shard waits up to 3 s until all guards are dropped.
-    pub(crate) fn work(&self) -> impl Send + use<> {
+    pub(crate) fn work_guard(&self) -> impl Send + use<> {
         self.workers.subscribe()
     }
 

@@ -14,6 +14,7 @@ use crate::services::locks::Holder;
 
 pub(super) struct Table {
     pub name: String,
+    /// The core's rules for this set: its shard count, the names of its locks, and who should own which shard.
     pub set: ShardSet,
     known: Latest<Arc<KnownOwners>>,
     /// For each shard: its handle, while this node holds it.
@@ -26,6 +27,7 @@ pub(super) struct Table {
 
 /// The owners as of the last update.
 pub(super) struct KnownOwners {
+    /// The owning process and the fencing token of each shard, from the replicated state.
     pub owners: Owners,
     /// The owner of each shard, as the application gets it.
     holders: Vec<Option<Arc<Holder>>>,

@@ -39,7 +39,7 @@ impl CronTimes {
             log!(WARN, "the schedule {:?} {advice}", words.join(" "));
         }
         let times = CronTimes { text: words.join(" "), cron, zone, known_since: now };
-        if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }
+        if times.next(now).is_some() { Ok(times) } else { Err("no future date matches it".to_owned()) }
     }
 
     #[cfg(feature = "http")]
@@ -98,6 +98,7 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     // the clock skips or repeats it.
     let is_hourly = hour.is_some_and(|hour| ["*", "*/1", "0-23"].contains(&hour.as_str()));
     let is_hourly = is_hourly || fields.iter().any(|field| field.eq_ignore_ascii_case("@hourly"));
+    // The rule tells the parser which expressions count as a fixed time of day, and so run exactly once.
     let rule = if is_hourly { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
     CronParser::builder().sloppy_ranges(true).fixed_time_rule(rule).build().parse(&fields.join(" "))
 }
@@ -107,12 +108,13 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
 /// make the due times depend on the build of the leader.
 fn unlike_vixie_cron(fields: &[&str]) -> Option<String> {
     let ([_, _, day, _, weekday] | [_, _, _, day, _, weekday, ..]) = *fields else { return None };
-    let is_open = |field: &str| matches!(field.split(',').next(), Some("*" | "?"));
+    // Such a field matches every day. A `+` before the weekday already requires both fields to match.
+    let is_wildcard = |field: &str| matches!(field.split(',').next(), Some("*" | "?"));
     let has_step = day.starts_with("*/") || weekday.starts_with("*/");
-    (has_step && !is_open(day) && !is_open(weekday) && !weekday.starts_with('+')).then(|| {
+    (has_step && !is_wildcard(day) && !is_wildcard(weekday) && !weekday.starts_with('+')).then(|| {
         format!(
             "runs if either day field matches, but Vixie cron requires both: write +{weekday} to require both, or a \
-             range instead of the * to keep it so"
+             range instead of the * to silence this warning"
         )
     })
 }
@@ -225,7 +227,7 @@ mod tests {
             ("0 22-2 * * *", "\"22-2\" is no valid hour"),
             ("0~30 * * * *", "\"0~30\" is no valid minute"),
             ("@reboot", "Invalid pattern: @reboot"),
-            ("0 0 31 2 *", "this date never comes"),
+            ("0 0 31 2 *", "no future date matches it"),
         ] {
             let found = CronTimes::read(expression, at("2027-01-01T00:00:00Z")).unwrap_err();
             assert!(found.starts_with(problem), "{found}");

@@ -22,6 +22,7 @@ pub(in crate::services) enum Request {
 }
 
 impl ServiceRequest for Request {
+    /// The event loop accepts these requests even if its queue is full.
     fn room(&self) -> Room {
         Room::Always
     }
@@ -43,6 +44,7 @@ pub(in crate::services) fn on_tenure(tenure: Option<Tenure>, state: &TaskState, 
             if !grant.extend(until) {
                 let _ = inbox.push_for_service(Request::TenureLost);
             }
+            // The node is shutting down, so its tasks should finish.
             if is_ending && grant.is_held() {
                 grant.ask_to_finish();
                 if state.running.load(Ordering::SeqCst) == 0 {
@@ -52,6 +54,7 @@ pub(in crate::services) fn on_tenure(tenure: Option<Tenure>, state: &TaskState, 
             }
         }
         (None, Some(Tenure { term, token, until, .. })) => {
+            // `token` is the fencing token. The fence lets the log reject the tasks' commands in a later term.
             state.tenure.send_replace(Some(Grant::new(token, Fence::Leader(term), clock, until)));
         }
         (grant, None) => {

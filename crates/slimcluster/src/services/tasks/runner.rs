@@ -74,7 +74,8 @@ impl Runner {
         self.cluster.services().tasks.change(&self.name, change);
     }
 
-    /// Returns when the hold is lost and the task has ended.
+    /// Runs the task under this hold. Returns only when the hold is lost, so that a finished task does not run again
+    /// under the same one.
     pub async fn run_during(&self, runs_as: RunsAs, hold: &Hold, task: &(dyn Fn() -> TaskFuture + Sync)) {
         let mut shown = ReportedStage { runner: self, stage: TaskStage::Waits };
         self.run_until_done(runs_as, hold, task, &mut shown).await;
@@ -114,6 +115,7 @@ impl Runner {
             shown.enter(TaskStage::Runs);
             let began = Instant::now();
             let work = async { CatchPanics::begin(task)?.await };
+            // The task is cancelled when the lease expires. In a graceful handover, it first gets a few seconds to end.
             let Ok(result) = hold.run_to_the_end(work).await else {
                 return log_event("was cancelled on this node: its hold is lost, so another node may run it");
             };
@@ -135,6 +137,7 @@ impl Runner {
                     };
                     let text = format!("task {name:?} failed, and begins again in {pause:?}: {error}");
                     log!(ERROR, node, "{text}");
+                    // Show it among the dashboard's events.
                     self.cluster.shared().note(text, None);
                     self.update_progress(|progress| {
                         (progress.failures, progress.last_error) = (progress.failures + 1, Some(error))
@@ -150,7 +153,8 @@ impl Runner {
     }
 }
 
-/// The stage of one run, as the progress of its task counts it.
+/// The stage of one run (waiting, running, failed or done), as `slimcluster tasks` shows it. Dropping this value sets
+/// it back to waiting.
 struct ReportedStage<'a> {
     runner: &'a Runner,
     stage: TaskStage,

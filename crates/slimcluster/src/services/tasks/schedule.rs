@@ -2,6 +2,9 @@
 //!
 //! A schedule is a leader task. It stores its progress in the key-value store, so the next leader continues where the
 //! last one stopped. The core's `Schedule` decides each step, and this file carries it out.
+//!
+//! Each schedule has up to three keys: its *progress* (the last due time), its *plan* (the cron expression in use), and
+//! an operator's *request* for an extra run.
 
 use std::fmt;
 use std::ops::Deref;
@@ -102,7 +105,7 @@ impl Cluster {
         [schedule.last_run(times), schedule.next_run(times, self.time().wall())]
     }
 
-    /// Whether the schedules of this node have noted their beginning. They run only for the due times after it.
+    /// Whether the schedules of this node have stored their start time. They run only for the due times after it.
     #[cfg(feature = "testing")]
     pub(crate) fn have_schedules_begun(&self) -> bool {
         let mut schedules = self.tasks().filter(|(_, progress)| progress.times.is_some());
@@ -152,13 +155,14 @@ impl ScheduleRunner {
     async fn run(&self, hold: Hold, task: TaskFn<Tick>) -> Result<(), BoxError> {
         let [progress_key, plan_key, request_key] =
             [PROGRESS_PREFIX, PLAN_PREFIX, REQUEST_PREFIX].map(|keys| format!("{keys}{}", self.name));
-        // This handle is fenced, so a former leader cannot overwrite the progress.
+        // Writes through the hold are rejected once it is lost, so a former leader cannot overwrite the progress.
         let kv = hold.kv();
         let mut schedule = restore_schedule([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
         let mut requests = kv.watch(&request_key);
         let mut has_ended_request = false;
         loop {
             match schedule.step(&*self.times, hold.cluster().time().wall(), kv.get_local(&request_key).is_some()) {
+                // Store the progress and the plan. `ends_request` says that this accepts the operator's request.
                 Step::Note(Notes { progress, plan, ends_request }) => {
                     has_ended_request = ends_request;
                     let progress = || match kv.put(&progress_key, progress.clone()) {
@@ -179,6 +183,7 @@ impl ScheduleRunner {
                     let is_requested = has_ended_request || self.times.last(due) != Some(due);
                     task(Tick { hold: hold.clone(), due, is_requested }).await?;
                 }
+                // The system clock has jumped backwards by this time.
                 Step::SetBack(time) => self.report(&hold, time),
                 Step::Wait(time) => tokio::select! {
                     slept = hold.sleep(time) => slept?,
@@ -195,6 +200,7 @@ impl ScheduleRunner {
         let text =
             format!("the date went back by {seconds} s for the schedule {:?}: let NTP set all clocks", self.name);
         log!(WARN, node = shared.settings.node_name, "{text}");
+        // Show it among the dashboard's events.
         shared.note(text, None);
         hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = Some(set_back));
     }
@@ -206,8 +212,7 @@ fn restore_schedule(entries: [Option<Entry>; 2]) -> Schedule {
     Schedule::new(progress.as_deref(), plan.as_deref())
 }
 
-// The key prefixes of each schedule: for its last due time, its cron expression (the *plan*), and an operator's request
-// for a run. The first prefix is the longest.
+// The first prefix is the longest, so it limits the length of a schedule's name.
 const PROGRESS_PREFIX: &str = "slimcluster/schedule/";
 const PLAN_PREFIX: &str = "slimcluster/cron/";
 const REQUEST_PREFIX: &str = "slimcluster/run/";

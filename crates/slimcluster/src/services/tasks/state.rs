@@ -51,7 +51,8 @@ impl TaskState {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub stage: TaskStage,
-    /// How many runs are in each stage. A task has one run at a time, or one for each shard.
+    /// How many runs are in each stage, indexed by `TaskStage`. The count for `Waits` is not exact, because new runs
+    /// are not added to it. A task has one run at a time, or one for each shard.
     runs: [usize; 4],
     pub failures: u64,
     pub last_error: Option<String>,

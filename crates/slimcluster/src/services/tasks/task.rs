@@ -108,6 +108,7 @@ impl Cluster {
 
     fn spawn_on_leader(&self, name: String, task: TaskFn<Hold>) -> Result<Task, TaskError> {
         let name = self.checked_task_name(name)?;
+        // Tell the event loop that this node has leader tasks, so that it grants them a lease whenever the node leads.
         self.shared().inbox.push_for_service(Request::LeaderTasks).map_err(|_| TaskError::ShuttingDown)?;
         self.spawn_task(name, |runner| vec![boxed(runner.run_in_each_tenure(task))])
     }
@@ -163,6 +164,7 @@ impl Cluster {
         if !self.has_consensus() {
             return Err(TaskError::NoConsensus);
         }
+        // The name becomes part of the name of the task's lock.
         let bytes_max = NAME_BYTES_MAX - super::runner::LOCK_PREFIX.len();
         if name.is_empty() || name.len() > bytes_max { Err(TaskError::Name { name, bytes_max }) } else { Ok(name) }
     }
@@ -180,6 +182,7 @@ impl Cluster {
         let runner = Runner::new(self, Arc::clone(&name));
         let mut loops: JoinSet<()> = loops(runner.clone()).into_iter().collect();
         let (stop, mut is_stopped) = watch::channel(false);
+        // This reports the health problem `task_lost` if the runtime is dropped before `watch.end()`.
         let watch = RuntimeWatch::new(self, format!("the task {name:?}"));
         let registered = RegisteredTask(runner);
         let runner = runtime.spawn(boxed(async move {

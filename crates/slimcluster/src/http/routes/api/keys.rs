@@ -62,6 +62,7 @@ pub(super) async fn put(
     Parameters(conditions): Parameters<Conditions>,
     Content(value): Content,
 ) -> Result<Response> {
+    // Keys that begin with `slimcluster/` belong to the library.
     super::locks::check_not_reserved("key", &key)?;
     write(&cluster, &key, conditions, Some(value)).await
 }
@@ -103,6 +104,7 @@ async fn write(cluster: &Cluster, key: &str, conditions: Conditions, value: Opti
     match write.await {
         Ok(revision) => Ok(Json(json!({ "revision": revision })).into_response()),
         Err(WriteError::Conflict { revision, .. }) => Ok(conflict(revision)),
+        // The lock of the query is no longer held with that fencing token.
         Err(WriteError::Lost) => {
             let present = cluster.kv().get_local(key).map(|entry| entry.revision);
             Ok(([(FAILED, "lock")], conflict(present)).into_response())

@@ -28,6 +28,7 @@ struct AcquireBody {
     wait_ms: u64,
 }
 
+/// The body of a renewal or a release: the name that the client gave itself, and the fencing token of its lock.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TokenBody {
@@ -56,7 +57,8 @@ pub(super) async fn change(
             Ok(response(cluster.client_locks().map_err(Error::from)?.release(&name, owner, token).await?))
         }
         _ => {
-            let text = format_args!("{} has no verb: give /v1/locks/NAME/acquire, /renew or /release", Excerpt(&path));
+            let text =
+                format_args!("{} names no action: give /v1/locks/NAME/acquire, /renew or /release", Excerpt(&path));
             Ok(answers::text(StatusCode::NOT_FOUND, text))
         }
     }
@@ -81,6 +83,7 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: Long
     let lasts = Duration::from_millis(ttl_ms);
     let wait = Duration::from_millis(if waiting.is_some() { wait_ms } else { 0 });
     let stopping = cluster.stopping();
+    // Ends the wait for the lock early, when the server or the node shuts down.
     let closing = async move {
         match waiting {
             Some(waiting) => waiting.await,
@@ -102,6 +105,7 @@ fn holder(name: &str, body: &Content) -> std::result::Result<(String, u64), Inva
 
 pub(super) async fn list(State(cluster): State<Cluster>, _: NoParameters) -> Result<Response> {
     let locks = cluster.client_locks().map_err(Error::from)?;
+    // Locks expire by the log time, so the remaining time must be measured by it too.
     let Some(now) = locks.log_time().await? else {
         return Ok(answers::not_applied("the locks cannot be listed, because the log time is unknown: try again"));
     };

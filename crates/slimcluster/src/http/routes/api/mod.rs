@@ -15,7 +15,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::access::Access;
-use super::ops::MemberView;
+use super::cluster_view::MemberView;
 use crate::Cluster;
 use crate::http::answers;
 use crate::http::input::{Invalid, NoParameters};
@@ -45,6 +45,7 @@ impl Cluster {
     }
 
     fn api_routes(&self, more: Router, openapi: Bytes) -> Router {
+        // Warn if remote clients could reach these routes through a local proxy, and so without the API token.
         self.warn_of_proxies(self.self_node().address.ip());
         let [members, leader] = [(); 2].map(|()| self.clone());
         let list =
@@ -76,6 +77,7 @@ fn merged_openapi(openapi: &str) -> Bytes {
     format!("{all:#}\n").into()
 }
 
+/// Merges two JSON values recursively. Where both have a value, that of `all` stays.
 fn add_missing(all: &mut Value, added: Value) {
     match (all, added) {
         (Value::Object(all), Value::Object(added)) => {

@@ -2,7 +2,8 @@
 //!
 //! An event id is a revision. A client that reconnects resumes after the last id that it has received, so an id is sent
 //! only when the client has all changes up to that revision. During the initial list of keys, the id is 0. Resuming
-//! from 0 replays all changes, or begins again with the event `compacted`.
+//! from 0 replays all changes, or begins again with the event `compacted`, which says that changes are missing and that
+//! the current keys follow.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// The query of a watch.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct WatchQuery {
     #[serde(default)]
     prefix: String,
     /// The event id after which the watch resumes.
@@ -41,7 +42,7 @@ pub(super) struct Wanted {
 
 pub(super) async fn watch(
     State(cluster): State<Cluster>,
-    Parameters(Wanted { prefix, from, full_ids }): Parameters<Wanted>,
+    Parameters(WatchQuery { prefix, from, full_ids }): Parameters<WatchQuery>,
     headers: HeaderMap,
     closing: ShutdownSignal,
 ) -> Result<Response> {
@@ -95,6 +96,7 @@ struct Watcher {
     /// The last event id that the client has received.
     last_sent_id: Option<u64>,
     closing: ShutdownSignal,
+    /// Counts towards the server's limit of long-lived responses.
     _slot: StreamSlot,
 }
 
@@ -127,7 +129,7 @@ impl Watcher {
             Change::Current => return Some(notice("current", None)),
         };
         // One write may change several keys under the same revision. Only its last event gets the id, so that a client
-        // which reconnects in between misses none of them.
+        // which reconnects in between misses none of them. All changes up to `complete_revision` have been returned.
         let complete_revision = self.changes.revision();
         let id = if self.is_listing {
             Some(complete_revision)

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::access::Access;
-use super::ops::ClusterView;
+use super::cluster_view::ClusterView;
 use crate::http::client::request_once;
 use crate::http::server::streams::{self, ShutdownSignal};
 use crate::services::locks::HeldLock;
@@ -66,13 +66,21 @@ pub(super) fn router(cluster: &Cluster) -> Router {
 /// The state that all viewers of the dashboard share.
 struct Dashboard {
     cluster: Cluster,
-    /// A cache of the responses of all nodes to `GET /cluster`, this node first, and when it was filled.
-    nodes: Mutex<(Option<Instant>, Arc<[Value]>)>,
-    /// Operators have slots of their own, so that viewers without the token cannot lock them out.
+    nodes: Mutex<CachedViews>,
+    /// The permits for operators: the viewers that may use `/v1`, for example with the API token. All others are
+    /// `guests`, whose limit is separate so that they cannot lock the operators out.
     operators: Arc<Semaphore>,
     guests: Arc<Semaphore>,
 }
 
+/// A cache of the responses of all nodes to `GET /cluster`, this node first.
+#[derive(Default)]
+struct CachedViews {
+    fetched_at: Option<Instant>,
+    views: Arc<[Value]>,
+}
+
+/// Handles `GET /cluster/live`.
 fn live(dashboard: Arc<Dashboard>, closing: ShutdownSignal, request: &Request) -> Response {
     // The names of locks may tell about the data of the service, so they need the same token as `/v1/locks`.
     let sees_locks = Access::Clients.check(&dashboard.cluster, request).is_ok();
@@ -101,24 +109,26 @@ impl Dashboard {
     async fn update(&self, sees_locks: bool) -> Value {
         let nodes = self.nodes().await;
         let locks = sees_locks.then(|| locks(&self.cluster)).flatten();
-        json!({ "now": millis(SystemTime::now()), "nodes": &*nodes, "events": notes(&self.cluster), "locks": locks })
+        let events = recent_events(&self.cluster);
+        json!({ "now": millis(SystemTime::now()), "nodes": &*nodes, "events": events, "locks": locks })
     }
 
     async fn nodes(&self) -> Arc<[Value]> {
         // Viewers who come at the same time wait for the same answers.
         let mut nodes = self.nodes.lock().await;
-        if nodes.0.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL / 2) {
+        if nodes.fetched_at.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL / 2) {
             // The age counts from the last answer. Otherwise, one slow node makes each waiting viewer ask again.
             let answers = self.fetch_all().await;
-            *nodes = (Some(Instant::now()), answers);
+            *nodes = CachedViews { fetched_at: Some(Instant::now()), views: answers };
         }
-        Arc::clone(&nodes.1)
+        Arc::clone(&nodes.views)
     }
 
     async fn fetch_all(&self) -> Arc<[Value]> {
         let own = json!(ClusterView::of(&self.cluster));
         let mut asked = JoinSet::new();
         let others = self.cluster.other_members().into_iter().filter(|member| member.is_present());
+        // Prefer a member's separate port for operators (`ops`) to its HTTP port.
         for (id, address) in
             others.filter_map(|member| Some((member.id, member.ops.or(member.http)?))).take(POLLED_NODES_MAX)
         {
@@ -148,7 +158,7 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
 }
 
 /// The recent events of this node, such as leader changes.
-fn notes(cluster: &Cluster) -> Vec<Value> {
+fn recent_events(cluster: &Cluster) -> Vec<Value> {
     let started = cluster.shared().started();
     let notes = cluster.shared().history.lock().unwrap_or_else(PoisonError::into_inner);
     let view = |note: &crate::driver::Note| {
