@@ -94,7 +94,7 @@ impl AgentOptions {
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.zone.iter().cloned().fold(builder, ClusterBuilder::zone);
         let builder = self.memory_limit.into_iter().fold(builder, ClusterBuilder::memory_limit);
-        // Without the flag, the variable may still say no explicitly.
+        // Do not pass `false` on: the node warns about proxies unless the variable itself says `false`.
         Ok(if self.require_token { builder.require_token(true) } else { builder })
     }
 }
@@ -105,10 +105,10 @@ pub async fn serve(options: Options, own: AgentOptions, etcd: EtcdOptions) -> sl
     let etcd = etcd.bind(own.require_token).map_err(explain_etcd_error)?;
     let cluster = own.builder(&options)?.start().await.map_err(with_variable_name)?;
     if cluster.is_stopped() {
-        // A signal has ended the wait for a restore.
+        // The start waited for an automatic restore from a backup, and a signal has ended that wait.
         return Ok(());
     }
-    // An agent without consensus has no queues.
+    // An agent without consensus only gossips. It has no Raft log, and so no queues.
     let api = if cluster.has_consensus() {
         own.queue_bytes_max.into_iter().fold(Queues::attach(&cluster).await?, Queues::with_bytes_max).api_router()
     } else {
@@ -120,6 +120,7 @@ pub async fn serve(options: Options, own: AgentOptions, etcd: EtcdOptions) -> sl
     let etcd = async {
         match etcd {
             Some(server) => server.serve(&cluster).await,
+            // Other nodes may serve etcd clients. This node must then apply their commands too.
             None => slimcluster_etcd::attach_when_used(&cluster).await,
         }
     };

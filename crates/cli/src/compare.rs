@@ -22,7 +22,9 @@ struct State {
     machine: String,
     equal: Vec<String>,
     differing: Vec<String>,
+    /// Their states differ, but so do their builds, so that proves nothing.
     other_build: Vec<String>,
+    /// They are down, run an earlier release, or have not answered in time.
     not_compared: Vec<String>,
 }
 
@@ -58,7 +60,7 @@ impl Comparison {
 
     fn verdict(&self) -> Result<(), &'static str> {
         if self.states.iter().any(|state| !state.differing.is_empty()) {
-            Err("the replicas differ: make `apply` deterministic, and then replace the data of the odd node")
+            Err("the replicas differ: make `apply` deterministic, and replace the data of the node that deviates")
         } else if self.states.iter().any(|state| !state.other_build.is_empty() || !state.not_compared.is_empty()) {
             Err("not all nodes could be compared: try again when they all run, with the same build")
         } else {

@@ -26,12 +26,13 @@ pub fn until_done(node: &Node, database: &str) -> Result<Value, Failure> {
             move |Failure { reason, is_unknown }| Failure { reason, is_unknown: is_unknown || may_have_started };
         let answer = node.send("POST", &path, b"").map_err(unfinished)?;
         match answer.status {
+            // The conversion is still running, and the body describes its progress.
             202 => available_at = Instant::now(),
             503 | 504 if available_at.elapsed() < UNAVAILABLE_MAX => {}
             503 | 504 => return Err(unfinished(node.refused(&answer, &path))),
             404 => {
                 let remedy = "upgrade it, and let its program merge cluster.admin_router() into its router";
-                return Err(format!("{} does not serve this: {remedy}", node.url()).into());
+                return Err(format!("{} does not serve /admin/convert: {remedy}", node.url()).into());
             }
             _ => return node.confirmed(&answer, &path, "converted"),
         }

@@ -44,10 +44,12 @@ pub struct EtcdOptions {
 }
 
 impl EtcdOptions {
+    /// Opens the etcd port, if one is configured. `requires_token` is `--require-token`: such a node must not offer
+    /// etcd without authentication.
     pub fn bind(self, requires_token: bool) -> Result<Option<Server>, StartError> {
         let Some(address) = self.etcd else { return Ok(None) };
         if requires_token && self.etcd_user.is_none() && self.etcd_client_ca.is_none() {
-            let problem = "--require-token does not guard the port for etcd; give --etcd-user or --etcd-client-ca";
+            let problem = "--require-token does not protect the etcd port; give --etcd-user or --etcd-client-ca";
             return Err(StartError::Address { address, problem: problem.to_owned() });
         }
         let mut builder = Server::builder(address);

@@ -67,6 +67,7 @@ struct Entry {
 struct LockView {
     name: String,
     owner: String,
+    /// The fencing token.
     token: u64,
     remaining_ms: u64,
 }
@@ -157,6 +158,7 @@ fn write(
 
 /// Prints the changes as they come.
 fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<Vec<u8>, Failure> {
+    // The last revision that was received. Errors name it, so that the user can resume there.
     let last = Cell::new(from);
     let ended = |reason: String| match last.get() {
         Some(revision) => Failure::from(format!("{reason}; continue with --from {revision}")),
@@ -168,10 +170,12 @@ fn watch(node: &Node, prefix: &str, from: Option<u64>, as_json: bool) -> Result<
     for event in node.events(&path, SILENCE_MAX, |id| last.set(id.parse().ok()))? {
         let (event, data) = event.map_err(|failure| ended(failure.reason))?;
         let text = match serde_json::from_str::<Entry>(&data) {
+            // Insert the event's name as the first field of the node's JSON object.
             Ok(_) if as_json => format!("{{\"event\":{event:?},{}", data.trim_start_matches('{')),
             Ok(Entry { key, value, revision }) => {
                 format!("{event} {} {revision} {}", printable(&key), printable(&value_text(&value)))
             }
+            // This event is a notice about the watch itself, such as `stale`, and not a change of a key.
             Err(_) => match serde_json::from_str::<Value>(&data).unwrap_or_default()["reason"].as_str() {
                 Some(reason) if as_json => json!({ "event": event, "reason": reason }).to_string(),
                 Some(reason) => format!("{event}: {}", printable(reason)),

@@ -51,6 +51,7 @@ pub fn manifest(ManifestOptions { image, name, without_disks, memory_mib }: &Man
         true => include_str!("kubernetes/deployment.yaml"),
         false => include_str!("kubernetes/statefulset.yaml"),
     };
+    // The maximum size of an agent's queue. Without disks, the Raft log needs memory too, so a queue gets half as much.
     let queue_mib = (memory_mib / if *without_disks { 16 } else { 8 }).min(1024);
     // The template's own values mark the places to replace: its image, memory, volume size, queue size and name.
     let line = |line: &str| match line.split_once(": ") {

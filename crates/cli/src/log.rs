@@ -1,5 +1,8 @@
 //! `slimcluster log inspect` and `verify`: read the data directory of a stopped node, and check its Raft log, snapshots
 //! and databases for corruption. They change nothing.
+//!
+//! The log is stored in *segment* files, as *records*. A *batch* is the records of one fsync, and a *run* is the
+//! consecutive log entries in one record. The *hard state* is Raft's term and vote.
 
 use std::fmt::Arguments;
 use std::io::{self, BufWriter, StdoutLock, Write as _};
@@ -103,7 +106,8 @@ fn verify_states(inspection: &Inspection) -> Result<Vec<VerifiedState>, String> 
         let is_verified = found.is_some();
         let damage = match (found, state.agreement) {
             (Some(Err(reason)), _) => Some(Flaw::Damaged(reason).to_string()),
-            // These are not corruption: a healthy node may stop while it receives the state from its leader.
+            // `agreement` says whether the files match the log. An incomplete transfer, or files that are ahead of the
+            // log, are not corruption: a healthy node may stop while it receives the state from its leader.
             (_, Agreement::Flawed(Flaw::InTransfer | Flaw::Ahead(_))) => None,
             (_, Agreement::Flawed(flaw)) => Some(flaw.to_string()),
             _ => None,
@@ -118,12 +122,14 @@ fn verify_states(inspection: &Inspection) -> Result<Vec<VerifiedState>, String> 
     Ok(states)
 }
 
+/// A snapshot's `baseline` is its header (last entry and configuration), or the offset of its damage.
 fn is_intact(inspection: &Inspection, states: &[VerifiedState]) -> bool {
     inspection.snapshots.iter().all(|kept| kept.baseline.is_ok()) && states.iter().all(|state| state.damage.is_none())
 }
 
 /// Says which data the damage has cost. `last` is the last entry that could be read.
 fn loss(damage: &Damage, last: Option<Index>) -> String {
+    // The name of the damaged file tells its kind.
     let lost = match (damage.file.rsplit('.').next().and_then(|name| name.split('-').next()), last) {
         (Some("identity"), _) => "The identity of the node is".to_owned(),
         (Some("hardstate"), _) => "The term and the vote are".to_owned(),
@@ -189,6 +195,7 @@ impl Printer {
         self.summary["node"] = json!(identity.node.to_string());
         self.summary["cluster_id"] = json!(identity.cluster_id);
         self.line(format_args!("node:        {}", identity.node));
+        // `store` is the random id of this data directory, and the generation counts the starts of the node.
         self.line(format_args!("store:       {}", identity.store));
         self.line(format_args!("cluster id:  {}", identity.cluster_id));
         self.line(format_args!("generation:  {}", identity.generation));

@@ -56,8 +56,10 @@ impl From<String> for Failure {
     }
 }
 
+/// A complete HTTP response.
 pub struct Answer {
     pub status: u16,
+    /// The header `x-revision`, which the routes of the key-value store send.
     pub revision: Option<u64>,
     pub body: Vec<u8>,
     /// The request was a change, and the answer does not rule out that it was applied.
@@ -125,11 +127,13 @@ impl Node {
             }
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
-                format!("{url} does not serve this: its program must merge cluster.{router}() into its router")
+                format!("{url} does not serve this request: its program must merge cluster.{router}() into its router")
             }
+            // A node's own errors have exactly one line, so this one comes from a proxy.
             413 if text.lines().count() != 1 => {
                 format!("{url} refuses a request of this size: raise the limit of the proxy, or ask a node directly")
             }
+            // The text of a 504 already says that the outcome is unknown. For other statuses, add that.
             _ if answer.may_be_applied && status != 504 => {
                 let detail = text.lines().next().filter(|line| line.len() == text.len()).unwrap_or("no reason");
                 format!("{url}{path} answers {status} ({detail}); the change may have been applied, or may still be")
@@ -137,6 +141,7 @@ impl Node {
             _ if text.is_empty() || text.lines().count() > 1 => format!("{url}{path} answers {status}"),
             _ => format!("{url}: {text}"),
         };
+        // A 202 says that the node is still working on the change.
         Failure { reason: printable(&reason), is_unknown: answer.may_be_applied || status == 202 }
     }
 

@@ -72,9 +72,10 @@ pub struct DeadJobs {
     all: bool,
 }
 
+/// The part of `GET /cluster` with the queues: the table `queue` has a row of numbers for each.
 #[derive(Deserialize)]
 struct ClusterView {
-    /// Only this field tells a node from another server.
+    /// Requiring this field makes the JSON of any other server fail to parse.
     #[expect(dead_code, reason = "it must exist")]
     cluster_id: String,
     #[serde(default)]
@@ -113,6 +114,7 @@ pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<
     | Retry(DeadJobs { queue, .. })
     | Delete(DeadJobs { queue, .. })) = &command;
     check_exists(node, queue)?;
+    // Sends a change. The node confirms it with the JSON field `field`, and the user then sees `done`.
     let change = |method: &str, rest: &str, field: &str, done: &str| {
         let body = node.confirmed(&node.send(method, &path(queue, rest), b"")?, &path(queue, rest), field)?;
         Ok(if as_json { line(&body) } else { format!("{done}\n").into_bytes() })
@@ -146,7 +148,8 @@ fn check_exists(node: &Node, queue: &str) -> Result<(), Failure> {
     if node.get::<Vec<Value>>("/v1/queues")?.iter().any(|known| known["name"] == queue) {
         return Ok(());
     }
-    let remedy = "`slimcluster queues` lists them, and one in a service's own state machine needs Queues::also_serving";
+    let remedy = "`slimcluster queues` lists them. If a service keeps it in its own state machine, that service \
+                  must call Queues::also_serving";
     Err(format!("there is no queue {queue:?}: {remedy}").into())
 }
 
@@ -166,6 +169,7 @@ fn list(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
     }
     let rows = queues.iter().map(|queue| {
         let value = |column: &str| queue[column].as_u64().unwrap_or_default();
+        // `slots` is the number of jobs that all workers together can run at a time.
         let [delayed, ready, running, slots, dead, finished] =
             ["delayed", "ready", "running", "slots", "dead", "finished"].map(|column| number(value(column)));
         let oldest = if value("ready") > 0 { age(value("oldest_seconds")) } else { "-".to_owned() };

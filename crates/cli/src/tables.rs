@@ -35,6 +35,7 @@ impl Tables {
     pub fn backups(&self) -> String {
         let line = |(table, row): (&Table, &Row)| {
             let value = |name: &str| row.values.get(table.columns.iter().position(|it| it == name)?).copied();
+            // `kept` is the number of backups in the target. The age and the size are those of the newest one.
             let last = match value("kept")? {
                 0 => "none yet".to_owned(),
                 kept => format!("{} old, {}, {kept} kept", age(value("age_seconds")?), mebibytes(value("bytes")?)),
@@ -42,6 +43,7 @@ impl Tables {
             let due = value("due_seconds")
                 .filter(|due| *due > 0)
                 .map(|due| format!("; a backup has been due for {}", age(due)));
+            // With point-in-time recovery, this is how many seconds the log in the target lags behind.
             let delay = self.rows("backup_log").find_map(|(_, log)| log.values.first());
             let log = delay.map(|delay| format!("; the log is {} behind", age(*delay))).unwrap_or_default();
             Some(format!("backup: {last} in {}{}{log}\n", printable(&row.name), due.unwrap_or_default()))

@@ -28,8 +28,8 @@ pub fn mebibytes(bytes: u64) -> String {
 /// Separates the thousands.
 pub fn number(number: u64) -> String {
     let digits = number.to_string();
-    let is_first = |at: usize| at > 0 && (digits.len() - at).is_multiple_of(3);
-    digits.char_indices().flat_map(|(at, digit)| is_first(at).then_some(',').into_iter().chain([digit])).collect()
+    let begins_group = |at: usize| at > 0 && (digits.len() - at).is_multiple_of(3);
+    digits.char_indices().flat_map(|(at, digit)| begins_group(at).then_some(',').into_iter().chain([digit])).collect()
 }
 
 /// A length of time in its largest unit.

@@ -28,17 +28,19 @@ const SAMPLES_MAX: usize = 500;
 
 /// One update from the stream `/cluster/live`: the state of the whole cluster.
 #[derive(Deserialize)]
-struct Picture {
+struct Update {
+    /// The Unix time of the node, in milliseconds.
     now: u64,
     /// The node that was asked comes first.
     nodes: Vec<ClusterView>,
-    events: Vec<Note>,
-    /// Not there without the token.
+    events: Vec<ClusterEvent>,
+    /// `None` if the node requires the API token for the locks, and has not got it.
     locks: Option<Vec<Lock>>,
 }
 
+/// A recent event, such as a leader change, with its Unix time in milliseconds.
 #[derive(Deserialize)]
-struct Note {
+struct ClusterEvent {
     at: u64,
     text: String,
 }
@@ -47,12 +49,13 @@ struct Note {
 struct Lock {
     name: String,
     owner: String,
+    /// The fencing token.
     token: u64,
 }
 
 #[derive(Default)]
 struct Screen {
-    picture: Option<Picture>,
+    latest: Option<Update>,
     /// Why no newer update has arrived.
     problem: Option<String>,
     /// The committed entries per second, the newest value first.
@@ -83,8 +86,8 @@ pub fn print(node: &Node) -> Result<(), Failure> {
 const LIVE: &str = "/cluster/live";
 
 /// Passes updates and errors to the screen, and reconnects after an error. Ends when the screen is gone.
-fn watch(node: &Node, sender: &Sender<Result<Picture, String>>) {
-    while let Err(failure) = follow(node, |picture, _| sender.send(Ok(picture)).is_ok())
+fn watch(node: &Node, sender: &Sender<Result<Update, String>>) {
+    while let Err(failure) = follow(node, |update, _| sender.send(Ok(update)).is_ok())
         && sender.send(Err(failure.reason)).is_ok()
     {
         sleep(RECONNECT_PAUSE);
@@ -92,22 +95,22 @@ fn watch(node: &Node, sender: &Sender<Result<Picture, String>>) {
 }
 
 /// Gives each update and its JSON to `take`, until that returns `false`.
-fn follow(node: &Node, take: impl Fn(Picture, &str) -> bool) -> Result<(), Failure> {
+fn follow(node: &Node, take: impl Fn(Update, &str) -> bool) -> Result<(), Failure> {
     // Check first that the node responds. Each silent stream keeps a thread, so reconnecting to a frozen node would
     // leak threads.
     node.open("GET", "/livez", b"", Some(SILENCE_MAX))?;
     for event in node.events(LIVE, SILENCE_MAX, |_| ())? {
         let (_, data) = event?;
-        let picture = serde_json::from_str(&data)
+        let update = serde_json::from_str(&data)
             .map_err(|error| format!("{} sends unreadable updates: {error}; use the CLI of its release", node.url()))?;
-        if !take(picture, &data) {
+        if !take(update, &data) {
             return Ok(());
         }
     }
     Err(format!("{} has ended the connection", node.url()).into())
 }
 
-fn show(terminal: &mut ratatui::DefaultTerminal, updates: &Receiver<Result<Picture, String>>) -> io::Result<()> {
+fn show(terminal: &mut ratatui::DefaultTerminal, updates: &Receiver<Result<Update, String>>) -> io::Result<()> {
     let mut screen = Screen::default();
     loop {
         updates.try_iter().for_each(|update| screen.on_update(update));
@@ -124,37 +127,37 @@ fn show(terminal: &mut ratatui::DefaultTerminal, updates: &Receiver<Result<Pictu
 }
 
 impl Screen {
-    fn on_update(&mut self, update: Result<Picture, String>) {
-        let picture = match update {
-            Ok(picture) if !picture.nodes.is_empty() => picture,
+    fn on_update(&mut self, update: Result<Update, String>) {
+        let update = match update {
+            Ok(update) if !update.nodes.is_empty() => update,
             Ok(_) => return,
             Err(problem) => return self.problem = Some(problem),
         };
-        if let Some(before) = &self.picture {
-            let committed = picture.commit().saturating_sub(before.commit());
-            self.throughput.push_front(committed * 1_000 / picture.now.saturating_sub(before.now).max(1));
+        if let Some(before) = &self.latest {
+            let committed = update.commit().saturating_sub(before.commit());
+            self.throughput.push_front(committed * 1_000 / update.now.saturating_sub(before.now).max(1));
             self.throughput.truncate(SAMPLES_MAX);
         }
-        self.picture = Some(picture);
+        self.latest = Some(update);
         self.problem = None;
     }
 
     fn draw(&self, frame: &mut Frame<'_>) {
-        let Some(picture) = &self.picture else {
+        let Some(update) = &self.latest else {
             let text = printable(self.problem.as_deref().unwrap_or("waiting for the node"));
             return frame.render_widget(text, frame.area());
         };
-        let own = &picture.nodes[0];
-        let status = own.status(&picture.nodes);
-        let members = own.members(&picture.nodes);
-        let tasks = tasks(&picture.nodes);
-        let locks = match &picture.locks {
+        let own = &update.nodes[0];
+        let status = own.status(&update.nodes);
+        let members = own.members(&update.nodes);
+        let tasks = tasks(&update.nodes);
+        let locks = match &update.locks {
             Some(locks) => table(["LOCK", "OWNER", "TOKEN"], locks.iter().map(Lock::row)),
             None => "To see the locks, give the API token with --token\n".to_owned(),
         };
-        let events = picture.events.iter().rev().map(|note| {
-            let ago = age(picture.now.saturating_sub(note.at) / 1_000);
-            format!("{ago:>4} ago  {}\n", printable(&note.text))
+        let events = update.events.iter().rev().map(|event| {
+            let ago = age(update.now.saturating_sub(event.at) / 1_000);
+            format!("{ago:>4} ago  {}\n", printable(&event.text))
         });
         let events = "EVENTS\n".to_owned() + &events.collect::<String>();
         let problem = self.problem.as_ref().map_or_else(String::new, |problem| printable(problem) + "\n");
@@ -169,7 +172,7 @@ impl Screen {
             Constraint::Min(1),
         ]);
         let [top, middle, throughput, below, last] = areas.areas(frame.area());
-        let colour = match own.health(&picture.nodes) {
+        let colour = match own.health(&update.nodes) {
             Health::Good if problem.is_empty() => Color::Green,
             Health::AtRisk if problem.is_empty() => Color::Yellow,
             _ => Color::Red,
@@ -203,7 +206,7 @@ fn list(text: &str, head: Style) -> Paragraph<'_> {
     Paragraph::new(text.lines().enumerate().map(|line| Line::styled(line.1, style(line))).collect::<Vec<_>>())
 }
 
-impl Picture {
+impl Update {
     fn commit(&self) -> u64 {
         self.nodes.iter().map(|node| node.commit).max().unwrap_or_default()
     }

@@ -12,6 +12,7 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Removes a leading `Bearer`, because people copy it together with the token.
 pub fn token(text: &str) -> Result<String, String> {
+    // API tokens are hexadecimal, so their case does not matter.
     let token = settings::clean(text).to_lowercase();
     Ok(token.strip_prefix("bearer ").map_or(&*token, settings::clean).to_owned())
 }
@@ -33,6 +34,7 @@ pub fn url(text: &str) -> Result<String, String> {
     let parsed: ureq::http::Uri = url.parse().map_err(|_| wrong())?;
     let authority = parsed.authority().map(|authority| (authority.host(), authority.as_str(), authority.port_u16()));
     match authority {
+        // Text after the host must be a valid port.
         Some((host, all, port)) if !host.is_empty() && (port.is_some() || host == all) => Ok(url),
         _ => Err(wrong()),
     }

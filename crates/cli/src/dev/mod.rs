@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use crate::node::{Node, ask_all};
 use crate::text::printable;
 use crate::view::ClusterView;
-use processes::{NodeProcess, ProcessOutput, ProcessState};
+use processes::{NodeProcess, Ports, ProcessOutput, ProcessState};
 
 /// How often the nodes are asked for their leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,6 +58,7 @@ pub struct Options {
 /// The running local cluster.
 struct DevCluster {
     processes: Vec<NodeProcess>,
+    /// The ports of the nodes whose traffic the relays drop.
     partitioned: relay::Partitioned,
     /// The node on which the keyboard shortcuts act. `None` after an invalid selection, so that no key hits the wrong
     /// node.
@@ -78,7 +79,8 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
     let (output, mut receiver) = mpsc::channel(OUTPUT_LINES_MAX);
     let partitioned = watch::Sender::new(Vec::new());
     let count = usize::from(options.nodes);
-    // Each node needs three ports beside HTTP: its node port, its relay, and its port for operators.
+    // Each node needs three ports beside HTTP: its node port for Raft and gossip, the relay (proxy) through which the
+    // others reach that port, and its port for operators.
     let ports = free_ports(3 * count)?;
     let (ports, others) = ports.split_at(count);
     let (relays, ops) = others.split_at(count);
@@ -90,8 +92,16 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
         TcpListener::bind((Ipv4Addr::LOCALHOST, http)).map_err(used)?;
         let data = data.join(format!("n{}", number + 1));
         let command = &options.command;
-        let mut process = NodeProcess::new(number, (*port, http, ops[number]), &relays, data, command, output.clone());
+        let mut process = NodeProcess::new(
+            number,
+            Ports { node: *port, http, ops: ops[number] },
+            &relays,
+            data,
+            command,
+            output.clone(),
+        );
         if options.data.is_none() {
+            // Each run is a new cluster, so the backups of an earlier run must not prevent its bootstrap.
             process.allow_empty_start();
         }
         processes.push(process);
@@ -172,6 +182,7 @@ impl DevCluster {
                     false => writeln!(out, "{name} │ {line}"),
                 };
             }
+            // Compare the process id, because the node may have been restarted since.
             ProcessOutput::Closed(number, id) if self.processes[number].id() == id => self.report_exit(number).await,
             ProcessOutput::Closed(..) => {}
         }
@@ -278,5 +289,9 @@ fn free_ports(count: usize) -> Result<Vec<u16>, String> {
         TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
     };
     let free: Vec<u16> = ports.filter(is_free).take(count).collect();
-    if free.len() == count { Ok(free) } else { Err("too few ports are free on 127.0.0.1".to_owned()) }
+    if free.len() == count {
+        Ok(free)
+    } else {
+        Err("too few of the ports 20000 to 29999 are free on 127.0.0.1".to_owned())
+    }
 }

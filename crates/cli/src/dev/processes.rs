@@ -31,6 +31,13 @@ pub enum ProcessState {
     Ended,
 }
 
+/// The ports of one node: for Raft and gossip, for the program's HTTP server, and for operators.
+pub struct Ports {
+    pub node: u16,
+    pub http: u16,
+    pub ops: u16,
+}
+
 /// One node of the program.
 pub struct NodeProcess {
     pub name: String,
@@ -40,7 +47,7 @@ pub struct NodeProcess {
     /// A program with its own HTTP server may serve the routes for operators here.
     pub ops: SocketAddr,
     pub state: ProcessState,
-    /// The relay drops this node's traffic, to simulate a network partition.
+    /// The proxy between the nodes (`relay.rs`) drops this node's traffic, to simulate a network partition.
     pub is_partitioned: bool,
     number: usize,
     command: Vec<OsString>,
@@ -54,7 +61,7 @@ impl NodeProcess {
     /// `seeds` has the addresses at which the nodes reach each other.
     pub fn new(
         number: usize,
-        (port, http, ops): (u16, u16, u16),
+        Ports { node: port, http, ops }: Ports,
         seeds: &[SocketAddr],
         data: PathBuf,
         command: &[OsString],

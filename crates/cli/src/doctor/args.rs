@@ -38,6 +38,7 @@ fn lenient(option: Arg) -> Arg {
     match option.get_id().as_str() {
         // Earlier releases exit with code 2 for a wrong value of these, and scripts may rely on that.
         "port" | "data" => option,
+        // Seeds may be given several times.
         "seeds" => option.value_parser(OsStringValueParser::new()).action(ArgAction::Append),
         _ if option.get_action().takes_values() => option.value_parser(OsStringValueParser::new()),
         _ => option.value_parser(FalseyValueParser::new()),
@@ -48,7 +49,9 @@ fn lenient(option: Arg) -> Arg {
 pub(super) fn placeholders(given: &ArgMatches) -> Vec<(&'static str, &'static str)> {
     let is_given = |id| given.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
     let mut all = vec![("name", "doctor"), ("cluster", "doctor"), ("nodes", "1"), ("data", "doctor")];
-    all.retain(|(id, _)| !(is_given(id) || *id == "data" && is_given("ephemeral")));
+    // An ephemeral node keeps its state in memory, so it needs no data directory.
+    let is_satisfied = |id| is_given(id) || (id == "data" && is_given("ephemeral"));
+    all.retain(|(id, _)| !is_satisfied(*id));
     all
 }
 
@@ -70,6 +73,7 @@ pub(super) fn parse_as_agent(given: &ArgMatches) -> Result<Command, String> {
         line.push(word);
     }
     Arguments::try_parse_from(line).map(|arguments| arguments.command).map_err(|error| {
+        // Keep only the first paragraph of the message that the agent would print, as one line.
         let text = explained(error, &Arguments::command()).to_string();
         let problem = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
         problem.map(str::trim).collect::<Vec<_>>().join(" ")

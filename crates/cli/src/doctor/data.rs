@@ -17,10 +17,11 @@ pub fn examine(directory: &Path, cluster_ids: &[String]) -> Finding {
     if directory.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
         return try_new_log(directory);
     }
-    // A node opens the files for writing, so this finds those of another user.
+    // A node opens the files for writing, so this does too, and fails on files that belong to another user.
     let disk = StdDisk::open(directory).map_err(|error| format!("{shown} cannot be opened as a directory: {error}"))?;
     let found = match inspect_usable(Arc::new(disk)) {
         Ok(inspection) => inspection.identity.cluster_id,
+        // The directory exists, but no node has used it yet.
         Err(WalError::NoStore { .. }) => return try_new_log(directory),
         Err(error) => return Err(error.to_string()),
     };
@@ -32,7 +33,7 @@ pub fn examine(directory: &Path, cluster_ids: &[String]) -> Finding {
     }
 }
 
-/// Creates a log on the same disk, and removes it.
+/// Creates a Raft log with dummy ids in a temporary directory on the same disk, and removes it.
 fn try_new_log(directory: &Path) -> Finding {
     let shown = directory.display();
     let trial = tempfile::tempdir_in(nearest_existing(directory))

@@ -13,6 +13,7 @@ use crate::node::Node;
 
 /// Each HTTP connection needs a file, and so do the log and the links to the other nodes.
 const FILES_MIN: u64 = 4_096;
+/// How many fsyncs are timed.
 const SYNCS: usize = 50;
 /// The highest acceptable median of the fsync latency. Each write of the cluster waits for an fsync.
 const SYNC_MAX: Duration = Duration::from_millis(10);
@@ -34,7 +35,7 @@ pub fn disk(directory: &Path) -> Finding {
         sync_times(directory).map_err(|error| format!("{shown}: {error}; give a directory that can be written"))?;
     let median = times[times.len() / 2];
     let slowest = times[times.len() - 1];
-    let found = format!("a sync in {shown} takes {median:.1?}, the slowest of {SYNCS} took {slowest:.1?}");
+    let found = format!("an fsync in {shown} takes {median:.1?}, the slowest of {SYNCS} took {slowest:.1?}");
     let remedy = format!("{found}: take a faster disk, or one that no other program uses");
     if median > SYNC_MAX { Err(remedy) } else { Ok(found) }
 }
@@ -78,7 +79,7 @@ pub fn route_to(seed: &str, addresses: &[SocketAddr]) -> Finding {
         format!("{seed} resolves to {}", addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", "));
     match addresses.iter().copied().filter_map(mtu).min() {
         Some(mtu) if mtu < MTU_MIN => Err(format!(
-            "{found}, but packets have up to {mtu} bytes there: set the MTU of the network to {MTU_MIN} or more"
+            "{found}, but the route there has an MTU of {mtu} bytes: set the MTU of the network to {MTU_MIN} or more"
         )),
         _ => Ok(found),
     }

@@ -24,10 +24,12 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
         report.add("settings", Err(problem));
         Vec::new()
     });
+    // The dry run has used placeholders for the required options that were not given.
     let missing: Vec<String> = placeholders(given).iter().map(|(option, _)| format!("--{option}")).collect();
     if !missing.is_empty() {
         report.note("settings", format!("an agent also needs {}, which were not checked", missing.join(", ")));
     }
+    // An ephemeral node keeps its state in memory, so its disk does not matter.
     let mut ephemeral = given.get_raw("ephemeral").into_iter().flatten();
     let has_disk = !ephemeral.any(|text| settings::flag(&text.to_string_lossy()) == Ok(true));
     let directory = if has_disk { given.get_one::<String>("data").map(PathBuf::from) } else { None };
@@ -37,6 +39,8 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
     if has_disk {
         let directory = directory.unwrap_or_else(std::env::temp_dir);
         report.add("disk", host::disk(&directory));
+        // Check the type of the file system. On NFS and SMB, the directory's lock does not keep other hosts out, which
+        // is a failure. Other caveats are only notes.
         match caveat(host::nearest_existing(&directory)) {
             Some(caveat @ Caveat::LocalLock(_)) => {
                 report.add("disk", Err(format!("{}: {caveat}", directory.display())))
@@ -84,6 +88,7 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;
     report.add("settings", Ok("a node accepts these settings".to_owned()));
+    // This fails if even an empty node would be near its memory limit.
     report.add("memory", rehearsal.memory);
     let protocols = if options.transport == "quic" { "UDP" } else { "TCP and UDP" };
     match rehearsal.bound {
@@ -103,6 +108,7 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
         report.add("advertise", advertised.map(text).map_err(error_text));
     }
     let mut finds_others = rehearsal.seeds.iter().any(|(_, found)| found.is_ok());
+    // `echo` says whether this host has received its own test datagram from the multicast group.
     if let Some((group, echo)) = rehearsal.multicast {
         finds_others |= echo.is_ok();
         let wrong = |error| format!("{group} does not work: {error}; give --seeds instead, as in most containers");

@@ -1,5 +1,8 @@
 //! `slimcluster backup` and `restore`: their options, and the work on a single backup file. `targets.rs` and
 //! `listing.rs` do the work on a backup target.
+//!
+//! A running cluster writes a *heartbeat* to its backup target now and then. A restore waits for one, because two
+//! clusters must not continue the same data. A *copy* (`--as`) is a cloned cluster, which may run beside the original.
 
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -20,12 +23,13 @@ use crate::text::printable;
 use crate::values;
 use crate::view::ClusterView;
 
-/// A scheduled backup must not hang forever.
+/// A download that a cron job has started must not hang forever.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The progress of a download is updated after this many bytes.
 const STEP_BYTES: u64 = 4 << 20;
 const SEEDS_NOTE: &str = "The node first asks its seeds. If the original cluster has a leader, the restored node \
-                          exits. But it replaces a cluster that was itself restored within ten minutes before.\n";
+                          exits. The exception is a cluster that was itself restored at most ten minutes earlier: the \
+                          restored node replaces that one.\n";
 
 #[derive(Args)]
 pub struct BackupOptions {
@@ -94,6 +98,7 @@ pub fn backup(options: BackupOptions) -> Result<String, Failure> {
 
 pub fn restore(options: RestoreOptions) -> Result<String, String> {
     let directories = [options.directory.clone()];
+    // If root runs this, the new files must still belong to the service's user.
     keeping_owners(&directories, || restore_directory(options))
 }
 
@@ -130,7 +135,7 @@ fn restore_file(options: &RestoreOptions) -> Result<(String, String), String> {
         let error = BackupError::NotEmpty { directory: directory.display().to_string() };
         return Err(format!("{error}. --replace moves its files into a subdirectory"));
     }
-    // The mark keeps a node from starting on this directory if the restore is interrupted.
+    // Mark the directory as being restored. That keeps a node from starting on it if the restore is interrupted.
     let was_begun = StagedRestore::mark(directory, true).map_err(error_text)?;
     // Verify the file first. If it is refused, undo the mark, so that everything stays as it was.
     let backup = Backup::open_with(file, progress("verified")).inspect_err(|_| {
@@ -143,6 +148,7 @@ fn restore_file(options: &RestoreOptions) -> Result<(String, String), String> {
     // Without --force, the restored node first checks that the original cluster no longer runs.
     let stage = if *force { StagedRestore::with_log } else { StagedRestore::unforced };
     let staged = stage(directory, &head.name, copy.as_deref(), export, []).map_err(error_text)?;
+    // So far, the restored files are only staged. This puts them in place.
     if *replace { staged.replace() } else { staged.commit() }.map_err(error_text)?;
     let contents = format!("the state of {:?} after entry {}", head.cluster_id, head.baseline.last.index);
     Ok((head.cluster_id, contents))
@@ -154,6 +160,7 @@ fn backup_now(node: &Node) -> Result<String, Failure> {
     let target = tables.backup_target().ok_or_else(|| {
         format!("{} makes no backups: set SLIMCLUSTER_BACKUP, and use slimcluster_backup::start", node.url())
     })?;
+    // The response has empty lines until the backup is done, and then one line of JSON.
     let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(target)), "", false)?;
     let last = BufReader::new(answer.into_reader()).lines().map_while(Result::ok).find(|line| !line.is_empty());
     let last: Value = last.and_then(|line| line.parse().ok()).unwrap_or_default();

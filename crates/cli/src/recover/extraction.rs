@@ -4,6 +4,9 @@
 //! * A data directory has the database's files, which may lag behind the log. They are copied, and the later commands
 //!   of the log are replayed on the copy.
 //! * A backup target is first restored into a temporary data directory.
+//!
+//! A database's log commands carry changed database pages. Only a database of release 0.1.2 has SQL statements there,
+//! until `slimcluster convert` converts it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -104,8 +107,8 @@ fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<In
     Ok(backup.head.baseline.last.index)
 }
 
-/// The length of the SQLite file with which the image of a database begins, also during a conversion. `None` for the
-/// image of another state machine.
+/// A database's image in a backup is an SQLite file, followed by the library's own data. Returns the length of that
+/// file, also for an image from the middle of a conversion. `None` for the image of another state machine.
 fn bytes_of_database(image: &StdFile) -> Result<Option<u64>, DiskError> {
     Ok(bytes_in_image(image)?.or(old_bytes_in_image(image)?))
 }
@@ -118,6 +121,7 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
     let names: Vec<&str> = states.iter().map(|state| state.name.as_str()).collect();
     let position = position_of(machine, &names, source);
     let scratch = scratch::folder_beside(new).map_err(write_error)?;
+    // `store` is the database's own files. If they are ahead of the log, there is nothing to replay.
     let (store, is_ahead) = match position {
         Ok(at) => replay_base(states[at].clone(), history.last, scratch.path())?,
         // A database that is younger than the backup has no files.
@@ -136,10 +140,13 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
                 copy.apply(command).map_err(error_text)
             }
             None if has_pages => Ok(()),
-            None => Err(format!("it predates `slimcluster convert` of this database. {OTHER_SOURCE_REMEDY}")),
+            None => {
+                Err(format!("it is an SQL statement from before this database was converted. {OTHER_SOURCE_REMEDY}"))
+            }
         };
         let replayed = for_each_command(&history, machine, stored, apply);
         if !has_pages {
+            // Neither files nor commands were found, so report an unknown name first.
             position?;
         }
         replayed?;
@@ -154,8 +161,11 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
 /// Decodes a command that changes database pages. Returns `None` for an SQL statement of release 0.1.2 or a step of the
 /// conversion, which a converted database ignores too.
 fn command_of_pages(bytes: &[u8]) -> Result<Option<Command>, String> {
+    // MessagePack stores an enum as a map with one key: the name of the variant. `VARIANT` is that of page commands.
     let names = |bytes: &[u8]| rmp_serde::from_slice::<BTreeMap<String, IgnoredAny>>(bytes).unwrap_or_default();
     match rmp_serde::from_slice::<Entry>(bytes).map(Command::from) {
+        // `note` is extra data of a commit. An ordinary commit has none, or the `Events` that it has emitted. Any other
+        // note marks a step of the conversion.
         Ok(command) => Ok(Some(command).filter(|it| it.note.is_empty() || names(&it.note).contains_key("Events"))),
         Err(_) if names(bytes).len() == 1 && !names(bytes).contains_key(VARIANT) => Ok(None),
         Err(error) => Err(error_text(error)),
@@ -188,11 +198,14 @@ fn replay_base(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Op
             ));
         }
     };
+    // Compare the last command in the files with the log. The result is `state.agreement`.
     state.judge_by_files(found.as_ref().map(|store| store.last).map_err(String::clone));
     match state.agreement {
+        // `Unlabelled` files lack the metadata for that comparison, but show no flaw.
         Agreement::Agrees | Agreement::Unlabelled => Ok((Some(found?), false)),
         // These files were received from another node, so they contain only committed commands.
         Agreement::Flawed(Flaw::Ahead(_)) => Ok((Some(found?), true)),
+        // The files are in doubt, but the log has all commands of this database.
         Agreement::Rebuildable => match found {
             Ok(store) if store.last.index > end => Ok((Some(store), true)),
             _ => Ok((None, false)),

@@ -1,5 +1,6 @@
-//! `slimcluster backup --list` and `--verify`: shows the backups in a backup target, and the time spans of the shipped
-//! log that point-in-time recovery can reach.
+//! `slimcluster backup --list` and `--verify`: shows the backups in a backup target, and the time spans that
+//! point-in-time recovery can reach. That needs the *shipped log*: the Raft log, which the cluster copies to the target
+//! continuously.
 
 use std::io;
 use std::path::Path;
@@ -21,6 +22,7 @@ pub(super) async fn list(
 ) -> Result<(), String> {
     let backups = open(target)?;
     let mut all = backups.list().await.map_err(error_text)?;
+    // A backup's name begins with its number, padded to six digits.
     let has_number = |backup: &StoredBackup, number| backup.name.starts_with(&format!("{number:0>6}-"));
     all.retain(|backup| name.is_none_or(|name| backup.name == name || has_number(backup, name)));
     for backup in all.iter_mut().filter(|backup| verifies && backup.contents.is_ok()) {
@@ -36,6 +38,7 @@ pub(super) async fn list(
         (None, true) => backups.verify_log().await.map_err(error_text)?,
         (None, false) => backups.list_log().await.map_err(error_text)?,
     };
+    // Without verification, it is only known that all parts of a backup exist.
     let good = if verifies { "good" } else { "whole" };
     let head = ["BACKUP", "AGE", "CLUSTER", "NODE", "ENTRY", "SIZE", "SENT", "STATE"];
     let text = match as_json {
@@ -59,7 +62,9 @@ pub(super) async fn list(
     }
 }
 
-/// A table of the time spans that `restore --at` can reach, and a line for each gap or damage in the shipped log.
+/// A table of the time spans that `restore --at` can reach, and a line for each gap or damage in the shipped log. A
+/// span's `base` is the backup with which it begins. Its `history` is the cluster's uuid, which changes with each
+/// restore or recovery.
 pub(super) fn spans(log: &StoredLog) -> String {
     let row = |it: &Span| [date(it.from), date(it.to), mebibytes(it.bytes), it.base.clone(), it.history.to_string()];
     let spans = table(["LOG FROM", "TO", "SIZE", "BASE", "HISTORY"], log.spans.iter().map(row));
@@ -82,6 +87,8 @@ fn with_log(mut backups: Vec<Value>, log: &StoredLog) -> Value {
     backups.into()
 }
 
+/// One row of the table. `sent_bytes` is the part of the backup that no earlier backup had. `good` is the word for a
+/// usable backup.
 fn row(StoredBackup { name, contents, .. }: &StoredBackup, good: &str) -> [String; 8] {
     match contents {
         Ok(it) => [

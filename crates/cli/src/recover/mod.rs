@@ -34,6 +34,7 @@ pub use extraction::{ExtractOptions, extract};
 use progress::progress;
 pub use survivors::{recover, verify_database};
 
+/// Follows a line that names the recovered or restored data directory.
 const NEXT_STEPS: &str = "\
 Start a node with it first, then the others with empty directories. They join by themselves.
 If you still run release 0.1.2: once a later release has started on this directory, you cannot go back to 0.1.2.
@@ -53,6 +54,7 @@ fn persist(new: NamedTempFile, file: &Path) -> Result<(), String> {
         .map_err(|error| cannot("write", file, error))
 }
 
+/// Random ids for a node and its data directory. Opening a log uses them only if the directory has none yet.
 fn fresh_ids() -> Result<FreshIds, String> {
     Ok(FreshIds { node: NodeId(random()?), store: StoreId(random()?) })
 }

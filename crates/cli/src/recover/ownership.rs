@@ -17,14 +17,15 @@ use slimcluster_wal::is_own_name;
 
 use super::folder_of;
 
-/// Our own folders are less deep.
+/// Limits the recursion. The folders of a data directory are less deep.
 const DEPTH_MAX: usize = 16;
 const OPEN_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
 /// A directory tree in which root's files get another owner.
 struct OwnerChange {
     top: PathBuf,
-    /// This run creates `top`. Otherwise only our own names in it count, because an operator may mistype the path.
+    /// This run creates `top`. Otherwise only the files and folders with the names that a node uses are changed,
+    /// because an operator may mistype the path.
     is_new: bool,
     user: u32,
     group: u32,
@@ -62,6 +63,7 @@ pub(super) fn keeping_owners(
 impl OwnerChange {
     /// `None` if the service runs as root anyway. A new directory takes the owner of its parent.
     fn of(directory: &Path) -> Option<OwnerChange> {
+        // `missing` is the outermost directory that this run will create, and `model` the one whose owner is copied.
         let missing = directory.ancestors().take_while(|path| *path != Path::new("") && !path.exists()).last();
         let (top, model) = missing.map_or((directory, directory), |top| (top, folder_of(top)));
         let mut candidates = vec![model.metadata().ok()?];
@@ -95,7 +97,7 @@ impl OwnerChange {
         if metadata.is_dir() && depth > 0 {
             self.chown_entries(file, |name| name != "." && name != "..", depth - 1)?;
         }
-        let has_no_other_link = metadata.is_dir() || metadata.is_file() && metadata.nlink() == 1;
+        let has_no_other_link = metadata.is_dir() || (metadata.is_file() && metadata.nlink() == 1);
         if metadata.uid() == 0 && has_no_other_link {
             fchown(file, Some(self.user), Some(self.group))?;
         }

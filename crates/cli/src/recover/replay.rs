@@ -1,9 +1,10 @@
 //! Replays the log of a stopped node for `slimcluster extract`. It finds the commands that the node would apply to one
 //! on-disk state machine, if its whole log were committed.
 //!
-//! A log also holds duplicates and refused commands. So it runs through a real [`Host`], which filters them as a node
-//! does, with a stub for each state machine of the application. The built-in state machine is real, because its locks
-//! decide whether a fenced command applies.
+//! A log also holds duplicates and refused commands. So it runs through a real [`Host`] (the part of a node that
+//! applies the log to the state machines), which filters them, with a stub for each state machine of the application.
+//! The built-in state machine is real, because its locks decide whether a command that was submitted through a hold
+//! applies.
 
 use std::io;
 use std::sync::Arc;
@@ -34,8 +35,10 @@ pub(super) fn for_each_command(
     let (sender, commands) = channel();
     let mut host = Host::new(NodeId(0), Generation(0), Arc::new(history.snapshots.clone()), u64::MAX);
     let built_in = Typed::<Coordination>::new();
+    // A fence is the condition "this hold is still valid". The built-in state machine checks it.
     host.judge_fences_by(Box::new(built_in.clone()));
     host.register(BUILT_IN, Box::new(built_in)).map_err(error_text)?;
+    // Begin at the snapshot that precedes the log.
     host.restore(history.baseline.clone()).map_err(error_text)?;
     host.register(machine, Box::new(StubMachine(Some(sender)))).map_err(error_text)?;
     while host.applied() < history.last {
@@ -70,6 +73,7 @@ fn apply_all(host: &mut Host) -> Result<(), String> {
 struct StubMachine(Option<Sender<(Index, Vec<u8>)>>);
 
 impl Machine for StubMachine {
+    /// The stub is always fast.
     fn inline(&self) -> bool {
         true
     }
@@ -78,7 +82,8 @@ impl Machine for StubMachine {
         ReadableCommands::default()
     }
 
-    /// The host requires one if the snapshot says that the machine is on disk. It stays empty.
+    /// The queue of commands that an on-disk state machine has yet to write. The host requires one if the snapshot says
+    /// that the machine is on disk. It stays empty.
     fn backlog(&self) -> Option<Arc<Backlog>> {
         Some(Arc::new(Backlog::new(usize::MAX, Box::new(|| {}))))
     }

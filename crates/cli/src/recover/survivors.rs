@@ -3,6 +3,9 @@
 //! It reads the data directories of the surviving nodes, and makes the one with the most up-to-date log the only voter.
 //! The others are emptied, and their old files are kept in a subdirectory. It refuses if the survivors can still form a
 //! majority, or if a database of the best one does not match its log, because no peer could repair it afterwards.
+//!
+//! An on-disk state, such as a database, is *flawed* if its files do not match the log. It is *unlabelled* if it lacks
+//! the metadata for that comparison. Among equal logs, a survivor without such states wins.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,6 +35,7 @@ struct Survivor {
 
 pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, String> {
     let changed = if is_dry_run { &[] } else { directories };
+    // If root runs this, the changed files must still belong to the service's user.
     keeping_owners(changed, || continue_with_best(directories, is_dry_run))
 }
 
@@ -73,6 +77,7 @@ fn continue_with_best(directories: &[PathBuf], is_dry_run: bool) -> Result<Strin
     let opened = Wal::open(Arc::clone(&best.disk), Options::default(), &best.identity.cluster_id, fresh_ids()?);
     let next_steps = make_only_voter(opened.map_err(error_text)?.0, &best.states, name, &directory)?;
     for other in others {
+        // Move the node's files into a subdirectory, so that it joins as a new node.
         give_up(Arc::clone(&other.disk)).map_err(|error| format!("{text}{next_steps}{error}"))?;
         text += &format!("{} now counts as empty. Its files are in a folder given-up-N.\n", other.disk.describe());
     }

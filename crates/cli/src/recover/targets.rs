@@ -1,5 +1,5 @@
 //! `slimcluster backup --from`, `restore` and `extract` on a backup target: the directory or S3 location with the
-//! scheduled backups and the shipped log.
+//! scheduled backups and the *shipped log*, which is the copy of the Raft log for point-in-time recovery.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -70,13 +70,17 @@ pub(super) async fn restore(
     restore: Restore,
 ) -> Result<Contents, String> {
     if target.is_file() {
-        return Err(format!("{} is the file of one backup: this option needs a folder or a bucket", target.display()));
+        return Err(format!(
+            "{} is the file of one backup: --name and --at need a folder or a bucket",
+            target.display()
+        ));
     }
     let backups = open(Some(target))?;
     let restore = entry.into_iter().fold(restore, Restore::entry);
     let restore = match at.as_deref().map(times::parse).transpose() {
         Ok(at) => at.into_iter().fold(restore, Restore::at),
         Err(error) => {
+            // Also show the time spans that can be restored.
             return Err(format!("{error}\n{}", listing::spans(&backups.list_log().await.unwrap_or_default())));
         }
     };

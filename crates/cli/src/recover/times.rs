@@ -59,6 +59,7 @@ fn unix(text: &str) -> Option<Timestamp> {
     let number = text.strip_prefix('@').unwrap_or(text);
     let digits = number.bytes().take_while(u8::is_ascii_digit).count();
     let (_, unit) = [(10, "s"), (13, "ms"), (16, "us"), (19, "ns")].into_iter().find(|(count, _)| *count == digits)?;
+    // Accept only a plain number, with an optional fraction.
     number.parse::<f64>().ok()?;
     Timestamp::UNIX_EPOCH.checked_add(format!("{number}{unit}").parse::<SignedDuration>().ok()?).ok()
 }
@@ -77,7 +78,7 @@ fn local_with_zone(text: &str) -> Result<Timestamp, &'static str> {
     let in_form = || FORMS.iter().find_map(|form| civil::DateTime::strptime(form, &rest).ok());
     let local = rest.parse::<civil::DateTime>().ok().or_else(in_form).filter(|time| time.year() >= 1970);
     let local = local.ok_or("is no time, or lacks its year")?;
-    // An offset says more than a name beside it.
+    // Prefer a numeric offset to a zone name beside it, because the name may be ambiguous.
     let zone = zones.iter().find(|zone| offset_in(zone).is_some()).or(zones.first()).ok_or("has no time zone")?;
     let suffix = match (offset_in(zone), hours_of(zone)) {
         _ if !rest.contains(':') => return Err("has no time of day"),

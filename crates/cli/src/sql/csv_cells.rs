@@ -6,7 +6,8 @@ use slimcluster_script::{is_among, quoted};
 use super::csv_rows::{Field, SEPARATORS};
 use super::remote::Cell;
 
-/// Begins a row that has only `NULL`s. Spreadsheets save empty rows, so an import leaves those out.
+/// The output puts this marker at the beginning of a row that has only `NULL`s. Without it, an import would skip the
+/// row, like the empty rows that spreadsheets save.
 pub const NULL_ROW: &str = "\\N";
 /// The declared types that mean a number, separated by spaces.
 const NUMERIC_TYPES: &str =
@@ -16,7 +17,7 @@ const NUMERIC_TYPES: &str =
 pub enum ColumnType {
     Text,
     Number,
-    /// A number, or a date.
+    /// A column that is declared as exactly `NUMERIC`. Unlike `Number`, it also takes dates.
     Numeric,
     Real,
     Boolean,
@@ -26,6 +27,7 @@ pub enum ColumnType {
 
 impl ColumnType {
     pub fn of(declared: &str) -> ColumnType {
+        // `is_among` tests whether a word is in a space-separated list, ignoring case.
         let has_word = |words| declared.split(|it: char| !it.is_ascii_alphabetic()).any(|it| is_among(it, words));
         match () {
             () if ["CHAR", "CLOB", "TEXT"].iter().any(|it| declared.to_uppercase().contains(it)) => ColumnType::Text,
@@ -48,13 +50,11 @@ impl ColumnType {
         self.is_numeric() || start.starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
     }
 
+    /// Formats a text as a CSV field, so that [`ColumnType::read`] returns the same text.
     pub fn write(self, text: &str) -> String {
         let text = if self.needs_apostrophe(text) { format!("'{text}") } else { text.to_owned() };
-        if needs_quotes(&text) || self == ColumnType::Any && exact_number(&text).is_some() {
-            quoted(&text, '"')
-        } else {
-            text
-        }
+        let looks_like_number = self == ColumnType::Any && exact_number(&text).is_some();
+        if needs_quotes(&text) || looks_like_number { quoted(&text, '"') } else { text }
     }
 
     /// Parses a field, or returns the remedy if it does not fit the type. Quotes usually mark a text, but not in a file
@@ -117,8 +117,10 @@ pub fn needs_quotes(text: &str) -> bool {
 /// Whether the date functions of SQLite would not read this. Numbers may be Julian days or Unix times.
 pub fn is_unreadable_date(text: &str) -> bool {
     if let Ok(number) = text.parse::<f64>() {
+        // Julian days of our era are between 2 and 3 million, and Unix times after 1973 are above 100 million.
         return !(2e6..3e6).contains(&number) && number < 1e8;
     }
+    // SQLite reads the UTC offset `+01:00`, but not `+01` or `+0100`. The date takes the first 10 bytes.
     let has_short_offset = || text[10..].split_once(['+', '-']).is_some_and(|(_, offset)| !offset.contains(':'));
     let is_iso = begins_with_date(text) && text.trim_end_matches('Z').parse::<jiff::civil::DateTime>().is_ok();
     !text.is_empty() && (!is_iso || has_short_offset())
@@ -128,6 +130,7 @@ fn begins_with_date(text: &str) -> bool {
     text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok())
 }
 
+/// The hexadecimal digits of a blob literal, such as `x'00ff'`.
 fn blob(text: &str) -> Option<&str> {
     let hex = text.strip_prefix("x'")?.strip_suffix('\'')?;
     (hex.len().is_multiple_of(2) && hex.bytes().all(|it| it.is_ascii_hexdigit())).then_some(hex)

@@ -1,5 +1,8 @@
 //! Imports a CSV file: matches its header to the columns of a table, and turns each row into an `INSERT` step of the
 //! request to the node.
+//!
+//! A *step* is one JSON line of that request, with a statement or its parameters. An *item* is one statement or dot
+//! command of the user's script.
 
 use std::collections::BTreeSet;
 
@@ -45,6 +48,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     let separator = separator_of(text, is_tsv && !is_misnamed(text, &known))?;
     let mut rows = rows_of(text, separator);
     let (_, head) = rows.next().ok_or("it is empty: its first line must name the columns".to_owned())??;
+    // Needless quotes in the header show that the file quotes every field. Quotes then do not mark a text.
     let quotes_all = head.iter().any(|name| name.is_quoted && !needs_quotes(&name.text));
     let columns = if source.is_by_position { by_position(&head, &known)? } else { by_name(&head, &known)? };
     let names: Vec<_> = columns.iter().filter(|it| it.is_stored()).map(|it| quoted(&it.name, '"')).collect();
@@ -59,8 +63,10 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     if known.is_empty() {
         request.add(&Sql::own(&format!("CREATE TABLE IF NOT EXISTS {table} ({} TEXT)", names.join(" TEXT, "))));
     }
+    // Within a script, the node's errors must say that the line number belongs to this file.
     let file = (!before.is_empty()).then(|| source.path.display().to_string());
     let mut empty_rows = 0;
+    // The last value in the column of row numbers, if the file has one.
     let mut counter = None;
     let mut warned = BTreeSet::new();
     for row in rows {
@@ -75,6 +81,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
                 format!("line {line} has {} cells, but the first line names {}", fields.len(), columns.len()).into()
             );
         }
+        // The shell's own CSV output marks a row of only `NULL`s in this way.
         if filled == 1 && fields[0].text == NULL_ROW && !fields[0].is_quoted {
             fields[0].text.clear();
         }
@@ -93,6 +100,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             let refuse = |remedy| format!("line {line} has {:?} in the numeric column {name:?}: {remedy}", field.text);
             params.push(match kind.read(field, quotes_all, separator).map_err(refuse)? {
                 Cell::Null if *role == Role::RequiredText => Cell::Text(String::new()),
+                // A node of release 0.1.3 takes only texts as parameters.
                 Cell::Integer(number) if remote.is_old_node => Cell::Text(number.to_string()),
                 Cell::Real { real } if remote.is_old_node => Cell::Text(real),
                 Cell::Blob { .. } if remote.is_old_node => {
@@ -147,6 +155,7 @@ fn columns_of_table(
 ) -> Result<Vec<Column>, Failure> {
     let is_meant = |word: &str| word.trim_matches(['"', '\'', '`', '[', ']']).eq_ignore_ascii_case(table);
     let defines = |sql: &Sql| begins_with(&sql.text, &["create alter drop"]) && words(&sql.text).any(is_meant);
+    // A *trial* request is rolled back. `ends` has the length of the steps after each item.
     let mut request = Request::default();
     if let Some(last) = before.iter().rposition(|item| item.sql().is_some_and(defines)) {
         request =
@@ -175,7 +184,9 @@ fn by_name(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> {
             if let Ok(Cell::Text(name)) = ColumnType::Text.read(field, false, ',') { name } else { field.text.clone() };
         let name = name.trim().to_owned();
         let is_meant = |other: &&Column| other.name.trim().eq_ignore_ascii_case(&name);
-        if name.is_empty() && (at > 0 || count == 1) || columns.iter().any(|it| is_meant(&it)) {
+        // Only a first column of row numbers may have no name.
+        let lacks_name = name.is_empty() && (at > 0 || count == 1);
+        if lacks_name || columns.iter().any(|it| is_meant(&it)) {
             return Err(format!("column {} needs a unique, non-empty name in the first line", at + 1));
         }
         let role = if name.is_empty() { Role::RowNumber } else { Role::Plain };
@@ -203,5 +214,5 @@ fn check_row_number(last: Option<u64>, text: &str, line: u64) -> Result<u64, Str
 /// The number of fields up to the last non-empty one. Spreadsheets also save the empty cells to the right of the data,
 /// and below it.
 fn filled_length(fields: &[Field], quotes_all: bool) -> usize {
-    fields.iter().rposition(|it| it.is_quoted && !quotes_all || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
+    fields.iter().rposition(|it| (it.is_quoted && !quotes_all) || !it.text.trim().is_empty()).map_or(0, |last| last + 1)
 }

@@ -17,9 +17,11 @@ pub struct Field {
 /// Takes the separator from the header line. If that has several candidates, the one wins that gives all rows the same
 /// number of fields.
 pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
+    // Every second piece between quotes is outside of them.
     let unquoted = text.trim_start_matches(['\r', '\n']).split('"').step_by(2).flat_map(str::chars);
     let head: String = unquoted.take_while(|it| !matches!(it, '\r' | '\n')).collect();
     let candidates: Vec<char> = SEPARATORS.into_iter().filter(|it| head.contains(*it)).collect();
+    // Whether all rows that are not blank have the same number of fields with this separator.
     let fits = |separator: &char| {
         let is_blank = |row: &Result<(u64, Vec<Field>), _>| {
             row.as_ref().is_ok_and(|(_, it)| it.iter().all(|it| it.text.trim().is_empty()))
@@ -31,6 +33,7 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
     match candidates[..] {
         // A bar that occurs only in the header is part of the name of a single column.
         ['|'] if !is_tsv && !text.lines().skip(1).any(|line| line.contains('|')) && !fits(&'|') => Ok(','),
+        // Excel's line `sep=;` overrides even the file ending `.tsv`.
         [only] if !is_tsv || head.starts_with("sep=") => Ok(only),
         _ if is_tsv => Ok('\t'),
         [] => Ok(','),

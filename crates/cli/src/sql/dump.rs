@@ -13,8 +13,9 @@ use super::request::{MATCHING, Request};
 use super::script::Sql;
 use crate::node::Failure;
 
-/// A node takes statements of up to 64 MiB.
+/// A longer row gets a warning, because a node takes statements of up to 64 MiB, and so could not import the dump.
 const IMPORTED_BYTES_MAX: usize = 63 << 20;
+/// Selects the version as a text, because [`Remote::texts`] returns only those.
 const SCHEMA_VERSION: &str = "SELECT schema_version || '' FROM pragma_schema_version";
 /// The columns that an `INSERT` takes. Only ordinary tables have rows of their own.
 const COLUMNS: &str = r#"CASE WHEN type = 'table' AND rootpage
@@ -27,6 +28,7 @@ const SHADOW_TABLES: &str = "OR name IN (SELECT part.name FROM pragma_table_list
 pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
     let mut request = Request::default();
     request.add(&Sql::own(SCHEMA_VERSION));
+    // `MATCHING` is the `FROM` and `WHERE` that select the schema objects by the pattern.
     let objects = format!("SELECT name, sql, {COLUMNS} {MATCHING} {SHADOW_TABLES} ORDER BY rowid");
     add_step(&mut request.steps, &json!({ "sql": objects, "params": [pattern] }));
     let schema = remote.texts(&request)?;
@@ -37,6 +39,7 @@ pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
     let mut tables = tables.into_iter();
     let mut table = None;
     let outcome = remote.run(remote.action(), &request, &mut |part| match (part, &table) {
+        // The result of the next query begins.
         (Part::Head { .. }, _) => {
             let before;
             (before, table) = tables.next().unwrap_or_default();
@@ -83,6 +86,8 @@ impl Plan {
             if name.starts_with("sqlite_") {
                 continue;
             } else if begins_with(sql, &["create", "virtual"]) {
+                // As `sqlite3` does, write a virtual table directly into the schema. `CREATE` would make its shadow
+                // tables again.
                 let row = format!("INSERT INTO sqlite_master VALUES('table',{text},{text},0,{});", quoted(sql, '\''));
                 plan.end += &format!("PRAGMA writable_schema=ON;\n{row}\nPRAGMA writable_schema=RESET;\n");
             } else if columns.is_empty() {
@@ -91,6 +96,7 @@ impl Plan {
                 let has_autoincrement =
                     slimcluster_script::words(sql).any(|it| it.eq_ignore_ascii_case("autoincrement"));
                 autoincrement_tables.extend(has_autoincrement.then_some(text));
+                // `NOT INDEXED` keeps the rows in the order of the table itself.
                 let select = format!("SELECT {columns} FROM main.{table} NOT INDEXED");
                 plan.query(&select, ended.unwrap_or_default(), Some(table));
             }

@@ -19,6 +19,7 @@ use super::transactions::{check_inside_transaction, normalize};
 use crate::node::Failure;
 use crate::text::{line, number};
 
+/// The first bytes of every SQLite file.
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
 /// A file to import.
@@ -29,6 +30,7 @@ pub struct Source {
     pub is_by_position: bool,
 }
 
+/// The kind of a file. For an SQLite file, `table` is the first table to import, or `None` for the whole database.
 pub enum Content {
     Database { table: Option<String> },
     Csv { table: String, text: String },
@@ -63,7 +65,7 @@ impl TableOptions {
 
 impl Source {
     /// Reads the file, and detects its kind. A text file is CSV if `table` is given, or if it has an ending such as
-    /// `.csv`.
+    /// `.csv`. `depth` counts the scripts that have led to this file.
     pub fn open(path: &Path, table: Option<&str>, depth: usize) -> Result<Source, String> {
         let content = read(path, table, depth).map_err(|reason| format!("{}: {reason}", path.display()))?;
         Ok(Source { path: path.to_owned(), content, is_by_position: false })
@@ -101,14 +103,17 @@ impl Source {
             Content::Database { table: None } => {
                 let hint =
                     |it: Failure| Failure { reason: it.reason + ". To import one table instead, add --table", ..it };
+                // The action `fill` loads the whole file into an empty database.
                 remote.send("fill", file()?, &mut |_| Ok(()))?.check().map_err(hint)?;
                 return Ok("the database has the content of the file".to_owned());
             }
             Content::Csv { .. } => csv_file::add(&mut request, remote, self, &[])?,
+            // The node runs release 0.1.3.
             Content::Script(items) if remote.is_old_node => request = for_old_node(items)?,
             Content::Script(items) => request = Request::of(remote, items)?,
         }
         request.is_atomic = true;
+        // `kept` counts the changed rows that were committed.
         Ok(format!("rows imported: {}", describe(remote.run("import", &request, &mut |_| Ok(()))?.check()?.kept)))
     }
 }
@@ -125,7 +130,8 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
     file.read_to_end(&mut bytes).map_err(read_error)?;
     let text = decode(bytes)?;
     let is_csv = path.extension().is_some_and(|it| is_among(&it.to_string_lossy(), "csv tsv psv"));
-    if let Some(table) = table.or(path.file_stem().and_then(|stem| stem.to_str()).filter(|_| is_csv)) {
+    let table_of_file = if is_csv { path.file_stem().and_then(|stem| stem.to_str()) } else { None };
+    if let Some(table) = table.or(table_of_file) {
         return Ok(Content::Csv { table: table.to_owned(), text });
     }
     let mut items = script::parse(&text, None, depth)?;
@@ -141,6 +147,7 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
 
 /// Builds the request for a node of release 0.1.3, which does not wrap an import in a transaction by itself.
 fn for_old_node(items: &[Item]) -> Result<Request, String> {
+    // A leading `PRAGMA foreign_keys` must come before our `BEGIN`, because SQLite ignores it in a transaction.
     let is_setting =
         |item: &&Item| matches!(item.sql(), Some(Sql { kind: Kind::Pragma(it), .. }) if it.name == "foreign_keys");
     let (settings, rest) = items.split_at(items.iter().take_while(is_setting).count());
@@ -150,7 +157,11 @@ fn for_old_node(items: &[Item]) -> Result<Request, String> {
         check_inside_transaction(item)?;
         let sql = item.sql().ok_or("this node takes no .import within an import: upgrade it")?;
         match sql.kind {
-            Kind::Rollback => return Err(sql.refuse("ROLLBACK ends the dump of a damaged file")),
+            Kind::Rollback => {
+                return Err(sql.refuse(
+                    "an import must not contain ROLLBACK; sqlite3 writes one at the end of the dump of a damaged file",
+                ));
+            }
             // The script's own transactions must not end ours. `EXPLAIN` turns these statements into no-ops.
             Kind::Begin | Kind::Commit => request.add(&Sql { text: format!("EXPLAIN {}", sql.text), ..sql.clone() }),
             _ => request.add(sql),
@@ -168,6 +179,7 @@ fn import_tables(remote: &Remote, file: File, table: &str, tables: &TableOptions
     let head = Cursor::new(line(&json!({ "table": table, "into": tables.into, "shell": shell })));
     let mut note = String::new();
     let added = remote.send("table", SendBody::from_owned_reader(head.chain(file)), &mut |part| {
+        // The node's only result is the number of rows that exist already, with other values.
         if let Part::Row(row) = part
             && let [Cell::Integer(count @ 1..)] = row[..]
         {
@@ -179,6 +191,7 @@ fn import_tables(remote: &Remote, file: File, table: &str, tables: &TableOptions
         }
         Ok(())
     })?;
+    // This is how a node of release 0.1.4 fails to parse the list of tables.
     let added = added.check().map_err(|failure| match failure.reason.contains("invalid type: sequence") {
         true => "this node takes only one table, and fires its triggers: upgrade it".to_owned().into(),
         false => failure,

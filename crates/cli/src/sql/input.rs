@@ -58,6 +58,7 @@ pub fn run(options: Options) -> Result<(), Failure> {
     }
     let mut shell = Shell::new(remote, options.format);
     let result = if options.sql.is_none() && io::stdin().is_terminal() {
+        // The node keeps its SQLite connection between the requests, so that temporary tables survive.
         shell.remote.keeps_connection = true;
         run_interactive(&mut shell).map_err(|error| format!("the terminal does not work: {error}").into())
     } else {
@@ -69,6 +70,7 @@ pub fn run(options: Options) -> Result<(), Failure> {
 fn standard_input() -> Result<String, String> {
     let mut bytes = Vec::new();
     io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read standard input: {error}"))?;
+    // This accepts UTF-8, and UTF-16 with a byte order mark.
     decode(bytes)
 }
 

@@ -34,6 +34,7 @@ pub enum Format {
 #[derive(Clone)]
 pub enum DisplayCommand {
     Format(Format),
+    /// `.headers`: whether the column names are shown.
     Head(bool),
     Timer(bool),
     Print(String),
@@ -86,6 +87,7 @@ impl<W: Write> Printer<W> {
         }
     }
 
+    /// Prints the next part of the node's response: the header of a result, or one of its rows.
     pub fn take(&mut self, part: Part) -> io::Result<()> {
         match part {
             Part::Head { columns, types } => {
@@ -97,6 +99,7 @@ impl<W: Write> Printer<W> {
                 self.types = types.iter().flatten().map(|declared| ColumnType::of(declared)).collect();
                 Ok(())
             }
+            // This row belongs to a dot command, such as `.tables`.
             Part::Row(row) if self.columns.is_empty() => {
                 row.iter().filter_map(text_of).try_for_each(|text| self.change(DisplayCommand::Print(text)))
             }
@@ -154,6 +157,7 @@ impl<W: Write> Printer<W> {
             Format::Csv => {
                 let types = self.types.iter().chain(std::iter::repeat(&ColumnType::Text));
                 let line = row.iter().zip(types).map(|(cell, kind)| as_csv(cell, *kind)).collect::<Vec<_>>().join(",");
+                // Mark a row of only `NULL`s, because an import would skip it as empty.
                 let mark = if row.iter().all(|cell| matches!(cell, Cell::Null)) { NULL_ROW } else { "" };
                 writeln!(self.out, "{mark}{}", safe(line))
             }

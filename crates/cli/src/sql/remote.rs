@@ -36,7 +36,8 @@ pub struct Remote {
     pub holds_writers: bool,
     /// The node runs release 0.1.3. It takes only texts as parameters, and no request options.
     pub is_old_node: bool,
-    /// Each request begins with these pragmas, so they outlast a lost connection and an import.
+    /// The pragmas that the user has set. Each request begins with them, so they outlast a lost connection and an
+    /// import.
     pub settings: Vec<Sql>,
     /// Ctrl-C sets this.
     pub is_interrupted: Arc<AtomicBool>,
@@ -52,6 +53,7 @@ pub enum Cell {
     Null,
     Integer(i64),
     Text(String),
+    /// A float as text, so that infinity survives JSON.
     Real {
         real: String,
     },
@@ -145,18 +147,19 @@ impl Remote {
         remote.is_old_node = first.map_err(|failure| failure.reason)?.version == 0;
         if remote.is_old_node && may_write {
             eprintln!(
-                "This node runs release 0.1.3. Temporary tables last for one request, and scripts run unchecked."
+                "This node runs release 0.1.3. Temporary tables last for one request, and it does not check scripts."
             );
         }
         Ok(remote)
     }
 
+    /// The last part of the URL for statements. With `read`, the node refuses writes.
     pub fn action(&self) -> &'static str {
         if self.may_write { "write" } else { "read" }
     }
 
-    /// Runs queries that change nothing and select only texts, and returns their rows. For a trial run, it returns only
-    /// those of the last query.
+    /// Runs queries that change nothing and select only texts, and returns their rows. For a trial run (a request that
+    /// is rolled back), it returns only those of the last query.
     pub fn texts(&mut self, request: &Request) -> Result<Vec<Vec<String>>, Failure> {
         let mut rows = Vec::new();
         let text = |cell| if let Cell::Text(text) = cell { text } else { String::new() };
@@ -173,10 +176,12 @@ impl Remote {
 
     /// Runs statements on the connection of this shell.
     pub fn run(&mut self, action: &str, request: &Request, take: OnPart<'_>) -> Result<Outcome, Failure> {
+        // `resume` names the connection to use, and `keep` the id under which the node keeps it afterwards.
         let resume = self.connection;
         let keep = self.keeps_connection.then(|| resume.unwrap_or_else(|| RandomState::new().hash_one(0)));
         let mut body = Request::default();
         if !self.is_old_node {
+            // `whole` makes all steps one transaction, and `trial` rolls it back at the end.
             let (whole, trial, holds) = (request.is_atomic, request.is_trial, self.holds_writers);
             let options =
                 json!({ "resume": resume, "keep": keep, "whole": whole, "trial": trial, "hold_writers": holds });

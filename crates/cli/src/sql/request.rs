@@ -39,12 +39,14 @@ impl Request {
         for (at, item) in items.iter().enumerate() {
             match item {
                 Item::Sql(sql) => request.add(sql),
+                // `.tables`, `.indexes` or `.schema`.
                 Item::List { what, pattern, clause } => {
                     let sql = format!("SELECT {what} AS \"{DOT_COMMAND_COLUMN}\" {MATCHING} {clause}");
                     add_step(&mut request.steps, &json!({ "sql": sql, "params": [pattern] }));
                     request.changes.push_back(None);
                 }
                 Item::Display(change) => {
+                    // An empty result with this column tells the printer when to apply the dot command.
                     request.add(&Sql::own(&format!("SELECT 0 AS \"{DOT_COMMAND_COLUMN}\" WHERE 0")));
                     request.changes.push_back(Some(change.clone()));
                 }
@@ -72,15 +74,17 @@ fn must_be_atomic(items: &[Item]) -> bool {
         Kind::Pragma(pragma) => pragma.name == "writable_schema",
         _ => begins_with(&sql.text, &["drop", "table"]) || is_temporary(sql),
     };
+    // `Other` is an ordinary statement. Pragmas and savepoints do not count.
     let mut outline =
         all().map(|sql| &sql.kind).filter(|it| matches!(it, Kind::Begin | Kind::Commit | Kind::Rollback | Kind::Other));
     let is_one_transaction = outline.next() == Some(&Kind::Begin)
         && outline.next_back() == Some(&Kind::Commit)
         && outline.all(|kind| *kind == Kind::Other);
-    items.iter().any(|item| matches!(item, Item::Import(_)))
-        || items.iter().any(writes) && (is_one_transaction || all().any(is_unsafe_to_split))
+    let has_import = items.iter().any(|item| matches!(item, Item::Import(_)));
+    has_import || (items.iter().any(writes) && (is_one_transaction || all().any(is_unsafe_to_split)))
 }
 
+/// Whether the statement creates a temporary table, or another temporary object.
 pub fn is_temporary(sql: &Sql) -> bool {
     let mut head = words(&sql.text).take(6).take_while(|word| *word != "(");
     begins_with(&sql.text, &["create"]) && head.any(|word| is_among(word.trim_matches('"'), "temp temporary"))

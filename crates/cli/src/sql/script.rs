@@ -54,7 +54,7 @@ pub struct Sql {
 }
 
 impl Sql {
-    /// A statement without a place in a script.
+    /// A statement without a file and line, such as one that the shell adds itself.
     pub fn own(text: &str) -> Sql {
         Sql { text: text.to_owned(), kind: Kind::of(text), line: None, file: None }
     }
@@ -71,7 +71,7 @@ impl Item {
         if let Item::Sql(sql) = self { Some(sql) } else { None }
     }
 
-    /// Whether it needs requests of its own.
+    /// Whether the item cannot share one request to the node with the statements around it.
     pub fn needs_own_request(&self) -> bool {
         matches!(self, Item::Dump(_) | Item::Quit) || matches!(self, Item::Import(source) if !source.is_csv())
     }
@@ -80,9 +80,9 @@ impl Item {
 /// `depth` counts the files that have led to this text.
 pub fn parse(text: &str, file: Option<Rc<str>>, depth: usize) -> Result<Vec<Item>, String> {
     if depth > DEPTH_MAX {
-        return Err(format!("more than {DEPTH_MAX} scripts read each other"));
+        return Err(format!("more than {DEPTH_MAX} scripts read each other: check for a .read that loops"));
     }
-    // Only a line feed ends a comment, so one would hide all later statements.
+    // Only a line feed ends an SQL comment, so in a file without any, a comment would hide all later statements.
     if !text.contains('\n') && text.trim_end().contains('\r') {
         return Err("its lines end with CR alone: save it with the line ends of Unix or Windows".to_owned());
     }
@@ -94,7 +94,9 @@ pub fn parse(text: &str, file: Option<Rc<str>>, depth: usize) -> Result<Vec<Item
         )?);
         if let Some(Item::Quit) = items.last() {
             // As in `sqlite3`, `.quit` ends only the file that has it.
-            items.pop_if(|_| depth > 0 && statement.sql.starts_with(".q"));
+            if depth > 0 && statement.sql.starts_with(".q") {
+                items.pop();
+            }
             break;
         }
     }
@@ -104,6 +106,8 @@ pub fn parse(text: &str, file: Option<Rc<str>>, depth: usize) -> Result<Vec<Item
 pub fn items_of(sql: Sql, depth: usize) -> Result<Vec<Item>, String> {
     match sql.kind {
         Kind::Quit => Ok(vec![Item::Quit]),
+        // Both are dot commands. `Display` are those without an effect on any file, so unsupported ones only get a
+        // warning.
         Kind::Display | Kind::Command => dot_command(&sql, depth).map_err(|reason| sql.refuse(&reason)),
         _ => Ok(vec![Item::Sql(sql)]),
     }
@@ -141,6 +145,7 @@ fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
         }
         ["header" | "headers", ..] => Item::Display(DisplayCommand::Head(is_on(&pattern)?)),
         ["timer", ..] => Item::Display(DisplayCommand::Timer(is_on(&pattern)?)),
+        // Ignore these silently: the shell behaves so anyway, or the node has the setting.
         ["bail", "on"] | ["changes", "on"] | ["timeout" | "dbconfig", ..] if sql.kind == Kind::Display => {
             return Ok(Vec::new());
         }
@@ -154,8 +159,11 @@ fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
 
 fn import(words: &[&str], depth: usize) -> Result<Source, String> {
     let mut words: Vec<&str> = words.iter().copied().filter(|word| !is_among(word, "--csv -csv")).collect();
+    // With `--skip 1`, the header line is ignored, and the cells fill the columns by position.
     let skip = words.windows(2).position(|pair| matches!(pair, ["--skip" | "-skip", "1"]));
-    skip.inspect(|at| drop(words.drain(*at..at + 2)));
+    if let Some(at) = skip {
+        words.drain(at..at + 2);
+    }
     match words[..] {
         [file] | [file, _] if !words.iter().any(|word| word.starts_with("--")) => {
             let source = Source::open(&settings::path(file)?, words.get(1).copied(), depth + 1)?;

@@ -26,7 +26,7 @@ pub struct Shell {
     pub remote: Remote,
     pub has_quit: bool,
     printer: Printer<BufWriter<Stdout>>,
-    /// The items that a person has typed since `BEGIN`.
+    /// The statements and dot commands (*items*) that a person has typed since `BEGIN`.
     transaction: Vec<Item>,
 }
 
@@ -42,6 +42,7 @@ impl Shell {
 
     pub fn run_script(&mut self, text: &str) -> Result<(), Failure> {
         let items = script::parse(text, None, 0)?;
+        // If the script takes several requests, the node must keep its SQLite connection between them.
         self.remote.keeps_connection = items.len() > 1 && items.iter().any(Item::needs_own_request);
         self.run(items)
     }
@@ -55,7 +56,9 @@ impl Shell {
             let items = script::items_of(sql, 0)?;
             if self.transaction.is_empty() && matches!(kind, Kind::Begin | Kind::Savepoint(_)) {
                 eprintln!("The next statements run together, at COMMIT or ROLLBACK.");
-                self.transaction.extend((kind != Kind::Begin).then(|| Item::Sql(Sql::own("BEGIN"))));
+                if kind != Kind::Begin {
+                    self.transaction.push(Item::Sql(Sql::own("BEGIN")));
+                }
             } else if self.transaction.is_empty()
                 || matches!(items[..], [Item::List { .. } | Item::Display(_) | Item::Quit])
             {
@@ -82,6 +85,7 @@ impl Shell {
         if !self.remote.may_write && items.iter().any(|item| matches!(item, Item::Import(_))) {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
+        // `normalize` checks that the transactions are balanced. An old node is one of release 0.1.3.
         let (items, is_old_node) = (normalize(items, false)?, self.remote.is_old_node);
         // Split the items into parts, each of which is one request.
         let divides = |item: &Item| item.needs_own_request() || is_old_node && matches!(item, Item::Import(_));
@@ -89,7 +93,8 @@ impl Shell {
         // After an error in a later part, the rows in a temporary table would be lost.
         let has_temporary_table = |part: &&&[Item]| part.iter().filter_map(Item::sql).any(is_temporary);
         let rest = parts.iter().skip_while(|part| !has_temporary_table(part));
-        if rest.filter(|part| part.iter().any(writes) || is_old_node && has_temporary_table(part)).count() > 1 {
+        let risky_parts = rest.filter(|part| part.iter().any(writes) || (is_old_node && has_temporary_table(part)));
+        if risky_parts.count() > 1 {
             return Err(
                 "a .dump or .import divides the writes after a temporary table into separate transactions, so an \
                  error could lose rows: move it before the temporary table is created"
@@ -125,11 +130,13 @@ impl Shell {
 
     fn send(&mut self, items: &[Item]) -> Result<(), Failure> {
         let mut request = Request::of(&mut self.remote, items)?;
+        // The printer applies the request's dot commands, such as `.mode`, between the right results.
         self.printer.changes = std::mem::take(&mut request.changes);
         let outcome = self.remote.run(self.remote.action(), &request, &mut |part| self.printer.take(part));
         let printed = self.printer.end_result();
         let outcome = outcome?;
         let has_rollback = items.iter().filter_map(Item::sql).any(|sql| sql.kind == Kind::Rollback);
+        // Release 0.1.3 does not count the committed and the rolled back rows separately.
         let kept = if self.remote.is_old_node && has_rollback { "changed or rolled back" } else { "changed" };
         for (effect, rows) in [(kept, outcome.kept), ("changed and rolled back", outcome.undone)] {
             if rows.direct + rows.indirect > 0 {

@@ -2,6 +2,9 @@
 //!
 //! It refuses unbalanced transactions. It wraps an outermost savepoint in `BEGIN` and `COMMIT`, and turns `BEGIN` into
 //! `BEGIN IMMEDIATE` if the transaction writes.
+//!
+//! An *item* is one statement or dot command. `Kind::Other` is an ordinary statement. The word lists that `is_among`
+//! and `begins_with` take are alternatives, separated by spaces.
 
 use slimcluster_script::{Kind, begins_with, is_among, words};
 
@@ -43,6 +46,7 @@ pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String>
             (Kind::Savepoint(name), Some(OpenTransaction { savepoints: Some(all), .. })) => all.push(name.clone()),
             (Kind::Release(name) | Kind::RollbackTo(name), Some(OpenTransaction { savepoints: Some(all), .. })) => {
                 let at = all.iter().rposition(|it| it == name).ok_or_else(|| sql.refuse("no such savepoint"))?;
+                // `ROLLBACK TO` keeps its savepoint, whereas `RELEASE` removes it.
                 all.truncate(at + usize::from(matches!(sql.kind, Kind::RollbackTo(_))));
                 ends = all.is_empty() && !has_own_end(rest.as_slice());
             }
@@ -68,7 +72,7 @@ pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String>
 /// Refuses the items that are not allowed inside a transaction.
 pub fn check_inside_transaction(item: &Item) -> Result<(), String> {
     match item {
-        // SQLite would ignore it, and a later `DELETE` would cascade.
+        // SQLite would ignore `foreign_keys = OFF` here, and a later `DELETE` would cascade unexpectedly.
         Item::Sql(sql @ Sql { kind: Kind::Pragma(pragma), .. }) if pragma.name == "foreign_keys" && !pragma.is_on => {
             Err(sql.refuse("this pragma has no effect in a transaction: move it before BEGIN"))
         }
@@ -90,7 +94,8 @@ pub fn may_write(sql: &Sql) -> bool {
     }
 }
 
-/// Scripts for release 0.1.3 have a `COMMIT` after their last `RELEASE`.
+/// Whether the script itself ends the transaction after its last `RELEASE`, so that no `COMMIT` must be added. Scripts
+/// for release 0.1.3 do.
 fn has_own_end(rest: &[Item]) -> bool {
     let mut kinds = rest.iter().filter_map(Item::sql).map(|sql| &sql.kind);
     let next = kinds.find(|kind| matches!(kind, Kind::Begin | Kind::Savepoint(_) | Kind::Commit | Kind::Rollback));

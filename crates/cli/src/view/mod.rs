@@ -1,17 +1,19 @@
-//! Formats the nodes' responses to `GET /cluster` for `slimcluster status`, `members`, `voters`, `tasks` and `top`.
+//! Fetches the nodes' responses to `GET /cluster`, and judges the cluster's health from them. `status`, `members` and
+//! `tasks` format them for the terminal.
 //!
 //! A *view* is the response of one node. Some facts are known only to the node that they concern, so most functions
 //! also take `all`: the views of all nodes that responded.
 
-use std::collections::BTreeMap;
+mod members;
+mod status;
+mod tasks;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use crate::deployment::{self, MachineView};
+use crate::deployment::MachineView;
 use crate::node::{Failure, Node, ask_all};
 use crate::tables::Tables;
-use crate::text::{age, mebibytes, number, printable, table};
+pub use tasks::{tasks, tasks_as_json};
 
 /// The answer to `GET /cluster`. Fields that a later version adds are ignored.
 #[derive(Debug, Deserialize)]
@@ -34,7 +36,9 @@ pub struct ClusterView {
     problems: Vec<ProblemView>,
     /// How many more voters may fail, according to the leader.
     tolerates: Option<usize>,
+    /// The availability zones whose loss would cost the majority.
     critical_zones: Option<Vec<String>>,
+    /// A sentence about corruption that the node has found in its data.
     damage: Option<String>,
     #[serde(default)]
     drained: bool,
@@ -63,6 +67,7 @@ pub struct ClusterView {
     keys_heard: Vec<String>,
     #[serde(default)]
     members: Vec<MemberView>,
+    /// The objects of extensions, such as databases and backup targets.
     #[serde(default)]
     pub tables: Tables,
 }
@@ -90,6 +95,7 @@ struct SizeView {
     bytes: u64,
 }
 
+/// The progress of a snapshot that the node is receiving: `bytes` of `of` bytes.
 #[derive(Debug, Deserialize)]
 struct ReceivingView {
     bytes: u64,
@@ -110,14 +116,19 @@ struct ScheduleView {
     cron: String,
     last_run: Option<String>,
     next_run: Option<String>,
+    /// How far the node's clock has jumped backwards since the last run.
     set_back_seconds: Option<u64>,
 }
 
+/// The leader's automatic choice of the voters.
 #[derive(Debug, Default, Deserialize)]
 struct AutopilotView {
+    /// How many voters the leader keeps. With 0, it does not change them.
     target: usize,
+    /// The voters that an operator has chosen.
     #[serde(default)]
     chosen: Vec<String>,
+    /// The leader's next change of the voters, as a sentence.
     next: Option<String>,
 }
 
@@ -134,6 +145,7 @@ struct MemberView {
     name: String,
     address: String,
     http: Option<String>,
+    /// The address of the member's separate port for operators, if it has one.
     ops: Option<String>,
     build: Option<String>,
     state: String,
@@ -210,6 +222,7 @@ impl ClusterView {
     /// `all` has the views of all nodes that answer.
     pub fn health(&self, all: &[ClusterView]) -> Health {
         let has_problem = |view: &ClusterView| view.waiting.is_some() || !view.problems.is_empty();
+        // With all of its n voters, a cluster tolerates (n - 1) / 2 failures.
         let lacks_a_voter =
             || self.voters.len() > 1 && self.tolerated_failures(all) != Some((self.voters.len() - 1) / 2);
         if self.waiting.is_some() || self.problems.iter().any(|problem| problem.stops_writes) {
@@ -226,214 +239,6 @@ impl ClusterView {
         let problems = self.problems.iter().map(|ProblemView { text, remedy, .. }| format!("{text}. {remedy}"));
         problems.chain(self.waiting.clone().filter(|_| self.problems.is_empty())).collect()
     }
-
-    /// For each state machine, the view that is strictest about a downgrade.
-    fn machines<'a>(&'a self, all: &'a [ClusterView]) -> Vec<&'a MachineView> {
-        self.machines.iter().map(|own| own.strictest(all.iter().flat_map(|view| &view.machines))).collect()
-    }
-
-    /// Returns one line about the cluster, one about this node, a few about builds and tasks, and another one for each
-    /// problem. `all` has the views of all nodes that answer.
-    pub fn status(&self, all: &[ClusterView]) -> String {
-        let expected = self.members.iter().filter(|member| member.state != "left").count();
-        let alive = self.members.iter().filter(|member| member.state == "alive").count();
-        let mut parts = vec![printable(&self.cluster_id), format!("{alive}/{expected} alive")];
-        let known = self.leader_seconds.map_or_else(String::new, |seconds| format!(", {}", age(seconds)));
-        parts.push(match &self.leader {
-            Some(name) => format!("leader {} (term {}{known})", printable(name), self.term),
-            None => format!("no leader (term {})", self.term),
-        });
-        if !self.voters.is_empty() {
-            parts.extend(match self.tolerated_failures(all) {
-                None => vec!["no quorum".to_owned()],
-                Some(0) => vec!["quorum OK".to_owned(), "tolerates no failure".to_owned()],
-                Some(1) => vec!["quorum OK".to_owned(), "tolerates 1 failure".to_owned()],
-                Some(tolerated_failures) => {
-                    vec!["quorum OK".to_owned(), format!("tolerates {tolerated_failures} failures")]
-                }
-            });
-        }
-        let commit = all.iter().map(|view| view.commit).max().unwrap_or(self.commit);
-        let applied = all.iter().map(|view| view.applied).min().unwrap_or(self.applied);
-        parts.extend([
-            format!("commit {}", number(commit)),
-            format!("max lag {}", number(commit - applied.min(commit))),
-        ]);
-        let mut text = format!(
-            "{}\nseen by {}, {}, applied {}, log {}, snapshot {}\n",
-            parts.join(" · "),
-            printable(&self.node.name),
-            printable(&self.role),
-            number(self.applied),
-            mebibytes(self.log.bytes),
-            self.snapshot.as_ref().map_or_else(|| "none".to_owned(), |snapshot| mebibytes(snapshot.bytes)),
-        );
-        text += &match self.critical_zones.as_deref() {
-            None => String::new(),
-            Some([]) => "zones: survives the loss of any zone\n".to_owned(),
-            Some(zones) => {
-                let nodes = all.iter().map(|view| &view.node);
-                let unknown = nodes.filter(|node| node.zone.is_none() && self.voters.contains(&node.name));
-                let unknown: String = unknown.map(|node| format!("; the voter {} has no zone", node.name)).collect();
-                printable(&format!("zones: does not survive the loss of zone {}{unknown}", zones.join(" or "))) + "\n"
-            }
-        };
-        let expected = self.members.iter().filter(|member| member.state != "left");
-        let version = |id: &str| all.iter().find(|view| view.node.id == id)?.version.as_deref();
-        text += &deployment::releases(expected.clone().map(|member| (&*member.name, version(&member.id))));
-        text += &deployment::builds(expected.map(|member| (&*member.name, member.build.as_deref())));
-        text += &deployment::downgrade_lines(&self.machines(all));
-        text += &task_counts(all);
-        text += &self.tables.backups();
-        let own = self.problem_lines();
-        text.extend(own.iter().map(|line| printable(line) + "\n"));
-        if self.health(all) == Health::AtRisk
-            && all.iter().all(|view| view.problem_lines().is_empty())
-            && own.is_empty()
-        {
-            text += "a voter is missing: `slimcluster members` shows which one. Start it, and stop no other\n";
-        }
-        if self.voters.len() == 1 && self.autopilot.target <= 1 {
-            text += "one voter survives no failure: for failover, run three nodes and `slimcluster voters 3`\n";
-        }
-        if self.drained {
-            text += "drained: restart this node to use it again\n";
-        }
-        for other in all.iter().filter(|other| other.node.name != self.node.name) {
-            // All nodes repeat what the leader says about the voters.
-            let is_new = |line: &String| !own.contains(line) || other.waiting.is_some();
-            let reasons =
-                other.problem_lines().into_iter().filter(is_new).chain(other.drained.then(|| "drained".to_owned()));
-            text.extend(reasons.map(|why| printable(&format!("{}: {why}", other.node.name)) + "\n"));
-        }
-        for (name, damage) in all.iter().filter_map(|view| Some((&view.node.name, view.damage.as_ref()?))) {
-            text += &(printable(&format!("{name}: {damage}")) + "\n");
-        }
-        let unresponsive: Vec<&str> = self.unresponsive(all).iter().map(|member| &*member.name).collect();
-        if !unresponsive.is_empty() {
-            text +=
-                &format!("no answer from {}: lag and tasks are unknown there\n", printable(&unresponsive.join(", ")));
-        }
-        if let Some(ReceivingView { bytes, of }) = &self.receiving {
-            text += &format!("receiving a snapshot: {} of {}\n", mebibytes(*bytes), mebibytes(*of));
-        }
-        if self.key.is_some() || self.keys_accepted.len() > 1 {
-            let list = |keys: &[String]| if keys.is_empty() { "-".to_owned() } else { printable(&keys.join(", ")) };
-            let accepted = list(&self.keys_accepted);
-            let heard = list(&self.keys_heard);
-            let key = self.key.as_deref().map_or("none".to_owned(), printable);
-            text += &format!("key: {key}, accepted: {accepted}, heard in the last minute: {heard}\n");
-        }
-        text
-    }
-
-    /// `all` has the views of all nodes that answer, because only a node itself knows that it is drained.
-    pub fn members(&self, all: &[ClusterView]) -> String {
-        let row = |member: &MemberView| {
-            let is_leader = self.leader.as_ref() == Some(&member.name);
-            let name = member.name.clone() + if is_leader { " (leader)" } else { "" };
-            let is_replacement = |other: &MemberView| other.name == member.name && other.state == "alive";
-            let vote = match &member.name {
-                // Another node has taken its place.
-                _ if member.state != "alive" && self.members.iter().any(is_replacement) => "-",
-                _ if self.votes(member) => "yes",
-                name if self.learners.contains(name) => "no",
-                _ => "-",
-            };
-            let http = member.status_address().unwrap_or("-").to_owned();
-            let is_drained = all.iter().any(|view| view.drained && view.node.name == member.name);
-            let state = member.state.clone() + if is_drained { ", drained" } else { "" };
-            let build = member.build.clone().unwrap_or_else(|| "-".to_owned());
-            let versions = deployment::versions_of(&member.id, &self.machines);
-            [name, state, vote.to_owned(), member.address.clone(), http, member.id.clone(), build, versions]
-        };
-        table(["NAME", "STATE", "VOTES", "ADDRESS", "HTTP", "ID", "BUILD", "VERSIONS"], self.members.iter().map(row))
-    }
-
-    /// The voters, and what the leader will do next.
-    pub fn voters(&self, all: &[ClusterView]) -> String {
-        let with_zone = |name: &String| {
-            let zone = all.iter().find(|view| view.node.name == *name).and_then(|view| view.node.zone.as_ref());
-            printable(&zone.map_or_else(|| name.clone(), |zone| format!("{name} in {zone}")))
-        };
-        let list = |names: &[String]| match names {
-            [] => "none".to_owned(),
-            names => names.iter().map(with_zone).collect::<Vec<_>>().join(", "),
-        };
-        let chosen = match &self.autopilot.chosen[..] {
-            [] => String::new(),
-            names => format!("chosen: {}\n", printable(&names.join(", "))),
-        };
-        let target = match self.autopilot.target {
-            0 => "the leader does not change them automatically".to_owned(),
-            target => format!("the leader keeps {target}"),
-        };
-        let next = all.iter().find_map(|view| view.autopilot.next.as_deref());
-        let next = next.map_or_else(String::new, |next| format!("next: {}\n", printable(next)));
-        format!("voters: {} ({target})\nlearners: {}\n{chosen}{next}", list(&self.voters), list(&self.learners))
-    }
-}
-
-/// One line, however many tasks there are. A task counts by its state on the node that has it now.
-fn task_counts(all: &[ClusterView]) -> String {
-    let mut states: BTreeMap<&str, &str> = BTreeMap::new();
-    for task in all.iter().flat_map(|view| &view.tasks) {
-        let state = states.entry(&task.name).or_insert(&task.state);
-        if *state == "waits" || task.state == "runs" {
-            *state = &task.state;
-        }
-    }
-    let kinds = [("runs", "running"), ("failed", "failed"), ("waits", "waiting"), ("done", "done")];
-    let counts = kinds.map(|(kind, word)| (states.values().filter(|state| **state == kind).count(), word));
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let counts: Vec<String> = counts.map(|(count, word)| format!("{} {word}", number(*count as u64))).collect();
-    if counts.is_empty() { String::new() } else { format!("tasks: {}\n", counts.join(", ")) }
-}
-
-/// The tasks of all these nodes, and where they run.
-pub fn tasks(all: &[ClusterView]) -> String {
-    let mut rows = Vec::new();
-    let mut schedules = Vec::new();
-    let mut warnings = String::new();
-    for (view, task) in all.iter().flat_map(|view| view.tasks.iter().map(move |task| (view, task))) {
-        let runs_elsewhere =
-            || all.iter().flat_map(|view| &view.tasks).any(|other| other.name == task.name && other.state != "waits");
-        let is_first = !rows.iter().any(|[name, ..]: &[String; 5]| *name == task.name);
-        // A task waits on all nodes but one. It needs a row of its own only if it runs nowhere.
-        if task.state != "waits" || is_first && !runs_elsewhere() {
-            let node = if task.state == "waits" { "-".to_owned() } else { view.node.name.clone() };
-            let error = task.last_error.clone().unwrap_or_else(|| "-".to_owned());
-            rows.push([task.name.clone(), task.state.clone(), node, task.failures.to_string(), error]);
-            if let Some(ScheduleView { cron, last_run, next_run, set_back_seconds }) = &task.schedule {
-                let [last, next] = [last_run, next_run].map(|run| run.clone().unwrap_or_else(|| "-".to_owned()));
-                schedules.push([task.name.clone(), cron.clone(), last, next]);
-                if let Some(seconds) = set_back_seconds {
-                    let name = printable(&task.name);
-                    let time = age(*seconds);
-                    warnings += &format!("The date went back by {time} for {name}: let NTP set all clocks.\n");
-                }
-            }
-        }
-    }
-    rows.sort();
-    schedules.sort();
-    let mut text = table(["TASK", "STATE", "NODE", "FAILURES", "LAST ERROR"], rows);
-    if !schedules.is_empty() {
-        text += &format!("\n{}{warnings}", table(["SCHEDULE", "TIMES", "LAST RUN", "NEXT RUN"], schedules));
-    }
-    text
-}
-
-/// One object for each task on each of these nodes.
-pub fn tasks_as_json(all: &[ClusterView]) -> Value {
-    let tasks = all.iter().flat_map(|view| view.tasks.iter().map(|task| (&view.node.name, task)));
-    let objects = tasks.map(|(node, TaskView { name, state, failures, last_error, schedule })| {
-        json!({
-            "name": name, "node": node, "state": state, "failures": failures, "last_error": last_error,
-            "schedule": schedule,
-        })
-    });
-    objects.collect()
 }
 
 #[cfg(test)]
