@@ -2,6 +2,10 @@
 //!
 //! The examples and `slimcluster agent` use it. Your service can, too: [`run`] parses the command line of a program
 //! that is one node, and [`Options`] is a part for a larger command line of `clap`.
+//!
+//! The library reads its settings as `SLIMCLUSTER_*` variables. So this crate turns each option back into the value of
+//! its variable, and passes these to `slimcluster_quic::from_variables`. That function builds the node for either
+//! transport, TCP or QUIC; the main crate alone knows only TCP.
 
 mod naming;
 mod timing;
@@ -144,19 +148,20 @@ impl Options {
     /// Runs a node with these options, and prints its log. `serve` begins with [`Options::builder`].
     pub fn serve(mut self, serve: impl FnOnce(Options) -> slimcluster::Result<()>) -> ExitCode {
         match self.check_and_start_logging() {
-            Ok(()) => serve(self).map_or_else(failed, |()| ExitCode::SUCCESS),
+            Ok(()) => serve(self).map_or_else(report_failure, |()| ExitCode::SUCCESS),
             Err(code) => code,
         }
     }
 
     fn check_and_start_logging(&mut self) -> Result<(), ExitCode> {
+        // Test the wildcard address with any free port, and fall back from `::` to `0.0.0.0` if that fails.
         if self.http.ip().is_unspecified() && try_bind((self.http.ip(), 0).into()).is_err() {
             // The kernel has no IPv6.
             self.http.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         // Validate the options early. The timing is left out, because only `serve` may know all of it.
         if let Err(error) = slimcluster_quic::from_variables(|name| self.variable(name)) {
-            return Err(failed(error.into()));
+            return Err(report_failure(error.into()));
         }
         // Check the HTTP address now, because a node that has joined would have to leave again.
         if let Err(error) = try_bind(self.http) {
@@ -210,6 +215,7 @@ impl Options {
             "SLIMCLUSTER_EPHEMERAL" => Some(self.ephemeral.to_string()),
             "SLIMCLUSTER_NO_VOTE" => Some(self.no_vote.to_string()),
             "SLIMCLUSTER_REPLACE_AFTER" => self.replace_after.map(|seconds| seconds.to_string()),
+            // These settings have no option, so they come from the real environment.
             "SLIMCLUSTER_ADVERTISE_HTTP"
             | "SLIMCLUSTER_STOP_DELAY"
             | "SLIMCLUSTER_INITIAL_NAMES"
@@ -252,6 +258,7 @@ pub fn run_or<C: Subcommand>(
     }
 }
 
+/// Clap returns `--help` and `--version` as errors, too. Prints either of them, or the mistake in one line.
 fn print_help_or_refusal(error: clap::Error, command: &clap::Command) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         println!("{error}");
@@ -262,7 +269,7 @@ fn print_help_or_refusal(error: clap::Error, command: &clap::Command) -> ExitCod
 }
 
 /// Prints why the node did not start, or why it stopped.
-fn failed(error: slimcluster::Error) -> ExitCode {
+fn report_failure(error: slimcluster::Error) -> ExitCode {
     let text = match &error {
         slimcluster::Error::Start(error) => with_options(error),
         error => error.to_string(),
@@ -282,6 +289,7 @@ fn failed(error: slimcluster::Error) -> ExitCode {
 
 fn clap_command<C: Subcommand>(program: Program) -> clap::Command {
     let command = CommandLine::<C>::command().name(program.name).about(program.about);
+    // Allow `--seeds` several times, although its field is a single string.
     command.mut_arg("seeds", |seeds| seeds.action(ArgAction::Append))
 }
 

@@ -2,6 +2,9 @@
 //!
 //! They are a struct of their own, because a new field of `Options` would break programs that construct it with a
 //! struct literal.
+//!
+//! Each option names its environment variable with `unless_empty`, so that an empty variable counts as not set. The
+//! values stay text here, because the library parses them together: their limits depend on each other.
 
 use clap::Args;
 use slimcluster::settings::{self, unless_empty};

@@ -16,6 +16,7 @@ impl TypedValueParser for Words {
     type Value = String;
 
     fn parse_ref(&self, command: &Command, argument: Option<&Arg>, value: &OsStr) -> Result<String, Error> {
+        // Let clap's own parser word the error, because it lists the possible values.
         let refuse = |_| PossibleValuesParser::new(self.0).parse_ref(command, argument, value);
         settings::word(&value.to_string_lossy(), self.0).or_else(refuse)
     }
@@ -30,6 +31,7 @@ pub(crate) fn data(text: &str) -> Result<String, String> {
     settings::path(text)?.into_os_string().into_string().map_err(|path| format!("{path:?} is not UTF-8"))
 }
 
+/// Parses a time such as `60s` into a number of seconds.
 pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     settings::duration(text).map(|time| time.as_secs_f64())
 }

@@ -9,6 +9,7 @@ use crate::QuicTransport;
 /// # Errors
 /// A variable is missing or wrong. The error names it, its value and the remedy.
 pub fn from_env() -> Result<ClusterBuilder, StartError> {
+    // Only `Cluster::from_env` has the defaults for `cargo run`, which apply while no variable is set.
     if settings::variable(TRANSPORT).is_some() { from_variables(settings::variable) } else { Cluster::from_env() }
 }
 
@@ -17,6 +18,7 @@ pub fn from_env() -> Result<ClusterBuilder, StartError> {
 /// # Errors
 /// Like [`from_env`].
 pub fn from_variables(variable: impl Fn(&'static str) -> Option<String>) -> Result<ClusterBuilder, StartError> {
+    // Leave every value but `quic` to the main crate, which also reports an invalid one.
     if variable(TRANSPORT).is_none_or(|text| settings::word(&text, &["quic"]).is_err()) {
         return Cluster::from_variables(variable);
     }

@@ -1,6 +1,9 @@
 //! Opens and accepts the streams between nodes.
 //!
 //! Each stream is a QUIC connection of its own, so it stalls and ends without affecting others.
+//!
+//! A *dialler* is the node that opens a connection. `Port` is the one UDP socket that QUIC shares with the datagrams of
+//! SWIM.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,10 +21,12 @@ use tokio::time::timeout;
 use crate::socket::{Port, canonical};
 use crate::stream::QuicStream;
 
+/// A stream after its QUIC handshake, and the address of its dialler.
 type Accepted = (Box<dyn Stream>, SocketAddr);
 
 pub(crate) struct Listener {
     endpoint: quinn::Endpoint,
+    /// The task `listen` fills this queue.
     accepted: Mutex<mpsc::Receiver<Accepted>>,
     /// Keeps the UDP socket open, even if the node drops its `Datagrams`.
     _port: Arc<Port>,
@@ -58,6 +63,7 @@ impl Drop for Listener {
     }
 }
 
+/// Accepts connections until the endpoint closes, and runs each handshake in a task of its own.
 async fn listen(endpoint: quinn::Endpoint, queue: mpsc::Sender<Accepted>, connections_max: usize) {
     let mut handshakes = Handshakes::default();
     while let Some(incoming) = endpoint.accept().await {
@@ -94,6 +100,7 @@ impl Handshakes {
 
 /// A failure or a full queue closes the connection, and the other node tries again.
 async fn finish_handshake(connecting: Connecting, queue: mpsc::Sender<Accepted>, _permit: OwnedSemaphorePermit) {
+    // On a dual-stack socket, turn `::ffff:a.b.c.d` back into the IPv4 address.
     let from = canonical(connecting.remote_address());
     if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, QuicStream::accept(connecting)).await {
         let _ = queue.try_send((Box::new(stream), from));

@@ -67,6 +67,7 @@ impl DatagramSocket for Datagrams {
     }
 
     fn try_send(&self, bytes: &[u8], mut to: SocketAddr) -> io::Result<()> {
+        // An IPv6 socket reaches an IPv4 peer only through the mapped address `::ffff:a.b.c.d`.
         if let (SocketAddr::V4(v4), SocketAddr::V6(_)) = (to, self.port.address) {
             to.set_ip(v4.ip().to_ipv6_mapped().into());
         }
@@ -75,6 +76,7 @@ impl DatagramSocket for Datagrams {
     }
 }
 
+/// Puts a 0 before a datagram of the node, unless its first bytes already tell it from a QUIC packet.
 fn encode(datagram: &[u8]) -> Cow<'_, [u8]> {
     if datagram.starts_with(MAGIC) { datagram.into() } else { [&[NOT_QUIC], datagram].concat().into() }
 }
@@ -107,6 +109,7 @@ impl Packets {
                 let datagram = datagram[..datagram.len().min(RECEIVED_BYTES_MAX.into())].to_vec();
                 // A full queue loses the datagram, like a full socket.
                 let _ = self.datagrams.try_send((datagram, canonical(meta.addr)));
+                // Quinn reads the same buffer next, and discards a packet that begins with 0.
                 bytes[0] = NOT_QUIC;
             }
         }
@@ -121,6 +124,7 @@ impl AsyncUdpSocket for Packets {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
+        // Once the node has closed the port, nothing will arrive any more.
         let Some(port) = self.port.upgrade() else { return Poll::Pending };
         loop {
             ready!(port.socket.poll_recv_ready(cx))?;
@@ -158,6 +162,7 @@ impl AsyncUdpSocket for Packets {
     }
 }
 
+/// Quinn never has to wait for the socket, because `try_send` drops a packet that does not fit.
 #[derive(Debug)]
 struct AlwaysWritable;
 

@@ -1,4 +1,7 @@
 //! Makes a QUIC connection with one bidirectional stream behave like a TCP stream. Dropping it closes the connection.
+//!
+//! The *dialler* is the node that opens the connection. QUIC authenticates no node here; the nodes do that afterwards,
+//! with a handshake of their own on this stream.
 
 use std::io;
 use std::pin::Pin;

@@ -31,6 +31,7 @@ pub(crate) fn server() -> Result<QuicServerConfig, BoxError> {
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    // Diallers never resume a session, so they need no tickets.
     config.send_tls13_tickets = 0;
     Ok(config.try_into()?)
 }
@@ -51,6 +52,7 @@ fn ciphers() -> Arc<CryptoProvider> {
     Arc::new(quinn::rustls::crypto::ring::default_provider())
 }
 
+/// Accepts every key and signature of a server. The head of this file says why that is safe here.
 #[derive(Debug)]
 struct AnyKey;
 

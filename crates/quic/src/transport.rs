@@ -36,6 +36,7 @@ impl Transport for QuicTransport {
     }
 }
 
+/// Splits the socket into the node's own `datagrams` (SWIM) and the `packets` of QUIC, and starts QUIC on the latter.
 fn start(udp: UdpEndpoint, connections_max: usize) -> Result<Endpoint, BoxError> {
     let port = Port::new(udp.socket)?;
     let (datagrams, packets) = port.split();
