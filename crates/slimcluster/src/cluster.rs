@@ -1,33 +1,29 @@
 //! `Cluster`, the application's handle of a running node, with its basic methods: attach state machines, read the
-//! members and the status, stop the node, and change the voters.
+//! members and the status, and stop the node.
 //!
 //! The methods either read the state that the node's event loop has published (`Shared`), or send it a request through
 //! its inbox. Other files add further methods to `Cluster`, such as those for locks and keys.
 
 use std::any::TypeId;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use slimcluster_core::format::FORMAT_HUMAN_READABLE;
-use slimcluster_core::io::{Change, Unchanged};
 use slimcluster_core::machine::{CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, MessagePack, Typed};
 use slimcluster_core::swim::TagError;
 use slimcluster_core::{NodeId, WallTime};
-use tokio::sync::oneshot;
 
-use crate::boxed::SyncBoxFuture;
-use crate::driver::{Attached, Request, Shared, StopPhase, Traced, View, Wakers};
-use crate::error::{ChangeError, LeaveError, Refused, ReplicateError, TransferError};
+use crate::driver::{Attached, Request, Shared, StopPhase, Traced, Wakers};
+use crate::error::{Refused, ReplicateError};
 use crate::events::Events;
 #[cfg(feature = "http")]
 use crate::http::{Cancellations, Probes, Tokens};
 use crate::replicated::{Attachment, CommandCodec, Replicated};
 use crate::services::Services;
 use crate::settings::builder::check_http;
-use crate::status::{HttpServer, Leader, Member, MemberState, SERVER_TAG, Status, announce_http};
-use crate::time::{Time, until};
+use crate::status::{HttpServer, Leader, Member, SERVER_TAG, Status, announce_http};
+use crate::time::Time;
 use crate::{StateMachine, log};
 
 /// A running node of a cluster. Clones are cheap, and refer to the same node.
@@ -81,11 +77,15 @@ pub struct Cluster {
 
 struct Handle {
     shared: Arc<Shared>,
+    /// The built-in services: locks, keys, tasks and messages.
     services: Arc<Services>,
+    /// The API tokens that the HTTP routes accept. They are derived from the cluster keys.
     #[cfg(feature = "http")]
     tokens: Arc<Tokens>,
+    /// For forwarded HTTP requests: the health of the other nodes' servers, and the connections to them.
     #[cfg(feature = "http")]
     probes: Arc<Probes>,
+    /// The forwarded HTTP requests that other nodes have cancelled lately.
     #[cfg(feature = "http")]
     cancellations: Arc<Cancellations>,
     /// Whether dropping this handle stops the node. It is false for the handles of [`Cluster::unowned`].
@@ -140,6 +140,7 @@ impl Cluster {
         &self.handle.shared
     }
 
+    /// The clock of schedules and rate limits, which a test cluster can advance.
     pub(crate) fn time(&self) -> &Arc<Time> {
         &self.shared().settings.time
     }
@@ -182,6 +183,8 @@ impl Cluster {
         self.attach(name.into(), Typed::with_codecs(vec![Box::new(codec.clone())]), CommandCodec::Own(Arc::new(codec)))
     }
 
+    /// Registers `machine` under `name`, or returns another handle of the machine that has this name already. `Typed`
+    /// holds the state, and adapts it to the untyped interface of the core.
     pub(crate) fn attach<S: StateMachine>(
         &self,
         name: String,
@@ -203,7 +206,8 @@ impl Cluster {
                 None => return Err(ReplicateError::OtherType { name }),
             },
             None => {
-                self.warn_if_late(&name, false);
+                self.warn_if_attached_late(&name, false);
+                // `Traced` gives each command a tracing span, and wakes the waiting callers through `wakers`.
                 let wakers = Arc::<Wakers>::default();
                 let traced = Box::new(Traced::new(&name, machine.clone(), Arc::clone(&wakers)));
                 let request = Request::Register { name: name.clone(), machine: traced };
@@ -214,6 +218,7 @@ impl Cluster {
             }
         };
         let mut attachment = Attachment::new(self.clone(), &name, wakers, machine.shared_journal());
+        // The human-readable encoding needs a newer format of the log, which the handle asks for before its first use.
         attachment.format_wanted = S::HUMAN_READABLE.then_some(FORMAT_HUMAN_READABLE);
         Ok(Replicated::new(attachment, machine, codec))
     }
@@ -294,6 +299,7 @@ impl Cluster {
             return log!(WARN, node = self.node_name(), "{error}");
         }
         self.shared().advertise(|meta| {
+            // The new address leads to a server of the program, so withdraw what the tag has said about the old one.
             if std::mem::replace(&mut meta.http, address) != meta.http {
                 announce_http(meta, HttpServer::Custom);
             }
@@ -384,6 +390,7 @@ impl Cluster {
     ///
     /// The node does not wait for such a server unless it runs in [`Cluster::serve_with`].
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        // In this phase of the shutdown, the application's servers are asked to end.
         self.shared().stop.reached(StopPhase::ServersEnd)
     }
 
@@ -423,198 +430,6 @@ impl Cluster {
         };
         Cluster { handle: Arc::new(handle) }
     }
-}
-
-/// # Change the cluster
-impl Cluster {
-    /// Sets how many voters the leader keeps. It makes learners voters, or the other way round. At first, this is the
-    /// number of nodes that formed the cluster. With 0, the leader leaves the voters alone.
-    ///
-    /// Returns once the number is in the log. The voters change soon after, as [`Status::next_change`] shows.
-    ///
-    /// # Errors
-    /// The error says what is missing. The number may still change if no leader answered in time.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not take the request back.
-    pub async fn set_voters(&self, count: u32) -> Result<(), ChangeError> {
-        self.change(Change::KeepVoters(count)).await
-    }
-
-    /// Makes exactly these nodes the voters, by their names or ids. All other voters become learners. Returns once the
-    /// change is complete.
-    ///
-    /// The cluster remembers their names. The leader keeps this number of voters, so it still replaces one that is
-    /// lost, and returns the vote when a node of that name works again. After `set_voters(0)`, it does neither.
-    /// [`Cluster::set_voters`] clears the choice, and [`Cluster::remove`] drops one name from it.
-    ///
-    /// # Errors
-    /// A node is unknown, has not caught up or must not vote, or too few of them answer. The voters may still change if
-    /// no leader answered in time.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not take the request back.
-    pub async fn change_voters(&self, names: &[impl AsRef<str>]) -> Result<(), ChangeError> {
-        let view = self.shared().view.load();
-        let voters = names.iter().map(|name| node_named(&view, name.as_ref(), |id| is_alive(&view, id)));
-        let voters: BTreeSet<NodeId> = voters.collect::<Result<_, _>>()?;
-        if voters.is_empty() || voters.len() < names.len() {
-            return Err(ChangeError { reason: "name at least one voter, and each of them only once".to_owned() });
-        }
-        self.change(Change::Voters(voters.into_iter().collect())).await
-    }
-
-    /// Removes a node from the cluster, by its name or its id. If it runs, it leaves and stops. If it is lost, the
-    /// cluster no longer waits for it. Another node takes its vote, if there is one.
-    ///
-    /// # Errors
-    /// The error says what would have happened: there would be no voter, or no majority that answers. The node may
-    /// still be removed if no leader answered in time.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not take the request back.
-    pub async fn remove(&self, name: &str) -> Result<(), ChangeError> {
-        let view = self.shared().view.load();
-        // A node that came back without its data has the name of its old self, which is the one to remove.
-        let id = node_named(&view, name, |id| !is_alive(&view, id))?;
-        // The member list may still show a removed node of this name. An operator who sees it does not mean its working
-        // successor.
-        let is_former = |member: &Member| member.name == name && member.id != id;
-        if is_alive(&view, id) && view.members.iter().any(is_former) {
-            let reason = format!(
-                "the former {name} is removed already, and a new node of that name is running: give its id {id} to \
-                 remove that one"
-            );
-            return Err(ChangeError { reason });
-        }
-        self.change(Change::Remove(id)).await
-    }
-
-    /// Makes the voter with this name the leader. Any node may ask. Returns when this node knows the new leader.
-    ///
-    /// Leader tasks get up to 3 s to end first. Commands do not fail: they wait some milliseconds for the new leader. A
-    /// leader that stops transfers its leadership by itself, so a deployment needs no call.
-    ///
-    /// # Errors
-    /// [`TransferError`] says whether the leadership may still move.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not take the request back.
-    pub async fn transfer_leadership(&self, name: &str) -> Result<(), TransferError> {
-        let view = self.shared().view.load();
-        let is_meant = |id: &NodeId| view.configuration.get(*id).is_some_and(|node| node.name == name);
-        let voter = view.configuration.voters().find(is_meant);
-        let result = match voter {
-            Some(voter) => self.ask(|answer| Request::Change { change: Change::Lead(voter), answer }).await,
-            None if view.configuration.is_empty() => Err(Unchanged::Unavailable(view.status.why_no_leader())),
-            None => Err(Unchanged::Refused(format!("the voters are {}", view.status.voters.join(", ")))),
-        };
-        let name = name.to_owned();
-        result.map_err(|unchanged| match unchanged {
-            Unchanged::Refused(reason) => TransferError::Refused { name, reason },
-            Unchanged::Unavailable(reason) => TransferError::Unavailable { name, reason },
-            Unchanged::Unknown(reason) => TransferError::Unknown { name, reason },
-        })
-    }
-
-    async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        self.ask(|answer| Request::Change { change, answer }).await.map_err(ChangeError::new)
-    }
-
-    /// Transfers the leadership to any other node, if this one leads.
-    async fn give_up_leadership(&self) -> Result<(), Unchanged> {
-        self.ask(|answer| Request::TransferLeadership { answer }).await
-    }
-
-    /// Sends a request to the event loop, and waits for its result.
-    async fn ask(
-        &self,
-        request: impl FnOnce(oneshot::Sender<Result<(), Unchanged>>) -> Request,
-    ) -> Result<(), Unchanged> {
-        let stopping = || "this node is stopping".to_owned();
-        let (answer, answered) = oneshot::channel();
-        self.shared().inbox.push(request(answer)).map_err(|_| Unchanged::Unavailable(stopping()))?;
-        answered.await.map_err(|_| Unchanged::Unknown(stopping()))?
-    }
-
-    /// Takes the work from this node, for example before maintenance: `/readyz` says no, and leadership and tasks move
-    /// to other nodes. The node continues to run and to vote. It works again only if no other node can. A restart ends
-    /// this.
-    ///
-    /// # Errors
-    /// No other node can lead, or none has taken over in time. `/readyz` and the shared tasks are as before.
-    ///
-    /// # Cancel safety
-    /// After a dropped future, the node may have given up its leadership without being drained. Call it again.
-    #[doc(alias = "cordon")]
-    pub async fn drain(&self) -> Result<(), ChangeError> {
-        self.drain_boxed().await
-    }
-
-    fn drain_boxed(&self) -> SyncBoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(async move {
-            let shared = self.shared();
-            if shared.settings.has_consensus() {
-                self.give_up_leadership().await.map_err(ChangeError::new)?;
-                let is_led_elsewhere = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.is_self);
-                let elected = until(shared.deadline(), self.watch_status().wait_for(is_led_elsewhere)).await;
-                elected.ok_or_else(|| ChangeError {
-                    reason: "no other node has become the leader: try again".to_owned(),
-                })?;
-            }
-            shared.drained.send_replace(true);
-            shared.announce_change();
-            let text =
-                "an operator has drained this node, so its work moves to other nodes; restart it to use it again";
-            log!(INFO, node = self.node_name(), "{text}");
-            shared.note(text.to_owned(), None);
-            Ok(())
-        })
-    }
-
-    /// Waits until this node is [drained](Cluster::drain). Use it to stop taking work of your own. The future borrows
-    /// nothing, and never ends on a node that stops without being drained.
-    pub fn drained(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut drained = self.shared().drained.subscribe();
-        async move {
-            if drained.wait_for(|is_drained| *is_drained).await.is_err() {
-                std::future::pending().await
-            }
-        }
-    }
-
-    /// Leaves the cluster permanently, then stops the node. Another node takes its vote, if there is one.
-    ///
-    /// # Errors
-    /// The cluster needs this node, or the node is already stopping. The node continues as before. If no leader
-    /// answered in time, it may still be removed.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not take the request back.
-    pub async fn leave_cluster(&self) -> Result<(), LeaveError> {
-        let (answer, left) = oneshot::channel();
-        self.shared().inbox.push(Request::Leave { answer }).map_err(|_| LeaveError::ShuttingDown)?;
-        left.await
-            .map_err(|_| LeaveError::ShuttingDown)?
-            .map_err(|why| LeaveError::Needed { reason: why.to_string() })?;
-        self.stopped().await;
-        Ok(())
-    }
-}
-
-/// The node of the cluster with this name or id. Of two with the same name, `is_preferred` selects one.
-fn node_named(view: &View, name: &str, is_preferred: impl Fn(NodeId) -> bool) -> Result<NodeId, ChangeError> {
-    let nodes = view.configuration.nodes();
-    let named = nodes.iter().filter(|node| node.name == name || node.id.to_string() == name);
-    named.map(|node| node.id).min_by_key(|id| !is_preferred(*id)).ok_or_else(|| {
-        let mut names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-        names.sort_unstable();
-        ChangeError { reason: format!("no node is named {name:?}; the cluster has {}", names.join(", ")) }
-    })
-}
-
-fn is_alive(view: &View, id: NodeId) -> bool {
-    view.members.iter().any(|member| member.id == id && member.state == MemberState::Alive)
 }
 
 impl fmt::Debug for Cluster {
@@ -665,6 +480,7 @@ impl StatusWatch {
             was_ready = status.ready;
             status = self.changed().await?;
         }
+        // The program has waited for the cluster. A state machine that it attaches from now on causes a warning.
         if status.ready && !was_ready {
             self.shared.late_attach.on_waited();
         }

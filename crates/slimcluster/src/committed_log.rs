@@ -48,6 +48,7 @@ impl LastRead {
     /// works: until eight seconds after the stop began. Returns `None` if the node has ended without such a time.
     pub async fn begun(&self) -> Option<Duration> {
         let mut log = self.log.clone();
+        // The event loop publishes the `FinalLog` at its end, with the time `until` which it stays readable.
         let offered = async { Some(log.wait_for(Option::is_some).await.ok()?.as_ref()?.until - Instant::now()) };
         tokio::select! {
             time = offered => time,
@@ -81,6 +82,7 @@ impl Cluster {
         self.committed_log_boxed(after, bytes_max).await
     }
 
+    /// The box keeps this body from being compiled again in each calling crate; see `boxed.rs`.
     fn committed_log_boxed(&self, after: Index, bytes_max: usize) -> SyncBoxFuture<'_, Result<Option<CommittedLog>>> {
         Box::pin(async move {
             if !self.has_consensus() {
@@ -98,6 +100,7 @@ impl Cluster {
                     return Ok(None);
                 }
             }
+            // The id of the built-in state machine, which has the locks and their leases.
             let built_in = self.shared().machines.borrow().get(BUILT_IN).copied();
             let is_idle = runs.iter().all(|run| has_only_lease_renewals(run, built_in));
             Ok(Some(CommittedLog { has_more: runs.last().map_or(after, Run::last) < end, is_idle, runs }))
@@ -128,6 +131,7 @@ impl Cluster {
     async fn applied_on_disks(&self, mut end: Index) -> Index {
         let deadline = Instant::now() + APPLY_WAIT_MAX;
         for disk in self.shared().disks.all().values() {
+            // The backlog is the queue of commands for this machine. `readable` is the last one that it has applied.
             let wanted = disk.backlog.last().index.min(end);
             let mut state = disk.availability.subscribe();
             let has_followed = state.wait_for(|state| state.readable.unwrap_or_default().index() >= wanted);
@@ -139,6 +143,7 @@ impl Cluster {
     }
 }
 
+/// Whether all entries are `Renew` commands for `built_in`, the state machine of the locks.
 fn has_only_lease_renewals(run: &Run, built_in: Option<MachineId>) -> bool {
     let decode = |bytes| (Coordination::ENCODING.decode_command)(LogFormat::default(), run.header().codec, bytes);
     run.kind() == RunKind::Command

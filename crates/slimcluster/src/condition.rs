@@ -38,6 +38,7 @@ impl Condition {
 
     /// Adds the findings of the services and the extensions, which they report as problems.
     pub(crate) fn add_reported(&mut self, problems: &[Problem]) {
+        // `add_if(true, ..)` adds a cause unconditionally.
         problems.iter().filter_map(cause_of).for_each(|cause| self.0.add_if(true, cause));
     }
 }

@@ -45,18 +45,20 @@ pub(crate) async fn wanted() {
 /// The limit for connections with *strangers*: nodes that are neither voters nor learners, or not identified yet. It
 /// applies to each of three kinds of such connections, which together use less than half of all descriptors.
 pub(crate) fn strangers_max() -> usize {
-    usize::try_from(limit() / PER_STRANGER as u64).unwrap_or(usize::MAX).min(STRANGERS_MAX)
+    usize::try_from(limit() / DESCRIPTORS_PER_STRANGER as u64).unwrap_or(usize::MAX).min(STRANGERS_MAX)
 }
 
 /// The descriptor limit (`ulimit -n`) at which `strangers_max` allows this many connections.
 pub(crate) fn needed_for(strangers: usize) -> usize {
-    strangers * PER_STRANGER
+    strangers * DESCRIPTORS_PER_STRANGER
 }
 
+/// The size of the reserve.
 fn reserved() -> u64 {
     (limit() / 4).min(RESERVED_MAX)
 }
 
+/// The limit of this process for open descriptors (`ulimit -n`).
 fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
@@ -65,7 +67,8 @@ fn number(socket: &impl AsRawFd) -> u64 {
     u64::try_from(socket.as_raw_fd()).unwrap_or(0)
 }
 
-const PER_STRANGER: usize = 8;
+/// Each kind of connection with strangers may use one in this many descriptors.
+const DESCRIPTORS_PER_STRANGER: usize = 8;
 // A log at its size limit has about twenty files. The rest is for connections in a large cluster.
 const RESERVED_MAX: u64 = 256;
 // Enough for messages between 500 members. More links would only use memory.

@@ -40,12 +40,15 @@ pub struct Seeds {
     resolve: Resolve,
 }
 
+/// Resolves `HOST:PORT`, and blocks. Tests replace it.
 type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// The state of the DNS lookup of one seed.
 #[derive(Debug, Default)]
 struct Lookup {
+    /// The last successful answer. A failed lookup leaves it in place.
     found: Vec<SocketAddr>,
+    /// Why the last lookup has failed, if it has.
     problem: Option<String>,
     is_running: bool,
 }
@@ -147,12 +150,14 @@ pub(crate) async fn wait_for_answers(lookups: Vec<impl Future>, has_addresses: i
     while timeout(SLOW_ANSWER, &mut all).await.is_err() && !has_addresses() {}
 }
 
+/// After this time, discovery goes on with the addresses that it has, and does not wait for slower lookups.
 pub(crate) const SLOW_ANSWER: Duration = Duration::from_secs(1);
 // One seed that answers is enough, so hundreds of them are a mistake.
 const SEEDS_MAX: usize = 256;
 /// Large, because a headless Kubernetes service resolves to all its pods.
 pub(crate) const RESOLVED_MAX: usize = 256;
 
+/// Checks the form `HOST:PORT` without resolving the name. `option` names the setting in the error.
 pub(crate) fn check_address_text(option: &'static str, address: &str) -> Result<(), StartError> {
     let refuse = || {
         Err(StartError::option(

@@ -211,7 +211,7 @@ pub enum Refused {
         reason: String,
     },
     /// A queue, the log or the disk is full. Try again later.
-    #[error("overloaded: a queue, the log or the disk is full")]
+    #[error("overloaded: a queue, the log or the disk is full; try again later")]
     Overloaded,
     /// The command is too large. It will never be accepted.
     #[error("a command of {bytes} bytes is larger than the limit of {bytes_max}")]

@@ -112,7 +112,7 @@ impl fmt::Display for EventKind {
             | EventKind::Repaired(text)
             | EventKind::IdentityClash(text) => f.write_str(text),
             EventKind::ConsensusStopped(reason) => write!(f, "consensus has stopped on this node: {reason}"),
-            EventKind::Missed(count) => write!(f, "{count} events were missed"),
+            EventKind::Missed(count) => write!(f, "{count} events were missed, because their receiver was too slow"),
         }
     }
 }
@@ -151,6 +151,7 @@ impl Events {
 
     /// The items of [`next`](Events::next), as a stream.
     pub fn into_stream(self) -> impl Stream<Item = Event> + Send + Unpin {
+        // Each step returns the next item, and the receiver for the step after it.
         from_steps(self, |mut this| Box::pin(async move { (this.next().await, Some(this)) }))
     }
 }

@@ -3,6 +3,10 @@
 //! The export has a snapshot of the state machines in memory, and an *image* (a copy of the whole state) of each
 //! on-disk state machine. All must belong to the same entry. So the export asks each on-disk machine for an image at
 //! the next snapshot, and then requests that snapshot. If a machine has missed that point, the export starts over.
+//!
+//! The *backlog* is the queue of commands of an on-disk machine. It also takes the requests to *cut* an image, which
+//! means to make one that ends with a given command. A `Head` has everything of a backup but the state; its *baseline*
+//! describes the last entry of the snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,6 +91,7 @@ impl Cluster {
             if !self.has_consensus() {
                 return Err(ReplicateError::NoConsensus.into());
             }
+            // Wait until this node has applied every acknowledged command.
             self.catch_up().await?;
             let timed_out =
                 |_| Err("this node could not save its state within five minutes; its log output says why".to_owned());
@@ -106,6 +111,7 @@ impl Cluster {
 
     /// Waits for a snapshot of the present state, and for images of the machines on disk at the same entry.
     async fn consistent_state(&self) -> Result<ConsistentState, String> {
+        // Only one export runs at a time, because a machine has only one image at a time.
         let _exporting = self.shared().disks.exporting.lock().await;
         loop {
             let disks = self.shared().disks.all();
@@ -117,6 +123,8 @@ impl Cluster {
             let image_requests: Vec<_> = disks.values().map(|disk| disk.backlog.cut_at_next_snapshot()).collect();
             let (head, store) = self.snapshot_with(self.status().applied_index).await.ok_or("this node is stopping")?;
             let index = head.baseline.last.index;
+            // The snapshot records the last command of each on-disk machine. These are the `needs`: each image must end
+            // there.
             let open = move || {
                 let snapshot = store.open(index).map_err(|error| error.to_string())?;
                 let needs = last_commands_on_disk(Arc::clone(&snapshot)).map_err(|error| error.to_string())?;
@@ -126,12 +134,17 @@ impl Cluster {
             let mut images = Vec::new();
             let count = needs.len();
             for (name, last) in needs {
-                let disk = disks.get(&name).ok_or_else(|| format!("this node has not attached {name:?}"))?;
+                let disk = disks.get(&name).ok_or_else(|| {
+                    format!(
+                        "this node has not attached {name:?}, an on-disk state machine of the cluster; ask another node"
+                    )
+                })?;
                 images.extend(image_at(disk, last).await.map(|image| (name, image)));
             }
             if images.len() == count {
                 return Ok(ConsistentState { head, snapshot, images });
             }
+            // A machine has missed the point. Release everything, and start over.
             drop((images, image_requests));
             sleep(IMAGES_END_WITHIN).await;
         }

@@ -16,6 +16,7 @@ impl Cluster {
 
     /// The size of the cache for SQL databases: the [setting](crate::ClusterBuilder::sql_cache), or its default.
     pub fn sql_cache_bytes(&self) -> u64 {
+        // The last argument is the memory that really exists, which caps the other two.
         cache_size(self.shared().settings.sql_cache, self.memory_limit(), Limits::of_system())
     }
 
@@ -34,6 +35,7 @@ impl Cluster {
     /// node, as far as this node knows. So a crate finds the machines of its kind that this node has not attached yet.
     /// [`Cluster::watch_status`] announces each change.
     pub fn machines_with(&self, variant: &str) -> Vec<String> {
+        // This program finds its on-disk machines by itself, so attaching one later must not cause the usual warning.
         self.shared().late_attach.on_disks_searched();
         self.shared().machines_with(variant)
     }

@@ -13,6 +13,7 @@ use slimcluster_core::machine::Builds;
 use crate::driver::Request;
 use crate::{Cluster, Refused};
 
+/// The pause between two requests to raise the version.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// A node that has just joined announces its build within this time.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
@@ -34,6 +35,7 @@ impl KnownFormat {
 
     /// The nodes whose builds cannot read `version`.
     pub fn older_than(&self, version: u32) -> &[NodeId] {
+        // `FORMAT_RAISED` is 6, the first version that is raised on demand.
         self.older.get((version - FORMAT_RAISED) as usize).map_or(&[], Vec::as_slice)
     }
 }

@@ -35,11 +35,11 @@ impl LateAttach {
 
 impl Cluster {
     /// Call this before a new machine is registered.
-    pub(crate) fn warn_if_late(&self, machine: &str, is_on_disk: bool) {
+    pub(crate) fn warn_if_attached_late(&self, machine: &str, is_on_disk: bool) {
         let shared = self.shared();
         let LateAttach { has_waited, finds_disks } = &shared.late_attach;
         // A program may also attach a machine because it has seen it in the log.
-        let is_in_log = || shared.versions.lock().unwrap_or_else(PoisonError::into_inner).names(machine);
+        let is_in_log = || shared.versions.lock().unwrap_or_else(PoisonError::into_inner).has_machine(machine);
         if !has_waited.load(Relaxed) || is_on_disk && finds_disks.load(Relaxed) || is_in_log() {
             return;
         }
@@ -49,6 +49,7 @@ impl Cluster {
              machines, queues and databases before the first such call"
         );
         log!(WARN, node = self.node_name(), "{text}");
+        // Show it in the list of recent events on the dashboard, too.
         shared.note(text, None);
     }
 }

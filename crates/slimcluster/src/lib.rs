@@ -73,7 +73,7 @@ compile_error!("SlimCluster runs on Linux and macOS");
 mod guides {}
 
 // The layers, from the top: `http`, `services`, `driver`, `settings`. `start` joins them, and `cluster` and
-// `replicated` are the handles that the services build on.
+// `replicated` are the handles that the services build on. `cluster_changes` has the methods for operators.
 //
 // `start` also runs each `extension`. `discovery` finds seeds, `readiness` decides whether the node takes requests,
 // `signals` handles SIGTERM, and `own_server` runs the application's servers beside the node. `error` has the errors,
@@ -124,6 +124,8 @@ pub mod transport;
 mod start;
 
 mod cluster;
+
+mod cluster_changes;
 pub mod disk;
 mod services;
 

@@ -46,6 +46,7 @@ pub fn defer(level: Level, emit: Box<dyn FnOnce() + Send>) {
     // Skip debug and trace lines that no subscriber wants. Without any subscriber, a logger of the crate `log` may want
     // them. They then get only an eighth of the queue, so that they cannot displace important lines.
     let may_be_wanted = || LevelFilter::current() == LevelFilter::OFF && queue().lines.len() < LINES_MAX / 8;
+    // In `tracing`, a greater level is more verbose.
     if level > Level::INFO && level > LevelFilter::current() && !may_be_wanted() {
         return;
     }
@@ -98,18 +99,21 @@ struct Line {
     dispatch: Dispatch,
 }
 
+/// The main function of the logging thread. It ends when the queue is empty.
 fn write_all() {
     while let Some(line) = next_line() {
         // The usual subscriber panics if stdout and stderr are both closed. Later lines need this thread.
         if catch_unwind(AssertUnwindSafe(|| line.write())).is_err() {
             let mut queue = queue();
             queue.lost += 1;
+            // A warning about this line would only panic again.
             queue.lost_reported += 1;
         }
     }
     EMPTIED.notify_all();
 }
 
+/// The next waiting line. After the last one comes a warning about lost lines, if there were any.
 fn next_line() -> Option<Line> {
     let mut queue = queue();
     let mut line = queue.lines.pop_front();
@@ -141,6 +145,7 @@ fn queue() -> MutexGuard<'static, Queue> {
 }
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: VecDeque::new(), busy_since: None, lost: 0, lost_reported: 0 });
+/// Signals to `flush` that the thread has written all lines.
 static EMPTIED: Condvar = Condvar::new();
 
 /// About 1 MiB of usual lines.

@@ -36,12 +36,14 @@ impl Cluster {
     pub async fn serve_with<E: Into<BoxError>>(&self, server: impl IntoFuture<Output = Result<(), E>>) -> Result<()> {
         let shared = self.shared();
         let mut result = Ok(());
+        // While this guard lives, a shutdown waits for the server before it stops the node.
         let running = OwnServer::new(shared);
         let served = async {
             result = server.await.map_err(|error| server_error(&*error.into()));
             drop(running);
             // The server has ended by itself, so stop the node. If a stop is already under way, it may still wait for
-            // another server, and a second request must not cut that short.
+            // another server, and a second request must not cut that short. `ServersEnd` is the phase in which the
+            // servers are asked to end.
             if !shared.stop.has_reached(StopPhase::ServersEnd) {
                 shared.request_stop();
             }
@@ -90,6 +92,7 @@ impl Cluster {
         pending().await
     }
 
+    /// Resolves `STOP_MAX` after a shutdown has begun. `HandsOver` is its first phase.
     async fn stop_timed_out(&self) {
         self.shared().stop.reached(StopPhase::HandsOver).await;
         sleep(STOP_MAX).await;

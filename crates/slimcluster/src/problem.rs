@@ -182,6 +182,7 @@ impl Problem {
         self.custom.map_or(self.kind.remedy(), |(_, remedy)| remedy)
     }
 
+    /// Converts a problem that the core (the pure Raft and SWIM logic) has found.
     pub(crate) fn of_core(problem: &io::Problem) -> Self {
         let kind = match problem.kind {
             io::ProblemKind::NoQuorum => ProblemKind::NoQuorum,

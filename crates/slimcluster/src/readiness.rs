@@ -1,11 +1,16 @@
 //! The readiness and liveness checks behind `/readyz` and `/livez`: whether a node should get requests, and whether it
 //! needs a restart.
+//!
+//! The *condition* in the status is the set of *causes* that limit the work of this node, such as `Slow` or `Drained`.
+//! Most of them stem from a health problem. `Hung` is the only one that needs a restart.
 
 use slimcluster_core::health::Cause;
 
 use crate::condition::cause_of;
 use crate::{Cluster, Problem, Role, Stage, Status};
 
+/// A hint for a node that waits for a state machine, and has others on disk. The missing one is then probably a
+/// database that the program opens only on demand.
 const LATE_DATABASES: &str = "A program that attaches databases late must call slimcluster_vfs::attach_stored";
 
 /// # Health checks

@@ -13,7 +13,8 @@ pub enum Serialization {
 }
 
 impl Serialization {
-    /// The id of the codec for commands, unless their state machine has its own.
+    /// The id of the codec for commands, unless their state machine has its own. Commands have no Protobuf schema, so
+    /// their compact form is MessagePack.
     pub(crate) fn command_codec(self) -> u8 {
         match self {
             Serialization::Protobuf => CODEC_MESSAGE_PACK,

@@ -11,8 +11,14 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::{register_conditional_default, register_conditional_shutdown};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The number of [`Signals`], and the flag that the second handler reads. It is set while the number is 0.
-static LISTENERS: Mutex<(usize, Option<Arc<AtomicBool>>)> = Mutex::new((0, None));
+static LISTENERS: Mutex<Listeners> = Mutex::new(Listeners { count: 0, has_no_listener: None });
+
+struct Listeners {
+    /// The number of [`Signals`] in this process.
+    count: usize,
+    /// The flag that the second handler reads: true while `count` is 0. `None` until that handler is installed.
+    has_no_listener: Option<Arc<AtomicBool>>,
+}
 
 /// The signals do not end the process while such a value exists.
 pub(crate) struct Signals {
@@ -22,7 +28,7 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub fn listen() -> io::Result<Self> {
-        let (count, has_no_listener) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let Listeners { count, has_no_listener } = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
         let has_no_listener = match has_no_listener {
             Some(has_no_listener) => has_no_listener,
             None => has_no_listener.insert(install()?),
@@ -45,7 +51,7 @@ impl Signals {
 
 impl Drop for Signals {
     fn drop(&mut self) {
-        let (count, has_no_listener) = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let Listeners { count, has_no_listener } = &mut *LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
         *count -= 1;
         has_no_listener.iter().for_each(|has_no_listener| has_no_listener.store(*count == 0, Ordering::SeqCst));
     }
@@ -56,7 +62,8 @@ fn install() -> io::Result<Arc<AtomicBool>> {
     let has_no_listener = Arc::new(AtomicBool::new(true));
     let taken = taken_signals();
     for number in [SIGTERM, SIGINT].into_iter().filter(|number| taken >> (number - 1) & 1 == 0) {
-        // PID 1, the first process of a container, has no default action for signals. So it must exit explicitly.
+        // PID 1, the first process of a container, has no default action for signals. So it must exit explicitly. By
+        // convention, the exit code after a signal is 128 plus its number.
         match std::process::id() {
             1 => register_conditional_shutdown(number, 128 + number, Arc::clone(&has_no_listener))?,
             _ => register_conditional_default(number, Arc::clone(&has_no_listener))?,
@@ -65,7 +72,8 @@ fn install() -> io::Result<Arc<AtomicBool>> {
     Ok(has_no_listener)
 }
 
-/// A bit for each signal that the application handles or ignores. Only Linux tells that without unsafe code.
+/// A bit for each signal that the application handles or ignores. Only Linux tells that without unsafe code. Signal n
+/// has the bit n - 1.
 fn taken_signals() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let masks = status.lines().filter_map(|line| line.strip_prefix("SigCgt:").or(line.strip_prefix("SigIgn:")));

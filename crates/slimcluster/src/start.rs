@@ -95,6 +95,7 @@ impl ClusterBuilder {
         self.start_boxed().await
     }
 
+    /// The box keeps this body from being compiled again in each calling crate; see `boxed.rs`.
     fn start_boxed(mut self) -> BoxFuture<'static, Result<Cluster, StartError>> {
         Box::pin(async move {
             // Each extension calls `start` again for the remaining ones. The outermost call takes this list, so that
@@ -120,10 +121,12 @@ impl ClusterBuilder {
     }
 
     async fn start_driver(self) -> Result<Cluster, StartError> {
+        // This rewords errors, so that they name the variables if the settings came from there.
         let naming = self.naming();
         let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
         let text = || "this program makes no backups, although a SLIMCLUSTER_BACKUP variable is set".to_owned();
+        // Report a health problem if the operator expects backups, and no extension makes them.
         services.reported.set(ProblemKind::NoBackups, settings.lacks_backups.then(text));
         let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));
         started.await.map_err(|error| naming.reword(error))

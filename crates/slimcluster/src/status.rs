@@ -1,4 +1,7 @@
 //! The members, the leader and the status, as one node sees them.
+//!
+//! `io::Meta` is what a member gossips about itself: its HTTP address and its tags. The types in `io` are those of the
+//! core, which this file converts into the public ones.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -51,12 +54,13 @@ pub struct Member {
     /// When the member was last known to answer.
     #[serde(serialize_with = "as_date")]
     pub last_seen: SystemTime,
-    /// `None` for a release before 0.1.5.
+    /// The kind of its HTTP server. `None` for a release before 0.1.5.
     #[serde(skip)]
     pub(crate) server: Option<HttpServer>,
 }
 
 impl Member {
+    /// `own` is the id of this node, and `started` its start time, from which the instants of the core count.
     pub(crate) fn new(member: io::Member, own: NodeId, started: SystemTime) -> Self {
         let at = |instant: slimcluster_core::Instant| started + Duration::from_micros(instant.as_micros());
         Member {
@@ -100,9 +104,11 @@ impl From<&Member> for NodeId {
 // These fields of a member are gossiped as reserved tags, because nodes of earlier releases pass tags on, but would
 // drop new fields.
 pub(crate) const BUILD_TAG: &str = "slimcluster.build";
+/// The address of the routes for operators.
 pub(crate) const OPS_TAG: &str = "slimcluster.ops";
 /// A node has this tag while its memory is full.
 pub(crate) const MEMORY_TAG: &str = "slimcluster.memory";
+/// The kind of the HTTP server; see `HttpServer`.
 pub(crate) const SERVER_TAG: &str = "slimcluster.http";
 
 /// The kind of server at the advertised HTTP address of a member. The numbers travel in [`SERVER_TAG`].
@@ -228,7 +234,7 @@ pub struct Status {
     pub receiving: Option<Receiving>,
     /// The damage that this node has found in its data since its start, and what it has done about it.
     pub damage: Option<String>,
-    /// The name of the key with which this node seals its messages. `None` if it has no key.
+    /// The name of the key with which this node encrypts its messages. `None` if it has no key.
     pub key: Option<String>,
     /// The names of the keys that this node accepts, and `none` if it accepts plaintext. During a change of the key,
     /// this shows which step the node has taken.

@@ -3,6 +3,9 @@
 //!
 //! Each node announces the `VERSION` of its state machines in the log. The lowest one is *in force*: all nodes apply
 //! commands under it. A rollback is safe until a higher version has written data, in a command or in a snapshot.
+//!
+//! The core's `Versions` describes one machine as the log knows it: the version on each node, the variants of the
+//! commands that each node can read, and whether a command was ever applied to it (`is_used`).
 
 use std::fmt;
 
@@ -49,6 +52,7 @@ impl fmt::Display for MachineVersions {
             let nodes = self.nodes.iter().filter(|node| node.version.is_none_or(|own| own < version));
             nodes.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
         };
+        // No version is below 0, so these are the nodes without the machine.
         let lacking = below(0);
         write!(f, "version {in_force} is in force")?;
         if lowest_usable > in_force {
@@ -86,7 +90,7 @@ pub(crate) struct KnownVersions {
 }
 
 impl KnownVersions {
-    /// Returns whether anything has changed.
+    /// Takes the versions from the applied log. Returns whether anything has changed.
     pub fn update(&mut self, machines: Vec<Versions>) -> bool {
         let with_written = |now: Versions| {
             // The version in force falls if a node goes back too late. The data of the higher version stays.
@@ -127,7 +131,7 @@ impl KnownVersions {
     }
 
     /// Whether the log or the snapshot has this machine.
-    pub fn names(&self, machine: &str) -> bool {
+    pub fn has_machine(&self, machine: &str) -> bool {
         self.of(machine).is_some() || self.in_snapshot.iter().any(|known| known.name == machine)
     }
 

@@ -117,7 +117,7 @@ fn for_garbage<C: Command>(codec: &impl Codec<C>, samples: &[C], check: impl Fn(
     let mut random = super::report::random();
     let encoded: Vec<Bytes> = samples.iter().map(|sample| encode(codec, sample)).collect();
     for bytes in &encoded {
-        let step = (bytes.len() / PLACES_MAX).max(1);
+        let step = (bytes.len() / DAMAGED_POSITIONS).max(1);
         for at in (0..bytes.len()).step_by(step) {
             let (before, behind) = bytes.split_at(at);
             check(before);
@@ -130,7 +130,7 @@ fn for_garbage<C: Command>(codec: &impl Codec<C>, samples: &[C], check: impl Fn(
             check(&[before, &other[other.len() / 2..]].concat());
         }
     }
-    for _ in 0..NOISE {
+    for _ in 0..RANDOM_INPUTS {
         let noise: Vec<u8> = (0..random.below(200)).map(|_| random.next() as u8).collect();
         check(&noise);
     }
@@ -147,9 +147,12 @@ impl Drop for ShownOnPanic<'_> {
     }
 }
 
+/// How often a test repeats an encoding, and how many threads decode at once.
 const REPEATS: usize = 4;
-const NOISE: usize = 2000;
-const PLACES_MAX: usize = 300;
+/// The number of inputs that consist only of random bytes.
+const RANDOM_INPUTS: usize = 2000;
+/// A long sample is damaged at about this many positions, instead of at each byte.
+const DAMAGED_POSITIONS: usize = 300;
 const DECODE_TIME_MAX: Duration = Duration::from_secs(5);
 // serde reserves up to 1 MiB for a sequence, and a few sequences may be nested.
 const PEAK_BYTES_MAX: u64 = 8 << 20;

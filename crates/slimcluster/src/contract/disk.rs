@@ -42,6 +42,7 @@ pub fn no_result_depends_on_the_batch<M: DiskStateMachine, V: PartialEq + Debug>
         }
         (replies, state(&trial, view))
     };
+    // The reference: one batch that is large enough for all samples. `halves` also checks their number.
     let whole = result(halves(samples).0.len() * 3, false);
     for (size, restarts) in [(1, false), (1, true), (2, false), (3, false)] {
         assert_eq!(result(size, restarts), whole, "batches of {size}, restarts: {restarts}");
@@ -59,6 +60,7 @@ pub fn a_restart_keeps_state_and_bookmark<M: DiskStateMachine, V: PartialEq + De
     trial.apply(samples);
     let before = state(&trial, view);
     assert_ne!(before.1, empty, "the samples change nothing that the view shows");
+    // `restart` returns the number of commands that the machine had to apply again.
     assert_eq!(trial.restart(|_| ()), 0, "commands were applied again");
     assert_eq!(state(&trial, view), before);
 }
@@ -72,8 +74,10 @@ pub fn the_files_of_an_open_machine_can_be_continued<M: DiskStateMachine, V: Par
     let mut trial = Trial::new(make);
     let mut folder = PathBuf::new();
     let (first, second) = halves(samples);
+    // Restart only to learn the path of the folder.
     trial.restart(|own| own.clone_into(&mut folder));
     trial.apply(first);
+    // Copy the files while the machine is open, as a killed process would leave them. They are put back below.
     let left: Vec<_> = files(&folder).into_iter().map(|path| (fs::read(&path).expect("a file"), path)).collect();
     trial.apply(second);
     let whole = state(&trial, view);
@@ -138,6 +142,7 @@ pub fn overwritten_files_are_reported_as_damage<M: DiskStateMachine, V: PartialE
     assert_eq!(state(&receiver, view), state(&sender, view));
 }
 
+/// The bookmark and the whole state, for a comparison.
 fn state<M: DiskStateMachine, V>(trial: &Trial<M>, view: fn(&M::Reader) -> V) -> (Bookmark, V) {
     (trial.bookmark().expect("the machine has failed, or has reported damage"), view(trial.reader()))
 }

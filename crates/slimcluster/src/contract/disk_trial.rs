@@ -24,9 +24,10 @@ use crate::disk::{Bookmark, DiskStateMachine, Erased, encode};
 
 const NAME: &str = "machine";
 const NODE: NodeId = NodeId(1);
-/// The log indices of the entries that register the machine and open the client session. The commands follow them.
-const ANNOUNCED: u64 = 2;
-const OPENED: u64 = 3;
+/// The log indices of the entries that register the machine and open the client session. The commands follow them. The
+/// index of each entry also serves as the id of the machine or session.
+const REGISTRATION_INDEX: u64 = 2;
+const SESSION_INDEX: u64 = 3;
 /// The wall time of entry 0: 2026-01-01 at midnight, UTC. Each entry comes a second later.
 const BEGINNING_MICROS: u64 = 1_767_225_600_000_000;
 
@@ -87,18 +88,23 @@ impl<M: DiskStateMachine> Trial<M> {
         let machine = (self.make)();
         let readable = ReadableCommands { version: M::VERSION, variants: machine.variants(), codecs: Vec::new() };
         let backlog = Arc::new(Backlog::new(usize::MAX, Box::new(|| ())));
+        // `Deferred` stands in for the machine in the host, and only queues its commands. `readable` lists the commands
+        // that this build can decode.
         let deferred = Deferred::new(Arc::clone(&backlog), readable, &machine.engine());
         let readable = Some(slimcluster_core::machine::Machine::readable(&deferred));
         let mut host = Host::new(NODE, Generation(1), Arc::new(MemorySnapshots::default()), u64::MAX);
+        // Begin after entry 1, which forms a real cluster and is never applied.
         host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).expect("an empty state");
         host.register(NAME, Box::new(deferred)).expect("the only machine");
         let announcement = MachineEntry { name: NAME.to_owned(), node: NODE, readable, format: None };
         let session = SessionEntry::Open { node: NODE, generation: Generation(1) };
         host.apply(vec![
-            Run::single(header(RunKind::Machine, ANNOUNCED), announcement.encode()),
-            Run::single(header(RunKind::Session, OPENED), session.encode()),
+            Run::single(header(RunKind::Machine, REGISTRATION_INDEX), announcement.encode()),
+            Run::single(header(RunKind::Session, SESSION_INDEX), session.encode()),
         ]);
         let reader = machine.reader();
+        // `Erased` adapts the typed machine to the replica. The last argument is a random number that is unique to this
+        // replica.
         let erased = Box::new(Erased::new(machine, self.files(), Arc::default()));
         let replica = Replica::new(erased, Arc::clone(&backlog), Arc::default(), RandomState::new().hash_one(0));
         self.process = Some(Process { host, backlog, replica, reader, commands_sent: 0 });
@@ -145,15 +151,20 @@ impl<M: DiskStateMachine> Trial<M> {
     /// command: its reply, or `None` if the state already included it.
     fn run_until_idle(&mut self) -> Vec<Option<M::Reply>> {
         let Process { host, backlog, replica, commands_sent, .. } = self.process.as_mut().expect("a machine runs");
+        // Each command becomes a *run* (a batch of log entries) of its own. Its `Block` gives it a number in the
+        // session.
         let run = |(number, bytes): (u64, &Vec<u8>)| {
-            let block = Block { session: SessionId(OPENED), first_number: number, count: 1, acked_below: number };
-            let header = header(RunKind::Command, OPENED + number);
-            let header = RunHeader { codec: CODEC_DISK, command_version: 1, machine: MachineId(ANNOUNCED), ..header };
+            let block =
+                Block { session: SessionId(SESSION_INDEX), first_number: number, count: 1, acked_below: number };
+            let header = header(RunKind::Command, SESSION_INDEX + number);
+            let header =
+                RunHeader { codec: CODEC_DISK, command_version: 1, machine: MachineId(REGISTRATION_INDEX), ..header };
             Run::commands(header, vec![block], [&bytes[..]]).expect("a command fits")
         };
         host.apply((1..).zip(&self.commands).skip(*commands_sent).map(run).collect());
         *commands_sent = self.commands.len();
         while host.step(Budget { entries_max: usize::MAX, bytes_max: usize::MAX }).is_some() {}
+        // A replica applies only entries that are durable in the log.
         backlog.on_durable(host.applied());
         let answers = std::iter::from_fn(|| replica.step(Instant::ZERO)).flat_map(|step| step.answers);
         answers.map(|answer| Some(decode_reply(&answer.reply?).expect("a reply can be decoded"))).collect()
@@ -168,6 +179,7 @@ impl<M: DiskStateMachine> Trial<M> {
     }
 }
 
+/// The header of the log entry at `index`. The entries are one second apart.
 fn header(kind: RunKind, index: u64) -> RunHeader {
     let log_time = LogTime(index * 1_000_000);
     let wall_time = WallTime(BEGINNING_MICROS + index * 1_000_000);

@@ -35,7 +35,8 @@ impl Network {
             let transport = node(number);
             Box::pin(async move {
                 transport.validate()?;
-                // Allow every address, because the author of the test has chosen it.
+                // Allow every address, because the author of the test has chosen it. The arguments are `has_key` and
+                // `allow_insecure`.
                 transport.bind(BindOptions::new(true, true)).await
             })
         }))
@@ -114,6 +115,7 @@ pub(super) async fn expect_bytes(stream: &mut Box<dyn Stream>, expected: &[u8]) 
 
 /// Returns test data in which lost or reordered bytes are noticed. Each `salt` gives other data.
 pub(super) fn pattern(bytes: usize, salt: u64) -> Vec<u8> {
+    // A multiplicative hash of each position, of which the top byte is used.
     (0..bytes as u64).map(|at| ((at + salt).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
 }
 

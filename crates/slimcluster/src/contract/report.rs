@@ -14,7 +14,21 @@ use slimcluster_core::random::Random;
 
 /// Generous: only a hang exceeds it.
 const CASE_TIME_MAX: Duration = Duration::from_secs(120);
-pub(super) const SEED_DEFAULT: u64 = 1;
+/// The seed of the random numbers, unless a suite sets another one.
+const SEED_DEFAULT: u64 = 1;
+
+/// Which cases of a suite run, and with which random numbers.
+pub(super) struct Selection {
+    pub seed: u64,
+    /// The name of the only case to run. `None` runs all.
+    pub only: Option<String>,
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Selection { seed: SEED_DEFAULT, only: None }
+    }
+}
 
 thread_local! {
     /// Each case has a thread of its own.
@@ -54,6 +68,7 @@ pub enum Finding {
 #[derive(Clone, Debug)]
 #[must_use = "a report fails no test until it is asserted"]
 pub struct Report {
+    /// The kind of plug-in, such as "storage".
     subject: &'static str,
     seed: u64,
     findings: Vec<(&'static str, Finding)>,
@@ -70,7 +85,7 @@ impl Report {
     /// If `only` names no case, because a test that checks nothing must not pass.
     pub(super) fn of<Given: Send + Sync + 'static>(
         subject: &'static str,
-        (seed, only): (u64, Option<String>),
+        Selection { seed, only }: Selection,
         cases: &[Case<Given>],
         given: Given,
     ) -> Report {

@@ -4,6 +4,11 @@
 //! A *run* is a sequence of log entries. A *batch* is the list of writes in one call. A *baseline* describes the last
 //! entry that a snapshot covers. A [`Trial`] has the storage under test, and compares it with a model of its expected
 //! contents.
+//!
+//! A *generation* counts the starts of a node on one storage. The *identity* has the node's id and its *phase*: how far
+//! it has come in forming or joining a cluster. `trial.append`, `replace`, `vote` and `enter` (a phase) add to the next
+//! batch, and `trial.write` stores it. `trial.fetch` reads entries, checks them, and returns the index after them;
+//! `ALL` means no limit in bytes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -234,6 +239,7 @@ pub fn freeing_the_log_keeps_the_later_entries(mut trial: Trial) {
     }
     let older = keep_snapshot(&mut trial, 5, &[b"older"]);
     keep_snapshot(&mut trial, 7, &[b"newer"]);
+    // Each call frees a part, and returns whether more is left.
     while trial.writer().free_log(&older).expect("the log can be freed") {}
     let fetched = trial.reader().fetch(GROUP, Index(6), Index(8), ALL).expect("the later entries are there");
     assert_eq!(fetched.runs.iter().map(Run::count).sum::<u64>(), 3, "entries 6 to 8 are still needed");
@@ -611,6 +617,7 @@ pub fn a_full_medium_is_not_a_failure(new_trial: impl Fn() -> Trial) {
     trial.restart();
 }
 
+/// Checks that the storage refuses all further writes, as it must after a failure.
 fn must_have_stopped(trial: &mut Trial) {
     trial.append(&[b"too late"]);
     trial.write_must_fail();
@@ -633,6 +640,7 @@ fn keep_snapshot(trial: &mut Trial, index: u64, pieces: &[&[u8]]) -> Baseline {
     let term = trial.expected.log.term_at(Index(index)).expect("the entry exists");
     let last = LogId::new(term, Index(index));
     let configuration = configuration(trial);
+    // The hash of the log up to and including that entry.
     let chain = trial.expected.runs.iter().find_map(|run| run.chain_at(last.index)).expect("the entry exists");
     let baseline = Baseline { last, chain, log_time: LogTime(index), configuration };
     trial.writer().keep_snapshot(&baseline).expect("a complete snapshot can be kept");

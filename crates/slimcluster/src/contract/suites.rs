@@ -5,6 +5,10 @@
 //!
 //! The functions that create a suite have no `#[deprecated]`. Each shares its name with a module, and a program that
 //! imports the module would get the warning.
+//!
+//! A suite keeps the plug-in under test in its field `given`. In the lists of cases, the first word names the method of
+//! that value which runs or skips the case: `any` always runs it, while `durable`, for example, skips it for a storage
+//! in memory.
 
 #![allow(deprecated, reason = "this file defines the deprecated items")]
 
@@ -17,7 +21,7 @@ use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use bytes::Bytes;
 use slimcluster_core::machine::CODEC_USER_MIN;
 
-use super::report::{Case, Report, SEED_DEFAULT};
+use super::report::{Case, Report, Selection};
 use super::storage::{Fault, Trial};
 use super::transport::Network;
 use crate::discovery::BoxFuture;
@@ -42,13 +46,13 @@ macro_rules! suite {
     ($subject:literal, $cases:expr) => {
         /// Draws the random cases from this seed. The report prints it.
         pub fn seed(mut self, seed: u64) -> Self {
-            self.choice.0 = seed;
+            self.selection.seed = seed;
             self
         }
 
         /// Runs only the case with this name.
         pub fn only(mut self, name: &str) -> Self {
-            self.choice.1 = Some(name.to_owned());
+            self.selection.only = Some(name.to_owned());
             self
         }
 
@@ -68,7 +72,7 @@ macro_rules! suite {
         /// If `only` has named an unknown case.
         #[deprecated(note = "use `storage_tests!`, `transport_tests!` or `codec_tests!`")]
         pub fn report(self) -> Report {
-            Report::of($subject, self.choice, $cases, self.given)
+            Report::of($subject, self.selection, $cases, self.given)
         }
     };
 }
@@ -82,26 +86,29 @@ pub type Inject = Box<dyn Fn(Option<Fault>) + Send + Sync>;
 #[must_use = "nothing runs before `check` or `report`"]
 pub struct StorageContract {
     given: Storages,
-    /// The random seed, and the name of the only case to run.
-    choice: (u64, Option<String>),
+    selection: Selection,
 }
 
+/// Opens a new storage with this name, in a test fixture.
 type NewTrial = Arc<dyn Fn(&str) -> Trial + Send + Sync>;
 
 struct Storages {
     durability: Durability,
+    /// Makes storages without faults.
     healthy: NewTrial,
+    /// Makes storages whose medium fails on request. Set by `with_faults`.
     failing: Option<NewTrial>,
 }
 
 /// Deprecated: use [`storage_tests!`](crate::storage_tests). Each call of `make` gets another name, and must return a
 /// new storage.
 pub fn storage<S: Storage>(make: impl Fn(&str) -> S + Send + Sync + 'static) -> StorageContract {
+    // Make one storage only to ask for its durability. The argument is just its name.
     let durability = make("durability").durability();
     let open: fn(S) -> Trial = if durability == Durability::Ephemeral { Trial::ephemeral } else { Trial::durable };
     let healthy = Arc::new(move |name: &str| open(make(name)));
     let given = Storages { durability, healthy, failing: None };
-    StorageContract { given, choice: (SEED_DEFAULT, None) }
+    StorageContract { given, selection: Selection::default() }
 }
 
 impl StorageContract {
@@ -185,7 +192,7 @@ const STORAGE: &[Case<Storages>] = cases! { storage:
 #[must_use = "nothing runs before `check` or `report`"]
 pub struct TransportContract {
     given: Transports,
-    choice: (u64, Option<String>),
+    selection: Selection,
 }
 
 /// Each call returns the transport of another node.
@@ -209,7 +216,7 @@ impl Transport for SharedTransport {
 pub fn transport<T: Transport>(make: impl Fn(u16) -> T + Send + Sync + 'static) -> TransportContract {
     let number = AtomicU16::new(1);
     let next = move || SharedTransport(Arc::new(make(number.fetch_add(1, Ordering::Relaxed))));
-    TransportContract { given: Transports(Arc::new(next)), choice: (SEED_DEFAULT, None) }
+    TransportContract { given: Transports(Arc::new(next)), selection: Selection::default() }
 }
 
 impl TransportContract {
@@ -273,15 +280,18 @@ const TRANSPORT: &[Case<Transports>] = cases! { transport:
 #[must_use = "nothing runs before `check` or `report`"]
 pub struct CodecContract<C> {
     given: Codecs<C>,
-    choice: (u64, Option<String>),
+    selection: Selection,
 }
 
+/// Calls its argument, and returns the peak of the allocated bytes during the call.
 type Meter = dyn Fn(&mut dyn FnMut()) -> u64 + Send + Sync;
 
 struct Codecs<C> {
     make: Box<dyn Fn() -> BoxedCodec<C> + Send + Sync>,
     samples: Vec<C>,
+    /// Bytes of earlier releases, each with the command that it must decode to.
     earlier: Vec<(Bytes, C)>,
+    /// Bytes of later releases, which the codec must refuse.
     later: Vec<Bytes>,
     meter: Option<Box<Meter>>,
     is_built_in: bool,
@@ -315,7 +325,7 @@ where
     let make = Box::new(move || BoxedCodec(Box::new(make())));
     let samples = samples.into_iter().collect();
     let given = Codecs { make, samples, earlier: Vec::new(), later: Vec::new(), meter: None, is_built_in: false };
-    CodecContract { given, choice: (SEED_DEFAULT, None) }
+    CodecContract { given, selection: Selection::default() }
 }
 
 impl<C: PartialEq + Debug + Send + Sync + 'static> CodecContract<C> {

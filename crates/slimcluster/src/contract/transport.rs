@@ -1,5 +1,10 @@
 //! The conformance tests for a [`Transport`](crate::Transport). Each function tests one *promise*, a property that this
 //! library relies on, and says why it matters. The numbered rules are in `docs/extend/rules.md`.
+//!
+//! `near` and `far` are the endpoints of two nodes. The node that opens a stream *dials*. The functions of `network.rs`
+//! make the traffic: `deliver` checks that a datagram arrives, `exchange` returns it with its source, `drain` discards
+//! the waiting ones, and `pattern(length, salt)` makes test data. `QUIET` is the time after which nothing is on its way
+//! any more.
 
 use std::future::poll_fn;
 use std::rc::Rc;

@@ -3,6 +3,10 @@
 //!
 //! A test adds votes and *runs* (sequences of log entries) to a batch, which also updates the model. It then writes the
 //! batch, and perhaps restarts the storage. Every read is compared with the model.
+//!
+//! The *identity* has the node's id, its *generation* (the number of starts) and its *phase* (how far it has come in
+//! forming or joining a cluster). The *hard state* is Raft's term and vote. A *baseline* describes the entry just
+//! before the start of the log. The *tail* is the newest runs, which a storage returns when it is opened.
 
 use std::sync::Arc;
 
@@ -17,7 +21,9 @@ use super::storage::Fault;
 use crate::Durability;
 use crate::storage::{OpenOptions, Opened, SnapshotStore, Storage, StorageError, StorageReader, StorageWriter};
 
+/// The Raft group of all writes. A node has only this one.
 pub(super) const GROUP: GroupId = GroupId::DEFAULT;
+/// A limit in bytes that lets a fetch return everything.
 pub(super) const ALL: usize = usize::MAX;
 
 /// An open storage under test, and its expected contents.
@@ -33,6 +39,7 @@ pub struct Trial {
     /// The writer, the reader and the snapshots. `None` while the storage is closed.
     handles: Option<Opened>,
     set_fault: Box<dyn Fn(Option<Fault>) + Send>,
+    /// The number of the last write.
     seq: WriteSeq,
 }
 
@@ -65,6 +72,7 @@ impl Trial {
         assert_eq!(storage.durability(), tested, "the storage states another durability");
         let options = OpenOptions {
             cluster_id: "contract".to_owned(),
+            // Any ids would do. These are easy to recognise in a failure.
             node: NodeId(0xa11ce000 << 96),
             store: StoreId(0x57080000 << 96),
         };
@@ -283,6 +291,7 @@ impl Contents {
     /// Creates a run of commands that begins at `first`.
     pub fn run(&self, first: u64, term: Term, commands: &[&[u8]]) -> Run {
         let before = Index(first).prev();
+        // Each run carries the hash of the log before it.
         let chain = self.runs.iter().find_map(|run| run.chain_at(before));
         let header = RunHeader {
             group: GROUP,
@@ -296,7 +305,8 @@ impl Contents {
             wall_time: WallTime(1_700_000_000_000_000),
             chain: chain.unwrap_or_else(|| self.log.baseline().chain),
         };
-        // Use two sessions, so that a storage that cuts the run must recompute its blocks.
+        // Use two sessions, so that a storage that cuts the run must recompute its blocks. A block lists the
+        // consecutive commands of one client session.
         let count = commands.len() as u32;
         let half = commands.len() as u32 / 2;
         let block = |session, first_number, count| Block { session, first_number, count, acked_below: 1 };

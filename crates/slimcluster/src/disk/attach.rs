@@ -2,6 +2,10 @@
 //!
 //! It starts the machine's thread, registers the machine with the apply thread, and starts the tasks that exchange
 //! state and digests with the peers.
+//!
+//! The *apply thread* takes the committed commands from the log. For this machine, it only puts them into a queue, the
+//! *backlog*. On the machine's own thread, the core's `Replica` applies them from there. A *digest* is a hash of the
+//! changes, with which the nodes detect diverging replicas.
 
 use std::sync::{Arc, PoisonError};
 
@@ -38,12 +42,14 @@ impl Cluster {
         let refused = |reason: String| ReplicateError::OnDisk { name: name.clone(), reason };
         let files = shared.disks.files(&name, self.node_id()).map_err(refused)?;
         let reader = machine.reader();
+        // The version of the library that executes the commands, such as SQLite. It must be equal on all nodes.
         let engine = machine.engine();
         let mut variants = machine.variants();
         // The check whether all nodes can read a command finds its variant by binary search.
         variants.sort_unstable();
         let readable = ReadableCommands { version: M::VERSION, variants, codecs: Vec::new() };
-        // The log stores the engine's name as one more variant, so it counts toward the limits.
+        // The log stores the engine's name as one more variant, so it counts toward the limits. A leading space tells
+        // it from a real variant.
         let with_engine = [&readable.variants[..], &[format!(" {engine}")]].concat();
         if !(ReadableCommands { variants: with_engine, ..ReadableCommands::default() }).is_allowed() {
             return Err(refused("it has more than 999 kinds of commands, or a name of more than 255 bytes".to_owned()));
@@ -53,9 +59,12 @@ impl Cluster {
         if attached.contains_key(&name) {
             return Err(refused("the name is in use: attach each machine once, and clone its handle".to_owned()));
         }
-        self.warn_if_late(&name, true);
+        self.warn_if_attached_late(&name, true);
+        // The buffer of the machine's recent events, for its subscribers.
         let journal = Arc::default();
         let thread = DiskThread::start(shared, &name, |thread| {
+            // `Erased` hides the types of the machine from the core. The nonce is a random number that tells this
+            // process's copies of the state from those of others.
             let machine = Box::new(Erased::new(machine, files.clone(), Arc::clone(&thread.is_stopping)));
             Replica::new(machine, Arc::clone(&thread.backlog), Arc::clone(&journal), transfer::nonce(self))
         });
@@ -65,12 +74,14 @@ impl Cluster {
         let deferred = Box::new(Deferred::new(Arc::clone(&thread.backlog), readable, &engine));
         let request = Request::Register { name: name.clone(), machine: deferred };
         shared.inbox.push(request).map_err(|_| ReplicateError::ShuttingDown)?;
+        // Reserve the name. Unlike a machine in memory, this one cannot be attached twice, so no value is kept.
         attached.insert(name.clone(), Attached { machine: Box::new(()), wakers: Arc::clone(&thread.wakers) });
         drop(attached);
 
         let started =
             transfer::start(self, &name, &thread, files).and_then(|()| comparison::start(self, &name, &thread));
         started.map_err(|error| refused(error.to_string()))?;
+        // The untyped part of the handle, which it shares with the handles of machines in memory.
         let attachment = Attachment::new(self.clone(), &name, Arc::clone(&thread.wakers), journal);
         Ok(OnDisk::new(attachment, thread, reader))
     }

@@ -70,11 +70,15 @@ impl<'a, M: DiskStateMachine> Batch<'a, M> {
         if self.reply_bytes >= REPLY_BYTES_MAX {
             return Ok(false);
         }
+        // The untyped batch takes an `FnMut` that can only say whether it has succeeded. So the `FnOnce` goes in
+        // through an `Option`, and the size of the reply or the error comes out through `result`.
         let mut apply = Some(apply);
         let mut result = Ok(0);
         let is_applied = self.raw.apply_next(&mut |cx, bytes, digest| {
             let apply = apply.take()?;
             let reply = decode::<M>(cx, bytes).map_err(E::from).and_then(|command| apply(cx, command, digest));
+            // A reply that cannot be encoded becomes an error for its caller alone. The command still counts as
+            // applied.
             match reply.map(|reply| reply_or_failure(|| encode_reply(CODEC_MESSAGE_PACK, &reply))) {
                 Ok(reply) => {
                     result = Ok(reply.len());

@@ -37,22 +37,30 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
                 message = heard.next() => match message {
                     Some(Message::Heard { from, bytes }) => {
                         if let Ok(bookmark) = Bookmark::from_bytes(&bytes) {
+                            // The backlog, the machine's queue of commands, also has this node's recent bookmarks to
+                            // compare with.
                             comparison.on_bookmark(clock.now(), &thread.backlog, from, bookmark);
                         }
                     }
+                    // The subscription has overflowed. The peers send their bookmarks again in a second.
                     Some(Message::Missed { .. }) => {}
+                    // The node has stopped, so the end of this task is no problem.
                     None => return watch.end(),
                 },
                 _ = ticks.tick() => {
-                    let own = thread.availability.borrow().readable;
-                    // `own` is `None` while the state is unreadable, and nothing is sent then.
-                    for (peer, own) in peers(&cluster).into_iter().zip(own.iter().cycle()) {
-                        // The next tick sends it again.
-                        let _ = cluster.send(peer, &topic, own.to_bytes());
+                    // This node has no bookmark while its state is unreadable.
+                    let own_bookmark = thread.availability.borrow().readable;
+                    if let Some(bookmark) = own_bookmark {
+                        for peer in peers(&cluster) {
+                            // A failure does no harm, because the next tick sends the bookmark again.
+                            let _ = cluster.send(peer, &topic, bookmark.to_bytes());
+                        }
                     }
-                    let names = |are_equal| cluster.shared().names_of(&comparison.peers(clock.now(), are_equal));
-                    let [others, equals] = [false, true].map(names);
-                    let text = difference(&name, others, equals);
+                    let mut names = |are_equal| cluster.shared().names_of(&comparison.peers(clock.now(), are_equal));
+                    let differing_peers = names(false);
+                    let equal_peers = names(true);
+                    // The text of the health problem, or `None` if no peer differs.
+                    let text = difference(&name, differing_peers, equal_peers);
                     thread.health().difference = text.map(|text| Problem::new(ProblemKind::ReplicasDiffer, text));
                 }
             }

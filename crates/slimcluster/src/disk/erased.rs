@@ -3,6 +3,9 @@
 //! The adapter also looks after the machine's folder. It locks the folder, and completes a pending import of another
 //! node's state. Its `Labeller` maintains the *label*: a small file that tells `slimcluster recover` how far the state
 //! is.
+//!
+//! A *bookmark* names the last command that the state includes. An *image* is a copy of the whole state, for another
+//! node. A received image waits as a file beside the state until `open` imports it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -30,7 +33,7 @@ impl<M> Erased<M> {
         Erased { machine, files, is_stopping, labeller: None, lock: None }
     }
 
-    /// The first call locks the folder.
+    /// Returns the writer of the label. The first call also locks the folder against other processes.
     fn labeller(&mut self) -> Result<&mut Labeller, DiskError> {
         if self.lock.is_none() {
             self.lock = Some(self.files.lock()?);
@@ -46,6 +49,7 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
     fn open(&mut self) -> Result<Bookmark, DiskError> {
         self.labeller()?;
         let folder = self.files.folder();
+        // This calls the closure only if a received image waits.
         self.files.import(|file| self.machine.import(folder, file))?;
         let bookmark = self.machine.open(folder)?;
         self.labeller()?.on_opened(bookmark.last())?;
@@ -67,7 +71,7 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
         self.machine.export()
     }
 
-    /// The next `open` does the rest, as it does after a crash or a restore.
+    /// Marks the received image as complete. The next `open` imports it, as it does after a crash or a restore.
     fn import(&mut self) -> Result<(), DiskError> {
         self.files.accept_incoming()
     }
@@ -89,7 +93,7 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
 
 const REMEDY: &str = "leave #[serde(tag)], untagged and flatten off the command";
 
-/// Refuses a command that would not come back from the log as it is.
+/// Encodes a command for the log. Refuses one that cannot be decoded again, because it would halt every node.
 pub(crate) fn encode<M: DiskStateMachine>(command: &M::Command) -> Result<Vec<u8>, Refused> {
     let bytes = MessagePack.encode(command).map_err(|error| Refused::Codec(error.to_string()))?;
     let unreadable = |error| Refused::Codec(format!("it was written and cannot be read back ({error}); {REMEDY}"));

@@ -3,6 +3,9 @@
 //! A command takes two steps. The apply thread (the *host*) takes it from the log and queues it in the machine's
 //! *backlog*. The machine's own thread applies it later. So each method first waits for the host, through `Attachment`,
 //! and then for that thread. A `Bookmark` names the last command that the state includes.
+//!
+//! A *fence* is the proof in a command that its hold is still valid; the log rejects the command otherwise. The thread
+//! publishes its `availability`: `readable` is the bookmark that reads see, and `trouble` says why it applies nothing.
 
 use std::fmt;
 use std::sync::Arc;
@@ -68,6 +71,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Cancel safety
     /// Dropping the future does not cancel the command, and loses its outcome. A second call submits a second command.
     pub async fn submit(&self, command: M::Command) -> Result<M::Reply, SubmitError> {
+        // Commands name their machine by an id, which the log assigns once the cluster has formed.
         let machine = self.attachment.known_id().await?;
         let (kind, bytes) = self.encoded(machine, command)?;
         self.attempt(kind, bytes).await
@@ -93,6 +97,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Like [`OnDisk::submit`], or [`SubmitError::Forgotten`].
     pub async fn resubmit(&self, id: CommandId) -> Result<M::Reply, SubmitError> {
         let deadline = self.cluster().shared().deadline();
+        // If only the wait for the machine has timed out, the command is committed, and its log index is known.
         let index = match self.thread.answers.take_timed_out(id) {
             Some(index) => index,
             None => self.attachment.committed(self.attachment.resubmit(id).await?)?.1,
@@ -100,6 +105,8 @@ impl<M: DiskStateMachine> OnDisk<M> {
         self.reply(id, index, deadline).await
     }
 
+    /// Encodes a command, and adds the fence if this handle has a hold. `CommandKind` has its machine, codec and
+    /// version.
     fn encoded(&self, machine: MachineId, command: M::Command) -> Result<(CommandKind, Vec<u8>), Refused> {
         let version = checked_version(M::since(&command), M::VERSION)?;
         let mut bytes = encode::<M>(&command)?;
@@ -113,10 +120,12 @@ impl<M: DiskStateMachine> OnDisk<M> {
             Some(Trouble::Failed(reason)) => Some(Refused::Failed { reason: reason.clone() }),
             Some(Trouble::Unusable(reason)) => Some(Refused::StateUnusable { reason: reason.clone() }),
             Some(Trouble::Full(_)) => Some(Refused::Overloaded),
+            // A full backlog would block the host, and with it all other machines. So refuse commands before that.
             None => self.thread.backlog.is_crowded().then_some(Refused::Overloaded),
         };
         let outcome = refusal.map_or_else(|| self.attachment.send(kind, &mut bytes), Err)?;
         drop(bytes);
+        // While no caller waits, the machine's thread pauses between batches. End that pause.
         self.thread.wakers.batching.on_caller_waiting();
         let (id, index, _) = self.attachment.committed(outcome.await.or(Err(SubmitError::NodeStopped))?)?;
         self.reply(id, index, deadline).await
@@ -177,6 +186,8 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// [`ReadError::Behind`] if this node has restarted and has not caught up yet, or lacks its state.
     pub async fn local(&self) -> Result<&M::Reader, ReadError> {
+        // The floor is the last command that this node may have shown before its restart. It is unknown until the node
+        // has caught up.
         let Some(local_read_floor) = self.thread.local_read_floor(self.cluster().shared()) else {
             return Err(self.attachment.check_local().err().unwrap_or(ReadError::Behind));
         };
@@ -197,6 +208,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// commands of the last half second.
     pub async fn latest_during<T>(&self, work: impl Future<Output = T>) -> Result<T, ReadError> {
         let deadline = self.cluster().shared().deadline();
+        // A leader gets a mark of its term and commit index, and must confirm later that it still led at that moment.
         let mark = self.attachment.catch_up_unconfirmed(deadline).await?;
         self.wait_until_readable(self.thread.backlog.last(), Some(deadline)).await?;
         let result = work.await;
@@ -222,6 +234,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         loop {
             // Register for the notification before checking the condition, so that no change in between is missed.
             let changed = self.attachment.wakers.state.notified();
+            // Check for a stop first, but report it only after the condition has seen the final state.
             let running = self.attachment.check_running();
             let is_readable = self.thread.availability.borrow().readable.is_some();
             if is_readable && let Some(value) = condition(self.reader.clone()).await?.value() {
@@ -279,7 +292,11 @@ impl<M: DiskStateMachine> OnDisk<M> {
     pub fn fence(&self) -> Result<Option<Vec<u8>>, Refused> {
         let Some(hold) = &self.attachment.hold else { return Ok(None) };
         let fence = hold.fence_in(self.cluster()).ok_or(Refused::Lost)?;
-        fence.encode().map(Some).ok_or_else(|| Refused::Codec("its fence cannot be encoded".to_owned()))
+        fence.encode().map(Some).ok_or_else(|| {
+            Refused::Codec(
+                "the proof of its hold (its fence) cannot be encoded; please report this as a bug".to_owned(),
+            )
+        })
     }
 
     /// Waits until the state includes every command that any node acknowledged before this call.
@@ -306,6 +323,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         reached.and_then(|availability| result_of(&*availability.ok()?)).unwrap_or(Err(ReadError::Behind))
     }
 
+    /// Why the machine has failed permanently, if it has.
     fn failure(&self) -> Option<String> {
         match &self.thread.availability.borrow().trouble {
             Some(Trouble::Failed(reason)) => Some(reason.clone()),

@@ -16,6 +16,7 @@ use crate::{Emitted, EventError, EventPosition, ReadError, StateEvent};
 
 /// Like a [`Subscriber`](crate::Subscriber), for a state machine on disk. An event comes once its batch can be read.
 pub struct DiskSubscriber<E> {
+    /// The untyped part of the machine's handle, which has the buffer of events.
     attachment: Attachment,
     position: EventPosition,
     events: PhantomData<fn() -> E>,
@@ -27,6 +28,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// Like [`OnDisk::latest`].
     pub async fn subscribe<E: StateEvent>(&self) -> Result<DiskSubscriber<E>, ReadError> {
+        // Wait for the latest state, as a linearizable read does (`false`: without a lease), and begin after it.
         self.subscribe_at(self.catch_up(false).await?).await
     }
 
@@ -36,6 +38,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Errors
     /// The node has stopped.
     pub async fn subscribe_at<E: StateEvent>(&self, bookmark: Bookmark) -> Result<DiskSubscriber<E>, ReadError> {
+        // The position after the last event of the bookmarked command.
         Ok(self.subscribe_after(self.attachment.position_of(Place::end_of(bookmark.index())).await?))
     }
 

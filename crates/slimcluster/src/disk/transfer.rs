@@ -3,6 +3,9 @@
 //! The sender makes an *image*: a copy of the whole state. The receiver pulls it piece by piece, with requests on a
 //! message topic, and tries one peer after the other. The core's `Fetch` and `Backlog::serve` decide what the requests
 //! and the responses contain. This file only does the I/O, and chooses the peer.
+//!
+//! The *backlog* is the machine's queue of commands, which also keeps the image on offer. The *replica* applies those
+//! commands, and imports a received image.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::Ordering;
@@ -21,6 +24,7 @@ use crate::driver::DiskThread;
 use crate::spawn::boxed;
 use crate::{Cluster, Index, MessageError, NodeId, Receiving, log};
 
+/// The timeout of one request.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer needs a moment to make an image. After this time without one, the next peer is asked.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,6 +33,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const DOUBLINGS_MAX: u32 = 5;
 /// The most peers in one round. A cluster may have thousands of members without a log, and a round must not take long.
 const SOURCES_MAX: usize = 64;
+/// The pause before a peer that has no image yet is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 /// A partly received image is kept this long, so that its transfer can resume. Then it is deleted.
@@ -46,6 +51,7 @@ fn sources(cluster: &Cluster) -> Vec<NodeId> {
     let others = view.members.iter().filter(|member| !member.is_self && member.is_present() && !member.restarting);
     let mut sources: Vec<NodeId> = others.map(|member| member.id).collect();
     let leads = |id: NodeId| view.status.leader.as_ref().is_some_and(|leader| leader.id == id);
+    // `false` sorts first. So the members without a log come last, and the leader just before them.
     sources.sort_by_key(|id| (!view.configuration.contains(*id) && !leads(*id), leads(*id)));
     sources.truncate(SOURCES_MAX);
     sources
@@ -68,11 +74,14 @@ pub(super) fn start(
     cluster.answer(&topic, move |peer, bytes| {
         let backlog = Arc::clone(&backlog);
         let throttle = Arc::clone(&throttle);
+        // The throttle slows the transfer down only while the commit index moves.
         let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index.load(Ordering::Relaxed)));
         let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
         let unserved_requests = Arc::clone(&unserved_requests);
         async move {
             let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
+            // An empty response means that no image is available. An export that holds the only image watches this
+            // count, and gives way.
             unserved_requests.fetch_add(response.is_empty().into(), Ordering::Relaxed);
             let throttle = || throttle.lock().unwrap_or_else(PoisonError::into_inner);
             let pause = throttle().pause(Instant::now(), peer, commit);
@@ -131,6 +140,7 @@ impl ImageFetcher {
         let mut rotation = PeerRotation::new();
         let node = self.cluster.node_name();
         let began = Instant::now();
+        // The bytes that the peers have sent, for the log line.
         let mut sent = 0;
         loop {
             // Store the last response, and get the next request. That writes to disk, so it runs on a blocking thread.
@@ -176,6 +186,7 @@ impl ImageFetcher {
         }
     }
 
+    /// Shows the progress of the transfer, or the reason why it is stuck, in the node's status.
     fn set_status(&self, receiving: Option<Receiving>, transfer_obstacle: Option<String>) {
         let mut health = self.thread.health();
         health.receiving = receiving;
@@ -186,6 +197,7 @@ impl ImageFetcher {
 /// Chooses the peer to ask: the same one while it delivers pieces, and the next one after a timeout.
 struct PeerRotation {
     peer: Option<NodeId>,
+    /// The peers that are left in this round, the next one last.
     next: Vec<NodeId>,
     /// When this peer was first asked, or its last piece came.
     since: Option<Instant>,
@@ -193,6 +205,7 @@ struct PeerRotation {
     backoff_factor: u32,
     /// How often this node has begun with the first peer since the last piece.
     rounds: u32,
+    /// Whether a whole round has passed without a piece.
     has_asked_all: bool,
 }
 
@@ -201,6 +214,7 @@ impl PeerRotation {
         PeerRotation { peer: None, next: Vec::new(), since: None, backoff_factor: 1, rounds: 0, has_asked_all: false }
     }
 
+    /// The peer is alive, and may only need more time for its image. So give it the longer timeout of this round.
     fn on_answer(&mut self) {
         self.backoff_factor = 1 << self.rounds.saturating_sub(1).min(DOUBLINGS_MAX);
     }

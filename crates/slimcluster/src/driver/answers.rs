@@ -2,6 +2,9 @@
 //!
 //! The event loop gives each request a `RequestId`, and keeps the channel to its caller here. When the core outputs the
 //! result for that id, this module sends it to the caller.
+//!
+//! The *core* is the pure Raft logic that the event loop runs. A *lease read* trusts the clock of the leader, so it
+//! needs no round trip.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -36,6 +39,7 @@ pub(super) struct Answered {
 }
 
 impl Answers {
+    /// Delivers the outcomes of commands. `commits` is the histogram of their latencies.
     pub fn on_submitted(&mut self, request: RequestId, outcomes: Vec<Outcome>, commits: &Timings) {
         self.answered.commands += self.submits.answer(request, outcomes, commits);
     }
@@ -54,6 +58,7 @@ impl Answers {
 
 /// The pending requests of one kind, each with a value that takes its answer.
 pub(crate) struct Requests<T> {
+    /// The last id that was assigned.
     last: u64,
     waiting: BTreeMap<RequestId, T>,
 }
@@ -102,6 +107,7 @@ impl Callers {
     }
 
     /// Passes on the outcomes of the commands from position `first` on. A send fails if its caller no longer waits.
+    /// `are_last` is true if no other outcome of the batch is missing.
     pub(super) fn answer(&mut self, first: usize, outcomes: Vec<Outcome>, are_last: bool) {
         match self {
             Callers::Each(callers) => {
@@ -143,6 +149,7 @@ impl Submits {
     /// Delivers the outcomes of the commands from `request` on. Returns how many callers of single commands got an
     /// answer.
     fn answer(&mut self, RequestId(request): RequestId, outcomes: Vec<Outcome>, commits: &Timings) -> usize {
+        // Find the batch that contains `request`: the last one that begins at or before it.
         let Some((&first, (callers, missing, arrived))) = self.batches.range_mut(..=request).next_back() else {
             return 0;
         };
@@ -186,6 +193,7 @@ pub(super) struct ReadAnswer(pub Arc<ReadIndex>);
 impl ReadAnswer {
     /// How many reads wait for the index.
     pub fn readers(&self) -> usize {
+        // Each read holds one reference, and this value holds another.
         Arc::strong_count(&self.0) - 1
     }
 

@@ -18,13 +18,16 @@ pub(crate) struct Arrivals(Rc<ArrivalsInner>);
 
 struct ArrivalsInner {
     waiting: RefCell<Vec<Arrival>>,
+    /// The size of the inputs in `waiting`.
     bytes: Cell<usize>,
+    /// Counts the datagrams that were too long, or found the queue full.
     dropped: Cell<u64>,
     shared: Arc<Shared>,
 }
 
 /// An event from the network.
 pub(super) enum Arrival {
+    /// An input for the core (the pure Raft and SWIM logic), such as a received message.
     Input(Input),
     /// An accepted connection, before its handshake.
     Stream(Box<dyn Stream>, SocketAddr),
@@ -45,6 +48,7 @@ impl Arrivals {
         &self.0.shared
     }
 
+    /// Never refuses, because a stream must lose no message. Its reader calls `wait_for_room` instead.
     pub fn push(&self, input: Input) {
         self.0.bytes.set(self.0.bytes.get() + input.waiting_bytes());
         self.add(Arrival::Input(input));

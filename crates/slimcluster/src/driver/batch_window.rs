@@ -8,6 +8,10 @@
 //! On a slow disk, the callers can split into two groups that alternate forever, so that each waits for the fsync of
 //! the other. To merge them, the window stays open while the commands of a group that returns quickly are in flight.
 //! New commands wait for that group, and then all go into one batch.
+//!
+//! A *turn* is one iteration of the event loop. `Taken` counts the callers whose requests that turn took from the inbox
+//! (`callers`), and those that it left there (`left`). `Answered` counts the callers that got their results in it. A
+//! `Threshold` tells the inbox how many callers to collect before it wakes the loop.
 
 use std::time::Duration;
 
@@ -59,6 +63,7 @@ impl BatchWindow {
         answered: Answered,
         sync: Duration,
     ) -> Option<(Threshold, Instant)> {
+        // The callers that have sent requests in this window.
         let group = self.taken + taken.callers;
         // All expected callers, or all but one, have sent their next commands.
         let has_group_returned = self.expected > 1 && self.expected < taken.callers + 2 && !self.expects_reads;

@@ -9,6 +9,7 @@ use slimcluster_core::Instant;
 /// counts the time in which the machine sleeps, because the other nodes go on meanwhile.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
+    /// The uptime of the host when the node started.
     started: Duration,
 }
 

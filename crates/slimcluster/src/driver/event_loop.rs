@@ -8,6 +8,10 @@
 //! 4. Publish the new status.
 //!
 //! The loop then sleeps until more input arrives, or until the next timeout of the core.
+//!
+//! The *services* are the built-in locks, keys, tasks and messages, which the loop calls through `LoopHooks`. The
+//! `Publisher` shows the status to other threads, as an immutable *view*. `Answers` has the channels of the callers
+//! that wait for a result.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -36,6 +40,7 @@ pub(super) struct EventLoop<O> {
     pub node: Node,
     pub clock: Clock,
     pub shared: Arc<Shared>,
+    /// The queue from the network tasks. The other threads use `shared.inbox`.
     pub arrivals: Arrivals,
     pub network: Network,
     /// The threads for the log and the state machines. `None` on a node without consensus.
@@ -65,6 +70,7 @@ impl<O: ApplyObserver> EventLoop<O> {
     pub async fn run(mut self, mut publisher: Publisher, mut services: impl LoopHooks) {
         let mut answers = Answers::default();
         let mut work = TurnInput::default();
+        // The deadline of a graceful shutdown, once one has begun.
         let mut stop_by = None;
         let mut sleeper = Sleeper::new(self.clock);
         let mut batch_window = BatchWindow::default();
@@ -83,7 +89,8 @@ impl<O: ApplyObserver> EventLoop<O> {
                 break TurnOutcome::Stopped;
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();
-            // Watchers of the status may have seen a stall, and must learn that it is over.
+            // Tell the watchdog when the next turn is due. It returns true if this turn was late. Watchers of the
+            // status may then have seen a stall, and must learn that it is over.
             if self.shared.stall_detector.beat(now, deadline) {
                 self.shared.announce_change();
             }
@@ -114,6 +121,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         self.node.begin_turn(now, crate::time::system_date());
         #[cfg(feature = "testing")]
         {
+            // A test cluster changes the request timeout with its faults, and can move the date forward.
             let timeout = self.shared.settings.request_timeout.now();
             self.node.set_request_timeout(timeout, timeout.mul_f64(super::start::LEADER_WAIT_SHARE));
             let time = &self.shared.settings.time;
@@ -125,9 +133,11 @@ impl<O: ApplyObserver> EventLoop<O> {
             self.network.arrived(arrival, &mut self.node);
         }
 
+        // The results of the worker threads, such as a finished fsync.
         for report in work.reports.drain(..) {
             self.node.handle(report);
         }
+        // All waiting reads share two requests: the first for those that need a quorum, the second for lease reads.
         for (by_lease, answer) in [false, true].into_iter().zip(&mut work.reads) {
             if let Some(answer) = answer.take() {
                 self.node.handle(Input::Read { request: answers.reads.add((answer, by_lease)), by_lease });
@@ -172,12 +182,14 @@ impl<O: ApplyObserver> EventLoop<O> {
         turn
     }
 
-    /// Takes the next output of the core, and first publishes the core's `ReadMark`, with which other threads serve
-    /// reads on a leader. In this order, no reader can use a mark that is older than an output that was carried out.
+    /// Takes the next output of the core, and first publishes the core's `ReadMark`: the leader's term, commit index
+    /// and lease, with which other threads serve reads. In this order, no reader can use a mark that is older than an
+    /// output that was carried out.
     fn poll_output(&mut self) -> Option<Output> {
         let output = self.node.poll_output();
         let mark = self.node.read_mark();
         let [latest, earlier] = &mut *self.shared.read_marks.lock().unwrap_or_else(PoisonError::into_inner);
+        // Keep the last mark of the previous term, because it may still confirm a read that began in that term.
         if latest.term != mark.term {
             *earlier = *latest;
         }
@@ -212,6 +224,8 @@ impl<O: ApplyObserver> EventLoop<O> {
             }
             Request::RaiseFormat(version) => self.node.handle(Input::RaiseFormat(version)),
             Request::TakeSnapshot => self.carry_out(Output::TakeSnapshot { damaged: None }, services),
+            // Without a snapshot or a cluster, `answer` is dropped. The `Head` has everything of a backup but the
+            // state.
             Request::Backup { answer } => {
                 if let (Some(workers), Some((identity, baseline))) = (&self.workers, self.node.newest_snapshot())
                     && let Phase::Formed { uuid, founders } = identity.phase.clone()

@@ -22,6 +22,7 @@ pub(crate) trait Hooks: Send + Sync + 'static {
     type Loop: LoopHooks;
 
     /// Registers the built-in state machines, before any entry is applied. A node without consensus does not call this.
+    /// `host` owns the node's state machines, and `generation` counts its process starts.
     fn observer(
         self: Arc<Self>,
         shared: &Arc<Shared>,
@@ -30,7 +31,8 @@ pub(crate) trait Hooks: Send + Sync + 'static {
         generation: Generation,
     ) -> Result<Self::Observer, MachineError>;
 
-    /// Creates the part of the services that runs in the event loop.
+    /// Creates the part of the services that runs in the event loop. `arrivals` is the queue through which its tasks
+    /// give input to the core.
     fn on_loop(self: Arc<Self>, arrivals: Arrivals) -> Self::Loop;
 
     /// The node has ended, perhaps by a panic. The inbox is closed, and no caller has heard of the end yet.

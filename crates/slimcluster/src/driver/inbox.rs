@@ -6,6 +6,9 @@
 //!
 //! A *turn* is one iteration of the loop. After each, `batch_window.rs` may set a `Threshold`, which holds requests
 //! back briefly for a larger batch.
+//!
+//! The *core* is the pure Raft logic that the loop runs, and a *service* is a built-in feature such as locks. A *single
+//! command* comes from `submit`, and has a caller of its own (`Callers::Each`).
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -57,7 +60,7 @@ pub(crate) enum Request {
         at: Option<LogTime>,
         answer: oneshot::Sender<LogTime>,
     },
-    /// Ask for the newest snapshot. There is no answer without one.
+    /// Ask for the newest snapshot, with the `Head` that describes it in a backup. There is no answer without one.
     Backup {
         answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,
     },
@@ -307,6 +310,7 @@ impl Inbox {
         let Load { count, bytes } = std::mem::take(last_batch);
         let mut callers = Vec::with_capacity(count.max(1));
         callers.push(Some(answer));
+        // The last argument is the capacity. Each command needs four more bytes for its length.
         let commands = CommandBuffer::new(kind, command, bytes + 4 * count);
         requests.push_back((Request::Submit { commands, callers: Callers::Each(callers) }, Instant::now()));
         wake(queue);
@@ -317,6 +321,7 @@ impl Inbox {
     /// taken yet, because an index from before the read began could be stale.
     pub(crate) fn read(&self, by_lease: bool) -> Result<Arc<ReadIndex>, Refusal> {
         let mut queue = self.lock();
+        // Reads take no room, so this only checks that the queue is open.
         queue.admit(Load::default(), 1)?;
         let index = Arc::clone(&queue.reads[usize::from(by_lease)].get_or_insert_default().0);
         wake(queue);
@@ -376,6 +381,7 @@ impl Inbox {
         Poll::Pending
     }
 
+    /// The loop no longer sleeps, so later pushes must not wake it.
     pub(super) fn forget_waker(&self) {
         self.lock().waker = None;
     }

@@ -5,6 +5,9 @@
 //!
 //! Every node stores every write, so one full node must stop the growth everywhere. It gossips a tag, and the other
 //! nodes refuse new data while any voter has that tag.
+//!
+//! The *snapshot reserve* is the memory that must stay free for the next snapshot. To *trim* the heap is to make the
+//! allocator return its freed memory to the system. The *room* is the memory that is left until the level is `Full`.
 
 use std::convert::Infallible;
 use std::io;
@@ -34,6 +37,7 @@ pub(crate) struct MemoryState {
     own: Latest<Option<Arc<Problem>>>,
     /// The problem of another voter that is full.
     of_voter: Latest<Option<Arc<Problem>>>,
+    /// The caches that shrink when memory runs low, such as that of the SQL databases.
     caches: Mutex<Vec<Weak<dyn ElasticCache>>>,
 }
 
@@ -89,6 +93,7 @@ impl MemoryState {
         self.of_voter.store(text.map(|text| Arc::new(Problem::new(ProblemKind::MemoryFull, text))));
     }
 
+    /// The most urgent problem: this node is full, then another voter is full, then this node is low on memory.
     fn problem(&self) -> Option<Arc<Problem>> {
         match self.own.load() {
             Some(own) if own.kind == ProblemKind::MemoryFull => Some(own),
@@ -102,6 +107,7 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
     let node = &shared.settings.node_name;
     let now = Instant::now();
     let is_in_memory = durability == Durability::Ephemeral;
+    // The least and the most log bytes between two snapshots.
     let spacing = shared.settings.consensus.as_ref().map_or(0..=0, |raft| raft.snapshot_after..=raft.snapshot_spacing);
     let mut watch = MemoryWatch {
         shared: Arc::clone(shared),
@@ -154,6 +160,7 @@ struct MemoryWatch {
     is_in_memory: bool,
     limits: Limits,
     snapshot_reserve: SnapshotReserve,
+    /// The allocator's used and free bytes at the last trim. Both are 0 while the level is `Fine`.
     heap: Heap,
     level: Level,
     next_limit_lookup: Instant,
@@ -186,6 +193,7 @@ impl MemoryWatch {
         }
         self.publish(now, Some(usage));
         if self.level < Level::Full {
+            // The less room is left, the sooner the next measurement comes.
             return Duration::from_micros(usage.room() / GROWTH_PER_MICROSECOND).clamp(PAUSE_MIN, PAUSE_MAX);
         }
         // The node is full, and a snapshot may help. In memory, it frees the log. On disk, it corrects a reserve for
@@ -209,6 +217,7 @@ impl MemoryWatch {
         }
         if now >= self.next_trim {
             self.heap = Heap::trimmed();
+            // `now.elapsed()` is about the time that the trim has taken.
             self.next_trim = now + (now.elapsed() * TRIM_PAUSE_FACTOR).clamp(TRIM_PAUSE_MIN, TRIM_PAUSE_MAX);
         }
         self.limits.measure(self.heap, snapshot_reserve)
@@ -238,7 +247,8 @@ impl MemoryWatch {
             log!(
                 WARN,
                 node,
-                "this node cannot tell the others that its memory is full, because its tag was refused: {error}"
+                "this node cannot tell the others that its memory is full, so they may accept more data; use fewer \
+                 or shorter tags on this node: {error}"
             );
         }
     }

@@ -24,7 +24,7 @@ struct ProblemHistory {
 }
 
 impl ProblemLog {
-    /// Takes the current problems, and logs the warnings that are due.
+    /// Takes the current problems, and logs the warnings that are due. `node` is the name of this node.
     pub fn update(&mut self, now: Instant, node: &str, problems: &[Problem]) {
         for problem in self.due(now, problems) {
             let effect = if problem.kind.stops_writes() { "commands fail" } else { "the cluster is at risk" };
@@ -41,6 +41,7 @@ impl ProblemLog {
     /// The problems that need a warning now.
     fn due<'a>(&mut self, now: Instant, problems: &'a [Problem]) -> Vec<&'a Problem> {
         let mut due = Vec::new();
+        // Neighbouring problems of one kind, such as two silent voters, share one history.
         for same in problems.chunk_by(|a, b| a.name() == b.name()) {
             let kind = same[0].kind;
             let history = self.0.entry(same[0].name()).or_default();

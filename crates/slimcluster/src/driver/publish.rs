@@ -35,6 +35,7 @@ pub(super) struct Publisher {
     events: Vec<Event>,
     /// The leader that was last known.
     last_leader: Option<NodeId>,
+    /// Logs the health problems that last.
     problems: ProblemLog,
     /// The problems of other threads, as of the last refresh. Reading them in each iteration would contend for their
     /// locks.
@@ -62,6 +63,7 @@ impl Publisher {
     pub fn event(&mut self, now: Instant, node: &Node, event: io::Event) {
         let since_start = Duration::from_micros(now.as_micros());
         let member = if let io::Event::Flapping { member, .. } = &event { Some(member) } else { event.member() };
+        // The log line names the id of the member only if its name is ambiguous.
         let ambiguous_id = member.filter(|member| self.has_duplicate_name(member)).map(|member| member.id);
         let kind = self.kind(node, event);
         let mut text = kind.to_string();
@@ -71,6 +73,7 @@ impl Publisher {
             text += &format!(" (id {id}; another member has the same name)");
         }
         self.log_event(&kind, &text);
+        // Show it in the list of recent events on the dashboard, too.
         self.shared.note(text, Some(kind.clone()));
         self.events.push(Event { at: self.shared.started() + since_start, since_start, kind });
     }
@@ -85,6 +88,7 @@ impl Publisher {
         services: &mut impl LoopHooks,
     ) {
         let mut status = node.status();
+        // A peer with another cluster key may be the reason for the wait, so mention it.
         if let Stage::Forming { waiting } | Stage::WaitingForLeader { waiting } = &mut status.stage
             && let Some(conflict) = encryption.conflict()
         {
@@ -92,9 +96,11 @@ impl Publisher {
         }
         let refresh = self.last.is_none() || !self.events.is_empty() || now.since(self.members_at) >= MEMBERS_REFRESH;
         if refresh {
+            // Look for a voter that has announced full memory.
             self.shared.memory.check_voters(node);
             self.thread_problems = crate::logging::problem().into_iter().chain(self.verify_problem()).collect();
         }
+        // The health problems that the core does not know of.
         let mut added = self.thread_problems.clone();
         self.shared.memory.add_problem(&mut added);
         services.add_problems(now, &mut added);
@@ -183,6 +189,7 @@ impl Publisher {
         log!(INFO, node = self.shared.settings.node_name, "the node has stopped");
     }
 
+    /// Converts an event of the core. A stop of consensus is also recorded as the failure of this node.
     fn kind(&self, node: &Node, event: io::Event) -> EventKind {
         let member = |member| Member::new(member, node.id(), self.shared.started());
         match event {
@@ -279,6 +286,7 @@ fn make_view(node: &Node, shared: &Shared, status: io::Status) -> View {
     let only_linked = make_only_linked(node, shared, configuration.nodes().iter().map(|peer| peer.id));
     let voters = names(&mut configuration.voters());
     let learners = names(&mut configuration.learners());
+    // `leader_age` says that at the time `at` of this node, the leader had led for `age`.
     let elected = status.leader_age.and_then(|(at, age)| (shared.started() + at.since(Instant::ZERO)).checked_sub(age));
     View {
         own,
@@ -357,6 +365,7 @@ fn make_leader<'a>(
     elected: Option<SystemTime>,
 ) -> Leader {
     let member = members.find(|member| member.id == leader.id);
+    // Until the leader has told its age, keep the time at which this node first saw it lead.
     let before = shared.view.load();
     let known = before.status.leader.as_ref().filter(|known| (known.id, known.term) == (leader.id, leader.term));
     Leader {

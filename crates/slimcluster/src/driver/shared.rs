@@ -40,6 +40,7 @@ pub(crate) struct Shared {
     /// The wall-clock time at which the node started.
     started: Mutex<SystemTime>,
     pub inbox: Inbox,
+    /// Notices a blocked event loop. It also has the clock of the node.
     pub stall_detector: StallDetector,
     pub view: Latest<Arc<View>>,
     /// Counts the changes of the view. New indices, counters or `last_seen` alone do not count.
@@ -51,11 +52,18 @@ pub(crate) struct Shared {
     pub was_ready: AtomicBool,
     /// The ids that the log has assigned to the attached state machines, by name.
     pub machines: watch::Sender<BTreeMap<String, MachineId>>,
+    /// The state machines that this process has attached, by name.
     pub attached: Mutex<BTreeMap<String, Attached>>,
+    /// Detects a program that attaches a state machine only after it has waited for the cluster, which would hang at
+    /// its next start.
     pub late_attach: LateAttach,
+    /// The on-disk state machines, with their threads.
     pub disks: Disks,
+    /// The latest measurement of the memory.
     pub memory: MemoryState,
+    /// The format version of the log, and the nodes that cannot read newer ones.
     pub format: Latest<Arc<KnownFormat>>,
+    /// The versions of the state machines on all nodes.
     pub versions: Mutex<KnownVersions>,
     /// Every reader of a state machine holds this lock for reading. The event loop applies commands itself only if it
     /// gets the write lock at once, so it never waits for a slow reader.
@@ -64,13 +72,16 @@ pub(crate) struct Shared {
     pub meta: Mutex<Meta>,
     /// Why the storage or consensus has failed, if it has.
     pub failed: watch::Sender<Option<Arc<str>>>,
+    /// The progress of the shutdown.
     pub stop: Stop,
+    /// The encrypted connections between nodes that carry forwarded HTTP requests.
     #[cfg(feature = "http")]
     pub forwarded_streams: super::ForwardedStreams,
     /// The current commit index. `view` may have an older index, because it is not replaced after every command.
     pub commit_index: AtomicU64,
-    /// The state with which a leader serves reads outside the event loop: that of its latest term, and that of the term
-    /// before. The loop updates it before it carries out each output.
+    /// A mark has a leader's term, commit index and lease, with which other threads serve reads. The first mark is the
+    /// latest one. The second is the last one of the previous term, which may still confirm a read that began then. The
+    /// loop updates them before it carries out each output.
     pub read_marks: Mutex<[ReadMark; 2]>,
     /// What the storage holds. It changes with every write, so it is not part of `view`.
     pub stored: Mutex<Stored>,
@@ -82,6 +93,7 @@ pub(crate) struct Shared {
     pub commits: Timings,
     /// The time of each write of the log, with its sync.
     pub syncs: Timings,
+    /// The channel to the subscribers of events. `None` after the node has stopped.
     events: Mutex<Option<broadcast::Sender<Event>>>,
     /// The last events, the oldest first.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "the page about the cluster shows them"))]
@@ -114,7 +126,7 @@ pub(crate) struct AppliedState {
     pub halted: Option<Arc<str>>,
 }
 
-/// A consistent snapshot of the node. Its log indices may be old, because they change with every command.
+/// A consistent copy of the status and the members. Its log indices may be old, because they change with every command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct View {
     /// The id of this node.
@@ -243,7 +255,9 @@ impl Shared {
             status.critical_zones = None;
             status.condition.add_reported(&status.problems);
         }
-        // Other threads begin a shutdown or a drain, and must see the effect without waiting for the event loop.
+        // Other threads begin a shutdown or a drain, and must see the effect without waiting for the event loop. With a
+        // stop delay, `/readyz` fails from the first phase of the shutdown on, so that load balancers notice it in
+        // time.
         let unready_from =
             if self.settings.stop_delay.is_zero() { StopPhase::ServersEnd } else { StopPhase::HandsOver };
         status.condition.0.add_if(self.stop.has_reached(unready_from), Cause::Stopping);
@@ -277,6 +291,7 @@ impl Shared {
         known.of(machine).map(|versions| versions.nodes_without(variant)).unwrap_or_default()
     }
 
+    /// The state machines for which the build of some node lists this variant of a command.
     pub fn machines_with(&self, variant: &str) -> Vec<String> {
         self.versions.lock().unwrap_or_else(PoisonError::into_inner).names_with(variant)
     }

@@ -3,6 +3,9 @@
 //! Waking a sleeping CPU takes longer than a turn. So while work arrives without long pauses, the loop polls for it (it
 //! *spins*) for up to 500 µs. Between two polls, it yields the CPU to other threads. It does not spin on a host with
 //! one CPU, or while other threads compete for the CPU.
+//!
+//! The *inbox* is the queue through which other threads give the loop work. The sockets are read by tasks on the loop's
+//! own thread, which run only while the loop yields.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -43,6 +46,7 @@ impl Sleeper {
         let began = self.clock.now();
         let has_work = inbox.has_work();
         if !has_work {
+            // Spin until the deadline, but at most for `SPIN_MAX`.
             if !self.spin(inbox, deadline.into_iter().fold(began + SPIN_MAX, Instant::min)).await {
                 self.sleep(inbox, deadline).await;
             }
@@ -62,6 +66,7 @@ impl Sleeper {
     /// Stops spinning for the next waits. The loop calls this when a commit wakes the thread of an on-disk state
     /// machine, because spinning would take the CPU from that thread.
     pub fn stop_spinning(&mut self) {
+        // Count all recent waits as long.
         self.spin_policy.short_waits = 0;
     }
 

@@ -33,6 +33,7 @@ impl StallDetector {
     /// was so late that a reader may have seen a stall.
     pub fn beat(&self, now: Instant, next: Option<Instant>) -> bool {
         let before = self.due.swap(next.map_or(u64::MAX, |next| next.max(now).as_micros()), Ordering::Relaxed);
+        // Half of the limit leaves a margin, because a reader looks at the clock at another moment.
         now.since(Instant::from_micros(before)) >= STALLED_AFTER / 2
     }
 

@@ -2,6 +2,11 @@
 //! and runs the event loop.
 //!
 //! The order of the steps ensures that a failed start leaves no thread, socket or lock behind.
+//!
+//! The *core* (`Node`) is the pure Raft and SWIM logic, and its `Host` owns the state machines. The *plug-ins* are the
+//! transport, the storage and the discovery sources. The *hooks* connect the built-in services, such as locks. A node
+//! is *fresh* until it has begun to form or join a cluster, and it may *found* one if it may take part in a bootstrap.
+//! Its *generation* counts its starts.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -145,6 +150,7 @@ async fn open<H: Hooks>(
 ) -> Result<EventLoop<H::Observer>, StartError> {
     let (recovered, store) = match (&settings.consensus, &plug_ins.storage) {
         (Some(_), Some(storage)) => {
+            // The storage uses these random ids only if it is new.
             let ids = OpenOptions {
                 cluster_id: settings.cluster_id.clone(),
                 node: NodeId(random_u128()?),
@@ -190,6 +196,7 @@ async fn open<H: Hooks>(
     options.depends_on_multicast = needs_others && is_fresh && sources.is_empty();
     let endpoint = plug_ins.transport.bind(options).await?;
     let address = advertised(settings.advertise.as_deref(), endpoint.address, &sources).await?;
+    // If the seeds are the only way to find the others, refuse addresses that cannot work with any of them.
     if needs_others && is_fresh && sources.len() == 1 && endpoint.multicast.is_none() {
         check_seeds(&settings.seeds, endpoint.address, address).await?;
     }
@@ -205,9 +212,11 @@ async fn open<H: Hooks>(
     let workers = match store {
         Some(store) => {
             memory_watch::start(&shared, store.durability).map_err(StartError::Thread)?;
+            // The log bytes between two snapshots. A log in memory gets less under a memory limit.
             let snapshot_after = settings.consensus.as_ref().map_or(u64::MAX, |raft| raft.snapshot_after);
             let snapshot_after = snapshot_after.min(memory_watch::snapshot_after_max(&shared, store.durability));
             let mut host = Host::new(own, generation, Arc::clone(&store.snapshots), snapshot_after);
+            // On a disk, that interval may grow with the state, up to `snapshot_spacing`.
             if let Some(raft) = settings.consensus.as_ref().filter(|_| store.durability != Durability::Ephemeral) {
                 host.space_snapshots_up_to(raft.snapshot_spacing);
             }
@@ -257,6 +266,7 @@ fn node_options(
         Membership::Swim(swim) => {
             let mut swim = swim.options.clone();
             if settings.has_key() {
+                // Leave room for the bytes that the encryption adds.
                 swim.datagram_bytes_max -= DATAGRAM_OVERHEAD;
             }
             CoreMembership::Swim(swim)
@@ -271,9 +281,11 @@ fn node_options(
             Serialization::Protobuf => Codec::Protobuf,
             Serialization::Json => Codec::Json,
         },
+        // A random number for this process, which tells it from a copy with the same id.
         nonce: Nonce(random_u64()?),
         membership,
         announce: endpoint.multicast.is_some(),
+        // The limit for connections with nodes that are neither voters nor learners.
         strangers_max: descriptors::strangers_max(),
         consensus: match (&settings.consensus, &plug_ins.storage) {
             (Some(raft), Some(storage)) => {
@@ -306,10 +318,12 @@ fn consensus_options(
         // A static list names all nodes, so this node finds a running cluster itself.
         Membership::Static(_) => Duration::ZERO,
     };
+    // A count of 0 makes the node only join.
     let bootstrap =
         BootstrapOptions::new(settings.node_name.clone(), if raft.may_found { raft.node_count } else { 0 }, durability);
     ConsensusOptions {
         raft: raft::Options {
+            // The core counts the drift in parts per million.
             lease_drift: raft.lease_drift.map(|drift| (drift * 1e6).ceil() as u32),
             ..raft.options.clone()
         },

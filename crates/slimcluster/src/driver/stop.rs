@@ -35,6 +35,7 @@ pub(crate) struct Stop {
     phase: watch::Sender<StopPhase>,
     /// How many servers must end before the node.
     servers: watch::Sender<usize>,
+    /// When the shutdown began. Its deadlines count from here.
     began: OnceLock<Instant>,
     /// Set while the log stays open for a last read, as by a backup. Each receiver is a [`LastRead`](crate::LastRead).
     pub final_log: watch::Sender<Option<FinalLog>>,
@@ -71,6 +72,7 @@ impl Stop {
     /// Several threads may stop a node at the same time, so an earlier phase is ignored.
     pub(super) fn advance_to(&self, phase: StopPhase) {
         self.began.get_or_init(Instant::now);
+        // Store the later of the two phases, and wake the waiters only if it is new.
         self.phase.send_if_modified(|current| std::mem::replace(current, phase.max(*current)) < phase);
     }
 }
@@ -79,6 +81,7 @@ impl Shared {
     /// Stops the node, after the servers of the application if there are any.
     pub fn request_stop(&self) {
         if *self.stop.servers.borrow() > 0 {
+            // This wakes `stop_after_servers`, which does the rest.
             self.stop.advance_to(StopPhase::HandsOver);
         } else {
             // The push fails only if the node has already stopped.

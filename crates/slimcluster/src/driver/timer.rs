@@ -57,7 +57,8 @@ mod linux {
         #[allow(deprecated, reason = "`register_with_interest` would require tokio 1.53.3")]
         pub fn new() -> io::Result<Self> {
             let descriptor = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-            // RUSTSEC-2026-0386 needs a descriptor that is closed or replaced. This one is owned, and never replaced.
+            // The advisory RUSTSEC-2026-0386 against this function concerns a descriptor that is closed or replaced
+            // while it is registered. This one is owned, and never replaced.
             let descriptor = AsyncFd::with_interest(descriptor, Interest::READABLE)?;
             Ok(Timer { descriptor, set_to: None })
         }

@@ -26,6 +26,7 @@ impl Timings {
         self.last_micros.store(micros, Ordering::Relaxed);
     }
 
+    /// The duration that was added last.
     pub fn last(&self) -> Duration {
         Duration::from_micros(self.last_micros.load(Ordering::Relaxed))
     }

@@ -25,6 +25,8 @@ impl Heap {
         // SAFETY: The symbol is null, or a function with this signature and no precondition.
         let count = unsafe { std::mem::transmute::<*mut libc::c_void, Count>(symbol) };
         let Some(info) = count.map(|count| count()) else { return Heap::default() };
+        // `uordblks` is the bytes in use on the heap, `hblkhd` those in separate mappings, and `fordblks` the free
+        // bytes.
         Heap { used: info.uordblks.saturating_add(info.hblkhd) as u64, free: info.fordblks as u64 }
     }
 

@@ -2,15 +2,19 @@
 //!
 //! The cache is the only memory that a node can give back without a loss. So it may take a good share of the limit, and
 //! goes first: most of it before the node warns of low memory, and the rest before the node refuses data.
+//!
+//! `Usage` is one measurement. Its `room` is the memory that is left until the node refuses data, after a safety
+//! `margin`. The node warns once the room falls to `warning_room`.
 
 use super::usage::Usage;
 
 /// The size without a known limit. A cache of this size also stays while the memory is only low, because a program that
 /// fills its container on purpose would otherwise have no cache at all.
 const BASIC_BYTES: u64 = 64 << 20;
-/// In a small container, the basic size is only this share of the limit.
+/// In a small container, the basic size is only the limit divided by this.
 const BASIC_SHARE_OF_LIMIT: u64 = 16;
-/// The program, the kernel's cache of the same files, and the caches of the connections need the rest.
+/// The default size is the limit divided by this. The program, the kernel's cache of the same files, and the caches of
+/// the connections need the rest.
 const SHARE_OF_LIMIT: u64 = 8;
 
 /// A cache whose size follows the free memory of the process. See [`Cluster::add_cache`](crate::Cluster::add_cache).
@@ -41,11 +45,12 @@ pub(crate) fn cache_budget(usage: &Usage, held: u64) -> u64 {
     }
     // The rest of the process needs room to grow between two measurements.
     let headroom = usage.margin() / 2;
+    // The sizes that the cache could reach before the node would refuse data, and before it would warn.
     let before_refusal = (held + usage.room()).saturating_sub(headroom);
     let before_warning = before_refusal.saturating_sub(usage.warning_room());
     let basic = BASIC_BYTES.min(usage.usable() / BASIC_SHARE_OF_LIMIT);
     let budget = before_warning.max(before_refusal.min(basic));
-    // Each shrinking trims the heap, so a small excess may stay.
+    // Each shrinking makes the allocator return memory to the system, which is slow. So a small excess may stay.
     if held <= budget + headroom / 2 { budget.max(held) } else { budget }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// A group with a limit.
 pub(super) struct Cgroup {
+    /// The file `memory.stat` of the group, which has its usage.
     stat: PathBuf,
     pub limit: u64,
 }
@@ -39,6 +40,7 @@ impl Cgroup {
     pub fn used(&self) -> Option<u64> {
         let stat = read_to_string(&self.stat).ok()?;
         let sum = |names: &[&str]| names.iter().filter_map(|name| field(&stat, name)).reduce(u64::saturating_add);
+        // Version 1 has the first names, and version 2 the others.
         sum(&["total_rss", "total_shmem"])
             .or_else(|| sum(&["anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable"]))
     }
@@ -53,12 +55,16 @@ fn mount_and_group<'a>(mount: &str, groups: &'a str) -> Option<(PathBuf, &'a Pat
         ["cgroup", _, options] if options.split(',').any(|option| option == "memory") => "memory",
         _ => return None,
     };
+    // Each line of `/proc/self/cgroup` is `ID:CONTROLLERS:PATH`. Version 2 has no controllers there.
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, own) = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
+    // The fourth field is the cgroup at the root of the mount, and the fifth is the mount point. The kernel writes
+    // spaces and backslashes in them as octal escapes.
     let mut paths = paths.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
     let root = paths.next()?;
     let folder = paths.next()?;
     let own = Path::new(own).strip_prefix(root).ok()?;
+    // A path with `..` is outside of this mount.
     own.components().all(|part| part != Component::ParentDir).then(|| (folder.into(), own))
 }
 

@@ -2,6 +2,9 @@
 //!
 //! A limit comes from the node's setting, from a cgroup (a container), or from `ulimit`. The one with the least free
 //! memory counts.
+//!
+//! `Heap` has the allocator's own count of used and freed bytes; its default means that the count is unknown. The
+//! *snapshot reserve* is the memory that must stay free for the next snapshot.
 
 use std::path::Path;
 
@@ -64,6 +67,7 @@ impl Limits {
         let retained = resident - used;
         // The last snapshot may have data that was deleted since. A new one is no larger than this process.
         let snapshot_reserve = snapshot_reserve.min(used);
+        // The usage of this process alone. `origin` completes the message "memory limit of 512 MiB, from ...".
         let own =
             |origin, limit| Usage { origin, limit, unusable: 0, used, retained, snapshot_reserve, is_setting: false };
         let usages = self.0.iter().filter_map(|limit| match *limit {

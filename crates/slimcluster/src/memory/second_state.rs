@@ -13,6 +13,7 @@ const LOADED_PER_ENCODED: u64 = 8;
 const ALWAYS_CHECKED_BYTES: u64 = 16 << 20;
 
 /// `bytes` is the size of the encoded state. The copy must neither make the node refuse new data, nor exhaust the host.
+/// `usage` is the measurement under the memory limit, if there is one; its `room` is what is left until that refusal.
 pub(crate) fn has_room_for_state(
     bytes: u64,
     usage: Option<Usage>,

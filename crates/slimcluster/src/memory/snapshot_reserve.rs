@@ -22,6 +22,7 @@ pub(crate) struct SnapshotReserve {
 
 impl SnapshotReserve {
     pub fn new(is_in_memory: bool, spacing: RangeInclusive<u64>) -> Self {
+        // Only on a disk does the interval of snapshots grow with the state.
         let spacing = if is_in_memory { *spacing.start()..=*spacing.start() } else { spacing };
         SnapshotReserve { count: if is_in_memory { 3 } else { 1 }, spacing, snapshot: None, used_min: 0 }
     }
@@ -32,7 +33,8 @@ impl SnapshotReserve {
         self.snapshot = snapshot;
         let saved = snapshot.map_or(0, |saved| saved.bytes);
         // The state grows only through the log. So any growth beyond the log since the snapshot belongs to the
-        // application, and needs no reserve.
+        // application, and needs no reserve. That log is at most one `interval`, which is the number of log bytes
+        // between two snapshots.
         let grown =
             (used - self.used_min).min(log_bytes).min(interval(saved, *self.spacing.start(), *self.spacing.end()));
         saved.saturating_add(grown).saturating_mul(self.count)

@@ -58,7 +58,7 @@ impl Usage {
     /// The room for commands that are under way when the refusal begins, and for reads and deletes.
     pub(super) fn margin(&self) -> u64 {
         // Under a limit of the system, a small state gets a small margin. The program may fill its container with other
-        // things, and refusing its few keys would not help.
+        // things, and refusing its few keys would not help. The reserve for snapshots stands for the size of the state.
         let by_state =
             if self.is_setting { u64::MAX } else { self.snapshot_reserve.saturating_mul(2).max(MARGIN_OF_SMALL_STATE) };
         (self.usable() / 5).min(by_state).clamp(MARGIN_MIN, MARGIN_MAX)
@@ -69,8 +69,9 @@ impl Usage {
     }
 }
 
-/// One large command, with its copies in the log and on the links.
+/// Enough for one large command, with its copies in the log and on the connections.
 const MARGIN_MIN: u64 = 8 << 20;
+/// Under a limit of the system, a small state lowers the margin only down to this size.
 const MARGIN_OF_SMALL_STATE: u64 = 16 << 20;
 /// More than all queues of commands in a node.
 const MARGIN_MAX: u64 = 512 << 20;

@@ -42,6 +42,7 @@ fn health(all: &mut Metrics, cluster: &Cluster, status: &Status) {
     all.flag("has_leader", "Whether this node knows a leader.", status.leader.is_some());
     all.gauge("term", "The number of elections in the life of the cluster.", status.term.0);
     let has = |name| status.problems.iter().any(|problem| problem.name() == name);
+    // Each known kind gets a sample, also while it is 0, so that an alert always finds its series.
     let problems = cluster.problem_names().into_iter().map(|name| (name, u64::from(has(name))));
     all.family("problem", GAUGE, "Whether this node reports a problem of this kind.", "kind", problems);
     let can_write = !status.problems.iter().any(|problem| problem.kind.stops_writes());
@@ -120,6 +121,7 @@ fn refusals(all: &mut Metrics, cluster: &Cluster) {
     );
 }
 
+/// Adds a metric for each column of the tables that extensions show, with the name of each row as a label.
 fn tables(all: &mut Metrics, cluster: &Cluster) {
     for (table, rows) in cluster.tables() {
         for (at, column) in table.columns.iter().enumerate() {
@@ -142,6 +144,7 @@ fn histogram(timings: &Timings) -> Histogram {
     Histogram { count: buckets.last().map_or(0, |(_, count)| *count), sum: timings.sum_seconds(), buckets }
 }
 
+/// A type of Prometheus: its name, and the constructor of its values.
 struct Kind {
     name: &'static str,
     value: fn(f64) -> Value,
@@ -151,6 +154,7 @@ const GAUGE: Kind = Kind { name: "gauge", value: Value::Gauge };
 const COUNTER: Kind = Kind { name: "counter", value: Value::Counter };
 
 impl Metrics {
+    /// Adds a gauge that is 0 or 1.
     fn flag(&mut self, name: &str, help: &'static str, value: bool) {
         self.gauge(name, help, value.into());
     }

@@ -38,6 +38,7 @@ pub struct ShownTable {
 /// The name of a row, and one value for each column.
 type Row = (String, Vec<u64>);
 
+/// The future of the answer to an action.
 type Answering = Pin<Box<dyn Future<Output = Result<ActionAnswer>> + Send>>;
 
 /// A registered table, with the callbacks that supply its rows and handle its actions.
@@ -117,7 +118,7 @@ impl Cluster {
         tables.into_values()
     }
 
-    /// Returns `None` if no table with actions has this row.
+    /// Passes an action to the handler of its table. Returns `None` if no table with actions has this row.
     #[cfg(feature = "http")]
     pub(crate) fn act(&self, table: &str, action: Action) -> Option<Answering> {
         let sources = self.sources().clone();

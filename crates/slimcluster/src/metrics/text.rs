@@ -28,6 +28,7 @@ fn write_sample(f: &mut fmt::Formatter<'_>, name: &str, Sample { labels, value }
     }
 }
 
+/// The labels as `{name="value",..}`, or nothing without labels.
 fn braces<'a>(labels: impl Iterator<Item = &'a (&'static str, String)>) -> String {
     let escaped = |text: &str| text.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
     let labels: Vec<String> = labels.map(|(name, text)| format!("{name}=\"{}\"", escaped(text))).collect();

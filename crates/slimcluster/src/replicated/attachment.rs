@@ -6,6 +6,9 @@
 //! * A linearizable read asks the leader for its commit index (Raft's ReadIndex), and waits until the *host*, which
 //!   runs the state machines, has applied that index.
 //! * A subscriber reads the *journal*, the buffer of the machine's recent events.
+//!
+//! A `ReadMark` is the leader's term, commit index and lease at one moment. The event loop publishes it, so that a read
+//! on the leader need not ask the loop. A *quorum round* is a heartbeat that a majority answers.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -37,11 +40,13 @@ const UNCONFIRMED_AGE_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct Attachment {
     pub cluster: Cluster,
     pub name: Arc<str>,
+    /// Wakes the callers that wait for the state or for its events.
     pub wakers: Arc<Wakers>,
     /// The commands are fenced by this hold.
     pub hold: Option<Hold>,
     /// The format of the log that the encoding of the machine needs, if it is a later one.
     pub format_wanted: Option<u32>,
+    /// The id of the machine in the log, once it is known.
     id: Arc<OnceLock<MachineId>>,
     journal: Arc<RwLock<Journal>>,
 }
@@ -65,6 +70,7 @@ impl Attachment {
         })
     }
 
+    /// Waits for the log entry that registers this machine, and returns the id that it assigns.
     async fn announced_id(&self, deadline: Instant) -> Result<MachineId, io::Refused> {
         let shared = self.cluster.shared();
         if let Some(id) = shared.machines.borrow().get(&*self.name) {
@@ -104,7 +110,9 @@ impl Attachment {
     pub fn prepare(&self, mut kind: CommandKind, bytes: &mut Vec<u8>) -> Result<CommandKind, Refused> {
         if let Some(hold) = &self.hold {
             let fence = hold.fence_in(&self.cluster).ok_or(Refused::Lost)?;
-            let prefix = fence.prefix(kind.codec).ok_or_else(|| Refused::Codec("its fence is too long".to_owned()))?;
+            let prefix = fence
+                .prefix(kind.codec)
+                .ok_or_else(|| Refused::Codec("the proof of its hold (its fence) is too long".to_owned()))?;
             bytes.splice(..0, prefix);
             kind.codec = CODEC_FENCED;
         }
@@ -134,6 +142,8 @@ impl Attachment {
     pub fn committed(&self, outcome: Outcome) -> Result<(CommandId, Index, Reply), SubmitError> {
         match outcome {
             Outcome::Committed { id, index, reply } => {
+                // The program has waited for the cluster. A state machine that it attaches from now on causes a
+                // warning.
                 self.cluster.shared().late_attach.on_waited();
                 Ok((id, index, reply))
             }
@@ -147,6 +157,7 @@ impl Attachment {
         Refused::new(refused, self.cluster.shared())
     }
 
+    /// The error for a node that applies nothing any more, as after a panic in `apply`.
     fn halted(&self, id: CommandId) -> Option<SubmitError> {
         let reason = self.cluster.shared().applied.borrow().halted.as_ref()?.to_string();
         Some(SubmitError::Halted { id, reason })
@@ -169,6 +180,8 @@ impl Attachment {
     /// the read is valid only after `confirm` has accepted that mark.
     pub async fn catch_up_unconfirmed(&self, deadline: Instant) -> Result<Option<ReadMark>, ReadError> {
         let [mark, _] = self.read_marks();
+        // `heard` is the start of the last round that a quorum has answered. `index` is set only if the read may go
+        // ahead of its round.
         let is_recent = self.cluster.shared().clock().now().since(mark.heard) < UNCONFIRMED_AGE_MAX;
         match mark.index.filter(|_| is_recent && self.id.get().is_some()) {
             Some(index) => wait_applied(self.cluster.shared(), index, deadline).await.map(|()| Some(mark)),
@@ -190,6 +203,7 @@ impl Attachment {
         if is_confirmed() { Ok(()) } else { Err(ReadError::new(refused, shared)) }
     }
 
+    /// The latest mark, and the last one of the previous term.
     fn read_marks(&self) -> [ReadMark; 2] {
         *self.cluster.shared().read_marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -217,6 +231,7 @@ impl Attachment {
 
 /// Events.
 impl Attachment {
+    /// Adds the identity of the cluster to a `Place`, which is a log index with the number of an event in that entry.
     pub async fn position_of(&self, place: Place) -> Result<EventPosition, ReadError> {
         Ok(EventPosition::new(self.formed().await.ok_or(ReadError::ShuttingDown)?, place))
     }
@@ -241,6 +256,7 @@ impl Attachment {
                 (Ok(Some(event)), _) => return Ok(Emitted { event, position: *position }),
                 (Err(Missed), _) => return Err(EventError::Missed { after: *position }),
                 (Ok(None), Ok(())) => {
+                    // An on-disk machine pauses between its batches while no caller waits. End that pause.
                     self.wakers.batching.on_caller_waiting();
                     emitted.await;
                 }

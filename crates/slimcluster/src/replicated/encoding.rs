@@ -16,12 +16,14 @@ use crate::{Replicated, StateMachine};
 
 /// The codec with which a handle submits its commands.
 pub(crate) enum CommandCodec<S: StateMachine> {
+    /// The id of a built-in codec: MessagePack or JSON.
     Library(u8),
+    /// A codec of the application.
     Own(Arc<dyn Codec<S::Command>>),
 }
 
 impl<S: StateMachine> Replicated<S> {
-    /// Encodes and checks a command, and lends its bytes to `take`.
+    /// Encodes and checks a command, and lends its bytes to `take`. `CommandKind` has its machine, codec and version.
     pub(super) fn encoded<T>(
         &self,
         machine: MachineId,
@@ -32,6 +34,7 @@ impl<S: StateMachine> Replicated<S> {
         let mut bytes = SCRATCH.take();
         let codec = match &self.codec {
             CommandCodec::Library(usual) => {
+                // A `HUMAN_READABLE` machine gets another codec, once the log has the format for it.
                 let codec = self.machine.codec_for(*usual);
                 write_checked::<S>(codec, command, &mut bytes)
                     .map_err(|refused| self.unless_too_early(codec, refused))?;
@@ -42,6 +45,7 @@ impl<S: StateMachine> Replicated<S> {
                 codec.id()
             }
         };
+        // This checks the size, and adds the proof of the hold if the handle has one.
         let kind = self.attachment.prepare(CommandKind { machine, codec, version }, &mut bytes)?;
         let taken = take(kind, &mut bytes);
         if bytes.capacity() <= SCRATCH_BYTES_MAX {
@@ -83,7 +87,7 @@ impl<S: StateMachine> CommandCodec<S> {
     }
 }
 
-/// `bytes` must be empty.
+/// Encodes with a built-in codec into `bytes`, which must be empty, and checks that the result can be decoded.
 #[inline]
 fn write_checked<S: StateMachine>(codec: u8, command: &S::Command, bytes: &mut Vec<u8>) -> Result<(), Refused> {
     // JSON also refuses values that MessagePack takes, such as a map whose keys are tuples.
@@ -92,6 +96,7 @@ fn write_checked<S: StateMachine>(codec: u8, command: &S::Command, bytes: &mut V
     (S::ENCODING.check_command)(codec, command, bytes).map_err(|error| unreadable(&error, Encoding::<S>::REMEDY))
 }
 
+/// The same for a codec of the application.
 fn encode_checked<C: 'static>(codec: &dyn Codec<C>, command: &C) -> Result<Vec<u8>, Refused> {
     let bytes = codec.encode(command).map_err(|error| Refused::Codec(error.to_string()))?;
     let remedy = "decode of the codec must read whatever its encode writes";
@@ -117,6 +122,7 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
+/// A larger buffer is freed, so that one large command does not occupy memory forever.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 #[cfg(test)]

@@ -46,8 +46,10 @@ use crate::{Hold, StateMachine};
 /// # }
 /// ```
 pub struct Replicated<S: StateMachine> {
-    // A web framework clones its state several times for each request, so a clone must touch few counters.
+    /// The untyped part of the handle, which talks to the event loop. It is behind one `Arc`, because a web framework
+    /// clones its state several times for each request, so a clone must touch few counters.
     pub(crate) attachment: Arc<Attachment>,
+    /// The state on this node.
     pub(super) machine: Arc<Typed<S>>,
     pub(super) codec: CommandCodec<S>,
 }
@@ -57,6 +59,7 @@ impl<S: StateMachine> Replicated<S> {
         Replicated { attachment: Arc::new(attachment), machine: Arc::new(machine), codec }
     }
 
+    /// Returns a handle whose commands the log rejects once `hold` is lost.
     pub(crate) fn fenced_by(&self, hold: Hold) -> Self {
         let mut fenced = self.clone();
         Arc::make_mut(&mut fenced.attachment).hold = Some(hold);
@@ -83,6 +86,7 @@ impl<S: StateMachine> Replicated<S> {
     /// Dropping the future does not cancel the command, and loses its outcome. A second call submits a second command.
     pub async fn submit(&self, command: S::Command) -> Result<S::Reply, SubmitError> {
         let span = tracing::debug_span!("submit", machine = self.name(), command = tracing::field::Empty);
+        // Commands name their machine by an id, which the log assigns once the cluster has formed.
         let machine = self.attachment.known_id().await?;
         let outcome =
             span.in_scope(|| self.encoded(machine, &command, |kind, bytes| self.attachment.send(kind, bytes)))??;
@@ -109,9 +113,11 @@ impl<S: StateMachine> Replicated<S> {
         self.reply(self.attachment.resubmit(id).await?)
     }
 
+    /// Decodes the reply of a committed command, or returns why there is none.
     pub(super) fn reply(&self, outcome: Outcome) -> Result<S::Reply, SubmitError> {
         let (.., reply) = self.attachment.committed(outcome)?;
         (S::ENCODING.decode_reply)(&reply).map_err(|error| {
+            // If the reply could not be encoded, its bytes are an error text that has a remedy already.
             let has_remedy = failure_of_reply(&reply).is_some();
             SubmitError::Reply(if has_remedy { error.0 } else { format!("{error}; {}", Encoding::<S>::REMEDY) })
         })

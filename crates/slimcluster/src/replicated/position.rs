@@ -21,6 +21,7 @@ pub struct EventPosition {
     /// The cluster's uuid, folded to 64 bits. A recovered cluster reuses log indices, and only its new uuid tells its
     /// positions from the old ones.
     pub(super) cluster: u64,
+    /// The log index of the command, and the number of the event within it.
     pub(super) place: Place,
 }
 

@@ -51,10 +51,12 @@ impl<S: StateMachine> Replicated<S> {
     /// [`ReadError::Behind`] if this node has restarted and has not caught up yet. [`ReadError::Failed`] if the state
     /// machine has panicked.
     pub fn read_local<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
+        // This fails until the node has caught up after its start.
         self.attachment.check_local()?;
         self.read_applied(read)
     }
 
+    /// Runs `read` on the state as it is now, without any check that it is current.
     pub(crate) fn read_applied<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         let readers = &self.cluster().shared().readers;
         // Holding this lock tells the event loop not to apply commands itself, where it would wait for this reader. The

@@ -44,12 +44,14 @@ impl<S: StateMachine> Replicated<S> {
         commands: impl IntoIterator<Item = S::Command>,
     ) -> Vec<Result<S::Reply, SubmitError>> {
         let commands: Vec<S::Command> = commands.into_iter().collect();
+        // Commands name their machine by an id, which the log assigns once the cluster has formed.
         let machine = match self.attachment.known_id().await {
             Ok(machine) => machine,
             Err(refused) => return commands.iter().map(|_| Err(refused.clone().into())).collect(),
         };
         let mut results = Vec::with_capacity(commands.len());
         let mut commands = commands.into_iter();
+        // The encoded command that did not fit into the last part.
         let mut next = None;
         let mut has_failed = false;
         while next.is_some() || commands.len() > 0 {
@@ -81,11 +83,14 @@ impl<S: StateMachine> Replicated<S> {
         next: &mut Option<CommandBuffer>,
         commands: &mut vec::IntoIter<S::Command>,
     ) -> Part {
+        // A command that is left over from the last part comes first, and was not refused.
         let mut part = Part { refused: next.iter().map(|_| None).collect(), commands: next.take() };
         while next.is_none()
             && let Some(command) = commands.next()
         {
             let added = self.encoded(machine, &command, |kind, bytes| {
+                // Begins a batch with this command, and reserves room for the remaining ones at the same size, plus
+                // four bytes for each length.
                 let begin = || CommandBuffer::new(kind, bytes, (commands.len() + 1).saturating_mul(bytes.len() + 4));
                 match &mut part.commands {
                     Some(batch) => *next = (!batch.push(kind, bytes)).then(begin),

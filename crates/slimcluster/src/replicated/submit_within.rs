@@ -16,7 +16,7 @@ use crate::{Replicated, StateMachine};
 const PAUSE: Duration = Duration::from_millis(50);
 /// The pause while some node's build cannot read the command, as in a rolling upgrade. It is longer, because each such
 /// attempt adds an entry to the log.
-const PAUSE_OF_A_DEPLOYMENT: Duration = Duration::from_secs(1);
+const PAUSE_DURING_UPGRADE: Duration = Duration::from_secs(1);
 
 impl<S: StateMachine> Replicated<S> {
     /// Like [`submit`](Replicated::submit), but does not give up before `time` has passed. It submits the command again
@@ -56,6 +56,8 @@ impl Retries {
         Retries { began: Instant::now(), time }
     }
 
+    /// Waits for the id that the log assigns to the state machine, with retries. `Attachment` is the untyped part of
+    /// its handle.
     pub async fn known_id(&self, attachment: &Attachment) -> Result<MachineId, Refused> {
         loop {
             match attachment.known_id().await {
@@ -65,6 +67,7 @@ impl Retries {
         }
     }
 
+    /// Calls `attempt` again after a refusal that may pass, and `resubmit` after an unknown outcome.
     pub async fn submit<T, A: Future<Output = Result<T, SubmitError>>, R: Future<Output = Result<T, SubmitError>>>(
         &self,
         attachment: &Attachment,
@@ -102,7 +105,7 @@ impl Retries {
 fn pause_after(refused: &Refused) -> Option<Duration> {
     match refused {
         Refused::NoLeader { .. } | Refused::Overloaded | Refused::StateUnusable { .. } => Some(PAUSE),
-        Refused::Unreadable { .. } => Some(PAUSE_OF_A_DEPLOYMENT),
+        Refused::Unreadable { .. } => Some(PAUSE_DURING_UPGRADE),
         _ => None,
     }
 }

@@ -79,7 +79,8 @@ impl<S: StateMachine> Replicated<S> {
         let (value, place) = self
             .read(|state| {
                 // Begin at the applied index if that is after the last event. A later position is more likely to be
-                // still in the journal of another node, if the subscriber resumes there.
+                // still in the journal of another node, if the subscriber resumes there. A `Place` is a log index with
+                // the number of an event in that entry.
                 let applied = Place::end_of(self.cluster().shared().applied.borrow().index);
                 let place = self.machine.journal().end().max(applied);
                 (read(state), place)

@@ -60,6 +60,7 @@ impl<S: StateMachine> Replicated<S> {
             changed = self.attachment.wakers.state.notified();
             // Check for a stop first, but report it only after the condition has seen the final state.
             let running = self.attachment.check_running();
+            // This reads the local state, which is enough after the linearizable read above.
             if let Some(value) = self.read_applied(|state| condition(state).value())? {
                 return Ok(value);
             }

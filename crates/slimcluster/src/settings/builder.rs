@@ -1,6 +1,9 @@
 //! `ClusterBuilder`, which collects the settings of a node, and validates them at its start.
 //!
 //! Some settings fall back to environment variables here. `environment.rs` builds a whole builder from variables.
+//!
+//! The *plug-ins* are the replaceable parts: transport, storage and discovery. To *found* a cluster is to take part in
+//! its bootstrap. `settings.meta` is what the node gossips about itself: its HTTP address and its tags.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,6 +18,7 @@ use slimcluster_seal::Keyring;
 use super::consensus::Raft;
 use super::deployment::Deployment;
 use super::environment::{self, BUILD, REQUIRE_TOKEN, ZONE};
+use super::key_source::{KEY, KeySource};
 use super::known_variables::{BACKUP, KnownVariables};
 use super::membership::Membership;
 use super::naming::Naming;
@@ -54,11 +58,13 @@ pub struct ClusterBuilder {
     settings: Settings,
     plug_ins: PlugIns,
     pub(crate) extensions: Extensions,
+    /// The variables that the node or an extension reads. Any other `SLIMCLUSTER_` variable causes a warning.
     known_variables: KnownVariables,
     /// Set by `forbid_founding`, to the data directory at that call (which may be `None`). `finish` enforces both, so
     /// that no later call of the builder can undo them.
     only_joins_in: Option<Option<PathBuf>>,
-    /// `None` unless the options come from variables.
+    /// The operator's variables that later calls of the builder must not undo. `None` unless the options come from
+    /// variables.
     deployment: Option<Deployment>,
     // These five enter `settings` at the start, because reading or checking them can fail.
     node_name: Option<String>,
@@ -89,6 +95,7 @@ impl ClusterBuilder {
         }
     }
 
+    /// Gives the node the clock of a test cluster, and turns off the warnings about unused variables.
     #[cfg(feature = "testing")]
     pub(crate) fn in_test(mut self, time: Arc<crate::time::Time>) -> Self {
         self.settings.time = time;
@@ -123,6 +130,7 @@ impl ClusterBuilder {
         self.build_from("build_name", name.into())
     }
 
+    /// Like `build_name`. An error about the name blames `origin`.
     pub(super) fn build_from(self, origin: &'static str, name: String) -> Self {
         ClusterBuilder { build: Some((origin, name)), ..self }
     }
@@ -137,6 +145,7 @@ impl ClusterBuilder {
         self.zone_from("zone", name.into())
     }
 
+    /// Like `zone`. An error about the name blames `origin`.
     pub(super) fn zone_from(self, origin: &'static str, name: String) -> Self {
         ClusterBuilder { zone: Some((origin, name)), ..self }
     }
@@ -367,7 +376,7 @@ impl ClusterBuilder {
             return Err(StartError::option(
                 "discovery",
                 plug_ins.discovery.len(),
-                format!("at most {DISCOVERY_MAX} sources"),
+                format!("give at most {DISCOVERY_MAX} sources"),
             ));
         }
         if let Some(advertise) = &settings.advertise {
@@ -389,6 +398,7 @@ impl ClusterBuilder {
         }
         let zone = self.zone.or_else(|| Some((ZONE, environment::zone()?)));
         settings.zone = zone.map(|(origin, name)| checked_zone(origin, name)).transpose()?;
+        // Until `Cluster::serve` says otherwise, the tags describe the HTTP server as one of the program.
         announce_http(&mut settings.meta, HttpServer::Custom);
         let key = self.key.map_or_else(KeySource::from_environment, |key| Ok(Some(key)))?;
         settings.ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
@@ -403,14 +413,14 @@ impl ClusterBuilder {
         }
         settings.memory_limit = match settings.memory_limit {
             Some(bytes) => Some(
-                values::checked_memory_limit(bytes)
+                values::checked_memory_size(bytes)
                     .map_err(|problem| StartError::option("memory_limit", bytes, problem))?,
             ),
             None => environment::memory_limit()?,
         };
         settings.sql_cache = match settings.sql_cache {
             Some(bytes) => Some(
-                values::checked_memory_limit(bytes)
+                values::checked_memory_size(bytes)
                     .map_err(|problem| StartError::option("sql_cache", bytes, problem))?,
             ),
             None => environment::sql_cache()?,
@@ -450,47 +460,6 @@ pub(crate) fn check_cluster_id(id: &str) -> Result<(), StartError> {
     check_text("cluster id", id, "give the cluster a name that all its nodes share")
 }
 
-#[derive(Clone)]
-enum KeySource {
-    /// Where the text came from, and the text.
-    Text(&'static str, String),
-    File(PathBuf),
-}
-
-impl KeySource {
-    fn from_environment() -> Result<Option<Self>, StartError> {
-        let given = |name| std::env::var_os(values::unless_empty(name)?);
-        let text = || values::variable(KEY).map(|key| KeySource::Text(KEY, key));
-        match (given(KEY), given(KEY_FILE)) {
-            (Some(_), Some(_)) => {
-                let problem = format!("{KEY_FILE} is set too; set only one of them");
-                Err(StartError::Key { origin: KEY.to_owned(), problem })
-            }
-            (None, Some(path)) => {
-                let refused = |problem| StartError::Key { origin: KEY_FILE.to_owned(), problem };
-                Ok(Some(KeySource::File(values::path(path).map_err(refused)?)))
-            }
-            // The variable is set but empty, as after a secret that was not filled in. Let that fail as an invalid key,
-            // so that the node does not run unencrypted.
-            (None, None) if values::variable(KEY_FILE).is_some() => Ok(Some(KeySource::Text(KEY_FILE, String::new()))),
-            (_, None) => Ok(text()),
-        }
-    }
-
-    fn read(self) -> Result<Keyring, StartError> {
-        let (origin, ring) = match self {
-            KeySource::Text(source, text) => (source.to_owned(), values::keys(&text)),
-            // Somebody may have given the key itself instead of a path.
-            KeySource::File(path) if values::keys(&path.to_string_lossy()).is_ok() => {
-                let problem = format!("this is a key, not the path of a file: use {KEY} or .key(..)");
-                ("the key file".to_owned(), Err(problem))
-            }
-            KeySource::File(path) => (format!("the file {}", path.display()), values::keys_in(&path)),
-        };
-        ring.map_err(|problem| StartError::Key { origin, problem })
-    }
-}
-
 /// SWIM datagrams carry names, so names must be short. Control characters would garble logs.
 fn check_text(option: &'static str, text: &str, remedy: &str) -> Result<(), StartError> {
     let problem = if text.trim().is_empty() {
@@ -513,6 +482,7 @@ fn checked_zone(origin: &'static str, name: String) -> Result<String, StartError
     Err(StartError::option(origin, name, remedy))
 }
 
+/// Adds the name of the build to the gossiped tags.
 fn add_build(tags: &mut Tags, name: &str) -> Result<(), String> {
     if name.contains(',') || !is_plain(name, BUILD_BYTES_MAX) {
         return Err(format!(
@@ -548,8 +518,6 @@ fn check_advertise(advertise: &str) -> Result<(), StartError> {
     Err(StartError::option("advertise", advertise, problem))
 }
 
-const KEY: &str = "SLIMCLUSTER_KEY";
-const KEY_FILE: &str = "SLIMCLUSTER_KEY_FILE";
 /// Enough for a version and the hash of a commit.
 const BUILD_BYTES_MAX: usize = 64;
 const DISCOVERY_MAX: usize = 16;

@@ -10,6 +10,7 @@ use crate::error::StartError;
 /// Consensus with Raft: which nodes form the cluster, and the timing of elections.
 #[derive(Clone, Debug)]
 pub struct Raft {
+    /// The number of nodes that bootstrap the cluster.
     pub(crate) node_count: usize,
     pub(crate) initial_names: Option<Vec<String>>,
     pub(crate) options: raft::Options,
@@ -21,6 +22,7 @@ pub struct Raft {
     pub(crate) may_found: bool,
     pub(crate) may_vote: bool,
     pub(crate) replace_after: Duration,
+    /// The largest drift of a clock, as a share. `None` turns lease reads off.
     pub(crate) lease_drift: Option<f64>,
 }
 

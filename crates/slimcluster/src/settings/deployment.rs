@@ -22,18 +22,23 @@ use crate::log;
 pub(super) struct Deployment {
     /// The cluster id, without spaces and quotes.
     pub cluster: String,
+    /// `SLIMCLUSTER_DATA`.
     pub data: Option<PathBuf>,
+    /// `SLIMCLUSTER_HTTP`.
     pub http: Option<String>,
-    /// Whether `SLIMCLUSTER_ADVERTISE_HTTP` is set.
+    /// Whether `SLIMCLUSTER_ADVERTISE_HTTP` is set, as on a host that maps the HTTP port to another one.
     pub is_http_mapped: bool,
     pub stop_delay: Duration,
     pub is_ephemeral: bool,
+    /// `SLIMCLUSTER_JOIN`: the node never bootstraps a cluster.
     pub joins: bool,
     pub never_votes: bool,
+    /// The settings of Raft as the variables gave them, to detect those that the program has replaced.
     pub raft: Raft,
     pub initial_names: Option<Vec<String>>,
+    /// Whether a `SLIMCLUSTER_BACKUP` variable is set.
     pub wants_backups: bool,
-    /// No operator has given anything: the values are those of `development`.
+    /// No variable is set, and the values are the defaults for `cargo run`; see `development.rs`.
     pub is_development: bool,
 }
 
@@ -41,6 +46,8 @@ impl Deployment {
     /// Applies the values to the final settings. Fails if the node would keep its data in memory although the operator
     /// has given a data directory.
     pub fn enforce(self, settings: &mut Settings, plug_ins: &PlugIns) -> Result<(), StartError> {
+        // Keep the id without spaces and quotes if it differs, because the storage may have been created with either
+        // form.
         settings.trimmed_cluster_id = Some(self.cluster).filter(|trimmed| *trimmed != settings.cluster_id);
         settings.http = self.http;
         settings.is_http_mapped = self.is_http_mapped;
@@ -55,19 +62,25 @@ impl Deployment {
                 raft.node_count = names.len();
                 raft.initial_names = Some(names);
             }
-            for variable in overridden_variables(&self.raft, raft).filter(|_| !self.is_development) {
-                let cause = "this program gives .consensus(..) another value. Make both equal";
-                log!(WARN, node = settings.node_name, "{variable} has no effect, because {cause}");
+            if !self.is_development {
+                for variable in overridden_variables(&self.raft, raft) {
+                    let cause = "this program gives .consensus(..) another value. Make both equal";
+                    log!(WARN, node = settings.node_name, "{variable} has no effect, because {cause}");
+                }
             }
         }
         if self.is_development
             && let Some(data) = plug_ins.storage.as_ref().and_then(|storage| storage.wal_directory())
         {
+            // Tell the developer where the data is.
             development::announce(data);
         }
         let is_in_memory =
             plug_ins.storage.as_ref().is_some_and(|storage| storage.durability() == Durability::Ephemeral);
-        let Some(data) = self.data.filter(|_| is_in_memory) else { return Ok(()) };
+        if !is_in_memory {
+            return Ok(());
+        }
+        let Some(data) = self.data else { return Ok(()) };
         let problem = match self.is_ephemeral {
             true => "SLIMCLUSTER_EPHEMERAL keeps all data in memory, so a stop loses it; remove one of the two",
             false => "this program keeps all data in memory, so a stop loses it; turn on SLIMCLUSTER_EPHEMERAL instead",

@@ -17,6 +17,7 @@ use crate::log;
 /// Added to the error about missing variables.
 pub(super) const HINT: &str =
     "\nFor a trial, use `slimcluster dev -- PROGRAM`, or `cargo run` without --release and any SLIMCLUSTER variable";
+/// The folder beside the program's `Cargo.toml` that has the data.
 const FOLDER: &str = ".slimcluster";
 
 /// The data directory of this program, if it runs in development.
@@ -28,9 +29,11 @@ fn data_of(is_debug: bool, program: &Path, variables: &BTreeMap<OsString, OsStri
     // An empty or misspelled variable counts, too.
     let is_of_deployment = |name: String| name.contains(PREFIX) || name == "KUBERNETES_SERVICE_HOST";
     let is_deployed = variables.keys().any(|name| is_of_deployment(name.to_string_lossy().to_uppercase()));
-    // Tests, and the programs that they start, must not touch the developer's data.
+    // Tests, and the programs that they start, must not touch the developer's data. Cargo puts test programs into the
+    // folder `deps`, and gives them `CARGO_BIN_EXE_` variables.
     let is_test = program.parent()?.ends_with("deps")
         || variables.keys().any(|name| name.to_string_lossy().starts_with("CARGO_BIN_EXE_"));
+    // `cargo run` sets both variables. The second one is the folder of the package.
     let package = variables.get(OsStr::new("CARGO")).and(variables.get(OsStr::new("CARGO_MANIFEST_DIR")))?;
     let data = Path::new(package).join(FOLDER).join(program.file_name()?);
     (is_debug && !is_deployed && !is_test).then_some(data)

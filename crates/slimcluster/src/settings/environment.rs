@@ -39,6 +39,7 @@ pub(crate) fn builder_from_env() -> Result<ClusterBuilder, StartError> {
     }
 }
 
+/// `development_data` is the data directory of a program that runs under `cargo run` without any variable.
 fn build_from_variables(
     variable: &dyn Fn(&'static str) -> Option<String>,
     development_data: Option<PathBuf>,
@@ -58,6 +59,7 @@ fn build_from_variables(
     let transport = IpTransport::from_variables(variable)?;
     let is_alone = nodes == Some(1) && !joins && !never_votes;
     let finds_others = !seeds.is_empty() || variables.get("SLIMCLUSTER_MULTICAST").is_some();
+    // `get` removes spaces and quotes around a value.
     let trimmed = variables.get("SLIMCLUSTER_CLUSTER").unwrap_or_default();
     let data = variables.read("SLIMCLUSTER_DATA", |text| values::path(text))?;
     let is_ephemeral = variables.flag("SLIMCLUSTER_EPHEMERAL")?;
@@ -98,9 +100,9 @@ fn build_from_variables(
         .membership(variables.swim()?)
         .consensus(raft.clone())
         .seeds(seeds);
-    builder = match data.clone().or(development_data).filter(|_| !is_ephemeral) {
-        Some(data) => builder.storage(Wal::at(data)),
-        None => builder.storage(Memory),
+    builder = match data.clone().or(development_data) {
+        Some(data) if !is_ephemeral => builder.storage(Wal::at(data)),
+        _ => builder.storage(Memory),
     };
     if let Some(bytes) = variables.read(MEMORY_LIMIT, values::memory)? {
         builder = builder.memory_limit(bytes);
@@ -132,6 +134,7 @@ fn build_from_variables(
         builder = builder.serialization(Serialization::Json);
     }
     let http = variables.get("SLIMCLUSTER_HTTP");
+    // These values are applied again at the start, so that later calls of the builder cannot undo them.
     let deployment = Deployment {
         cluster: trimmed,
         data,
@@ -160,8 +163,8 @@ pub(super) fn warn_of_template_leftovers(cluster_id: &str, node_name: &str) {
     }
 }
 
-/// Reports all missing variables at once, one on each line. Each item has the name of a variable, whether its
-/// requirement is met, and the remedy.
+/// Reads `SLIMCLUSTER_REQUIRE_TOKEN`. Like the cluster key, it counts for every node of the process, also for one that
+/// the program configures with the builder.
 pub(super) fn requires_token() -> Result<Option<bool>, StartError> {
     Variables(values::variable).read(REQUIRE_TOKEN, values::flag)
 }
@@ -203,7 +206,7 @@ impl IpTransport {
         let variables = Variables(variable);
         let group = variables.get("SLIMCLUSTER_MULTICAST").map(|text| multicast(&text)).transpose()?;
         let port = variables.read("SLIMCLUSTER_PORT", values::port)?.unwrap_or(PORT_DEFAULT);
-        let host = variables.read("SLIMCLUSTER_BIND", without_port)?.unwrap_or(BIND.to_owned());
+        let host = variables.read("SLIMCLUSTER_BIND", without_port)?.unwrap_or(BIND_DEFAULT.to_owned());
         let transport = IpTransport::port(port).bind(host);
         Ok(match group {
             Some(group) => transport.multicast_on(group.ip(), group.port()),
@@ -220,6 +223,7 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         self.0(name).map(|text| values::clean(&text).to_owned()).filter(|text| !text.is_empty())
     }
 
+    /// Parses a variable, if it is set. The error of `read` is the remedy.
     pub(super) fn read<T>(
         &self,
         name: &'static str,
@@ -236,7 +240,10 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
     /// Advertises the host at which other nodes reach this one, if it is not the bound address.
     fn advertised(&self, builder: ClusterBuilder) -> Result<ClusterBuilder, StartError> {
         let host = self.get("SLIMCLUSTER_ADVERTISE");
-        let builder = host.iter().fold(builder, ClusterBuilder::advertise);
+        let builder = match &host {
+            Some(host) => builder.advertise(host),
+            None => builder,
+        };
         if let Some(http) = self.get(ADVERTISE_HTTP) {
             let http = http.strip_prefix("http://").unwrap_or(&http).trim_end_matches('/');
             let remedy = "give the HOST:PORT at which other nodes reach this HTTP server, without TLS";
@@ -248,6 +255,7 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
             }
             return Ok(builder.advertise_http(http));
         }
+        // An HTTP server that listens on all addresses is advertised at the same host as the node, with its own port.
         let Some(host) = host else { return Ok(builder) };
         let http = self.read("SLIMCLUSTER_HTTP", values::address)?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
@@ -298,9 +306,11 @@ fn without_port(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Takes each variable with whether it is settled, and its remedy. The error has a line for each one that is not.
+/// Reports all missing variables at once, one on each line. Each item has the name of a variable, whether its
+/// requirement is met, and the remedy.
 fn require(settings: [(&'static str, bool, &str); 4]) -> Result<(), StartError> {
-    let missing = settings.into_iter().filter(|(_, is_settled, _)| !is_settled);
+    let missing = settings.into_iter().filter(|(_, is_met, _)| !is_met);
+    // Build the error from the last variable backwards. So it names the first one, and its remedy lists the others.
     missing.rfold(Ok(()), |later, (variable, _, remedy)| {
         let later = later.err().map(|error| format!("\n{error}")).unwrap_or_default();
         Err(StartError::Missing { variable, remedy: format!("{remedy}{later}") })
@@ -325,7 +335,7 @@ const ADVERTISE_HTTP: &str = "SLIMCLUSTER_ADVERTISE_HTTP";
 const STOP_DELAY_MAX: Duration = Duration::from_secs(4);
 const MEMORY_LIMIT: &str = "SLIMCLUSTER_MEMORY_LIMIT";
 const SQL_CACHE: &str = "SLIMCLUSTER_SQL_CACHE";
-const BIND: &str = "127.0.0.1";
+const BIND_DEFAULT: &str = "127.0.0.1";
 /// The default port of multicast announcements, shared by all nodes of a host.
 const MULTICAST_PORT: u16 = 60_000;
 

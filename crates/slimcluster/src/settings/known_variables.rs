@@ -39,6 +39,7 @@ pub(super) struct KnownVariables {
 }
 
 impl KnownVariables {
+    /// Whether something reads this variable.
     pub fn covers(&self, name: &str) -> bool {
         let is_always_known = name.strip_prefix(PREFIX).is_some_and(|rest| ALWAYS_KNOWN.contains(&rest));
         self.covers_all || is_always_known || self.names.contains(&name)
@@ -49,8 +50,13 @@ impl KnownVariables {
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy();
             let is_set = !values::clean(&value.to_string_lossy()).is_empty();
+            // A name in lower case, or with spaces or quotes around it, is never read, but was probably meant for the
+            // node.
             let meant = values::clean(&name).to_uppercase();
-            let Some(rest) = meant.strip_prefix(PREFIX).filter(|_| is_set && !self.covers(&name)) else { continue };
+            let Some(rest) = meant.strip_prefix(PREFIX) else { continue };
+            if !is_set || self.covers(&name) {
+                continue;
+            }
             let reader = READERS.iter().find(|(start, _)| rest.starts_with(start));
             let reader = reader.map_or("calls Cluster::from_env, or adds the right extension", |(_, reader)| reader);
             let remedy = format!("check its spelling, and that this program {reader}");

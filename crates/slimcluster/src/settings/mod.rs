@@ -10,7 +10,7 @@
 // * `environment` fills a builder from variables. `naming` makes its errors name these variables.
 //   `deployment` guards the variables that protect data, `timing` reads those for Raft and SWIM, and
 //   `known_variables` finds those that nothing reads. `development` stands in for them under `cargo run`.
-// * `values` parses single values.
+// * `values` parses single values, and `key_source` reads the cluster key.
 //
 // This folder starts nothing, and knows neither the driver nor a service.
 
@@ -20,6 +20,7 @@ pub(crate) mod consensus;
 mod deployment;
 mod development;
 mod environment;
+mod key_source;
 mod known_variables;
 pub(crate) mod membership;
 mod naming;

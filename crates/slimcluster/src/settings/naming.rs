@@ -24,6 +24,7 @@ impl Naming {
                 StartError::Option { option, value, problem: without_methods(problem) }
             }
             StartError::Address { address, problem } => {
+                // This error names no setting, so infer it from the address.
                 let origin = match address.parse::<SocketAddr>() {
                     _ if advertise.as_ref() == Some(&address) => "SLIMCLUSTER_ADVERTISE",
                     Ok(group) if group.ip().is_multicast() => "SLIMCLUSTER_MULTICAST",
@@ -38,6 +39,7 @@ impl Naming {
     }
 }
 
+/// Replaces each method in a remedy by its variable: "call .seeds(..)" becomes "use SLIMCLUSTER_SEEDS".
 fn without_methods(remedy: String) -> String {
     VARIABLES.iter().fold(remedy, |text, (method, variable)| {
         let call = format!(".{method}(..)");

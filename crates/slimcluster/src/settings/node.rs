@@ -52,6 +52,7 @@ pub(crate) struct Settings {
     pub handle_signals: bool,
     pub stable_identity: bool,
     pub zone: Option<String>,
+    /// The clock of schedules and rate limits, which a test cluster can advance.
     pub time: Arc<Time>,
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The values depend on each other. So a default adapts to the value that is given: a short election timeout also
 //! shortens the heartbeat interval, and the probe timeout is half of the probe interval.
+//!
+//! `Variables::read` parses one variable if it is set. The error of a parser is the remedy for the operator.
 
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -24,12 +26,17 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
             raft = raft.heartbeat_interval(interval).election_timeout(range);
         }
         let shortest = raft.options.election_timeout_min;
+        // The heartbeat interval may be at most half of the shortest election timeout, and at most the width of its
+        // range.
         let longest = (shortest / 2).min(raft.options.election_timeout_max - shortest);
         let interval = self.read("SLIMCLUSTER_HEARTBEAT_INTERVAL", |text| {
             time_in(text, MILLISECOND..=longest)
                 .map_err(|remedy| remedy + "; for more, raise SLIMCLUSTER_ELECTION_TIMEOUT")
         })?;
-        Ok(interval.into_iter().fold(raft, Raft::heartbeat_interval))
+        if let Some(interval) = interval {
+            raft = raft.heartbeat_interval(interval);
+        }
+        Ok(raft)
     }
 
     pub(super) fn swim(&self) -> Result<Swim, StartError> {
@@ -46,7 +53,13 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
             let factor = values::clean(text).parse().ok().filter(|factor| (1..=100).contains(factor));
             factor.ok_or_else(|| "give a whole number from 1 to 100".to_owned())
         })?;
-        Ok(factor.into_iter().fold(timeout.into_iter().fold(swim, Swim::probe_timeout), Swim::suspicion_mult))
+        if let Some(timeout) = timeout {
+            swim = swim.probe_timeout(timeout);
+        }
+        if let Some(factor) = factor {
+            swim = swim.suspicion_mult(factor);
+        }
+        Ok(swim)
     }
 }
 
@@ -62,6 +75,7 @@ fn election_timeout(text: &str) -> Result<Range<Duration>, String> {
     })
 }
 
+/// Parses a duration, and checks that it is within `limits`.
 fn time_in(text: &str, limits: RangeInclusive<Duration>) -> Result<Duration, String> {
     let time = values::duration(text).ok().filter(|time| limits.contains(time));
     time.ok_or_else(|| format!("give a time from {:?} to {:?} with its unit", limits.start(), limits.end()))

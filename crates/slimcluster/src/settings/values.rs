@@ -101,6 +101,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     let text = clean(text).to_lowercase();
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = &text[number.len()..];
+    // The factor of the unit: a power of 1,000, or of 1,024 if an `i` follows the letter.
     let units = ["", "k", "m", "g"].into_iter().zip(0..).find_map(|(letter, power)| {
         match unit.strip_suffix('b').unwrap_or(unit).strip_prefix(letter)? {
             "" => Some(1_000_f64.powi(power)),
@@ -114,12 +115,13 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     bytes.map(|bytes| bytes as u64).ok_or_else(|| "give a number of bytes, or a size such as 64MiB".to_owned())
 }
 
-/// A size of memory. A small number has probably lost its unit.
+/// A memory limit or the size of a cache, of at least 1 MiB.
 pub fn memory(text: &str) -> Result<u64, String> {
-    bytes(text).and_then(checked_memory_limit)
+    bytes(text).and_then(checked_memory_size)
 }
 
-pub(super) fn checked_memory_limit(bytes: u64) -> Result<u64, String> {
+/// Checks a memory limit or the size of a cache. A value below 1 MiB has probably lost its unit.
+pub(super) fn checked_memory_size(bytes: u64) -> Result<u64, String> {
     if bytes >= 1 << 20 {
         Ok(bytes)
     } else {
@@ -143,6 +145,7 @@ pub fn path(given: impl AsRef<OsStr>) -> Result<PathBuf, String> {
     let given = Path::new(given.as_ref());
     let home = std::env::home_dir();
     let Some(text) = given.to_str() else { return Ok(given.to_owned()) };
+    // `given` is the literal text, and `meant` is the path after cleaning and expanding it.
     match meant_path(clean(text), home) {
         Ok(meant) if meant == given || !has_content(given) => Ok(meant),
         Ok(meant) if has_content(&meant) => {
@@ -184,6 +187,7 @@ pub(super) fn template_leftover(text: &str) -> Option<&'static str> {
     (text.contains(" #") || text.contains("\t#")).then_some("it contains a comment")
 }
 
+/// Whether the path is a file, or a directory that is not empty.
 pub(super) fn has_content(path: &Path) -> bool {
     path.is_file() || std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
 }
@@ -207,6 +211,7 @@ pub fn text_in(file: &Path) -> Result<String, String> {
     let units = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
+    // A byte order mark at the start tells UTF-16 from UTF-8.
     Ok(match &bytes[..] {
         [0xff, 0xfe, rest @ ..] => units(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => units(rest, u16::from_be_bytes),

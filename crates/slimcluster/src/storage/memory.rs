@@ -32,6 +32,7 @@ impl Storage for Memory {
             phase: Phase::Fresh,
             abandoned: Vec::new(),
         };
+        // A storage in memory is always new: the first start of a node without a cluster or any data.
         let recovered = Recovered {
             identity,
             hard_state: HardState::default(),
@@ -60,6 +61,7 @@ impl Storage for Memory {
 struct Log {
     runs: BTreeMap<Index, Run>,
     bytes: usize,
+    /// The baseline and the terms of the log, without the entries.
     summary: LogSummary,
     /// The baseline that the node's identity implies, before any compaction. In a formed cluster, it stands for entry
     /// 1.
@@ -72,18 +74,20 @@ impl Log {
     /// Executes one write. Returns an error for a write that no correct caller makes.
     fn execute(&mut self, write: &Write) -> Result<(), String> {
         if write.group != GroupId::DEFAULT {
-            return Err(format!("a write of group {}", write.group));
+            return Err(format!("a write for Raft group {}, which this build does not support", write.group));
         }
         if let Some(identity) = &write.identity {
+            // Entry 1 of a formed cluster is stored in the identity, so a new identity can move the start of the log.
             let founding = identity.phase.founding_log(GroupId::DEFAULT);
             if founding.baseline() != &self.founding {
                 if !self.runs.is_empty() {
-                    return Err("a new beginning for a log that is not empty".to_owned());
+                    return Err("the node cannot join another cluster, because its log already has entries".to_owned());
                 }
                 self.founding = founding.baseline().clone();
                 self.summary = founding;
             }
         }
+        // The leader's snapshot replaces the whole log.
         if let Some(baseline) = &write.begins_after {
             self.summary = LogSummary::new(Baseline::clone(baseline));
             self.runs.clear();
@@ -141,6 +145,7 @@ impl Log {
             let bytes = run.encoded_len();
             if bytes > left {
                 if runs.is_empty() {
+                    // Return at least one entry, even if it exceeds the limit.
                     runs.push(run.head_within(left));
                 }
                 break;
@@ -183,6 +188,7 @@ impl StorageWriter for Writer {
     fn full(&self) -> Option<String> {
         let log = self.log.read().unwrap_or_else(PoisonError::into_inner);
         let snapshot = self.snapshots.newest().map_or(0, |snapshot| snapshot.bytes);
+        // A large state has its snapshots far apart, so its log may be several times the size of a snapshot.
         let bytes_max = LOG_BYTES_MAX.max(LOG_PER_SNAPSHOT * snapshot);
         (log.bytes as u64 >= bytes_max).then(|| format!("the log in memory has reached its limit of {bytes_max} bytes"))
     }
@@ -199,6 +205,7 @@ impl StorageWriter for Writer {
 
     fn free_log(&mut self, baseline: &Baseline) -> Result<bool, StorageError> {
         self.log.write().unwrap_or_else(PoisonError::into_inner).forget(baseline);
+        // No more of the log is left to free.
         Ok(false)
     }
 

@@ -2,6 +2,10 @@
 //!
 //! The restore first writes everything into a staging folder, and `commit` then makes that the node's data. So an
 //! interrupted restore never leaves half a state.
+//!
+//! A *run* is a batch of log entries, and its `chain` is the hash of the log before it. The `head` of a backup
+//! describes its cluster, and its `baseline` the last entry that the state includes. The `founders` are the cluster's
+//! initial voters.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -99,6 +103,7 @@ impl StagedRestore {
         log: impl IntoIterator<Item = Vec<Run>>,
         mut asks_first: bool,
     ) -> io::Result<Self> {
+        // The closure changes this before it fails, so that the caller can tell a gap in the log from other errors.
         let mut kind = io::ErrorKind::Other;
         let stage = || -> Result<StagedRestore, BoxError> {
             let mut backup = Backup::stream(export, "the backup".to_owned())?;
@@ -126,6 +131,7 @@ impl StagedRestore {
                 wal.write(&[Write { seq, group, identity: None, hard_state: None, begins_after: None, runs }])?;
             }
             let now = WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default();
+            // Append a configuration in which this node, with a new id, is the only voter.
             let begin = if asks_first { make_only_voter_unless_led } else { make_only_voter };
             let uuid = begin(&mut wal, NodeId(random_u128()?), node_name, now)?;
             Ok(StagedRestore { staging, uuid })

@@ -44,10 +44,12 @@ impl Storage for Wal {
                 "the data directory {path} cannot be opened ({error}): name one that this user may write"
             ))
         })?;
-        if let Some(trace) = unfinished(&self.directory).map_err(|error| StorageError::Failed(error.to_string()))? {
+        // An interrupted restore leaves a file or folder behind. A start would otherwise form an empty cluster in its
+        // place.
+        if let Some(leftover) = unfinished(&self.directory).map_err(|error| StorageError::Failed(error.to_string()))? {
             return Err(StorageError::Failed(format!(
                 "a restore into {path} has not finished: run it again. To start without it, delete {}",
-                trace.display()
+                leftover.display()
             )));
         }
         // Mention a file system that needs care, such as one whose locks do not reach other hosts.

@@ -2,6 +2,9 @@
 //!
 //! The log time and the wall clock jump. The timeouts between the nodes stay in real time, so the jump causes no
 //! election.
+//!
+//! A lock belongs to its process through a lease in the log, the *presence*. `cut` are the nodes that the test has cut
+//! off from the network.
 
 use std::time::{Duration, Instant};
 
@@ -29,14 +32,16 @@ impl<T> TestCluster<T> {
     /// # Errors
     /// The cluster has no leader, or the steps add up to more than 100 years.
     pub async fn advance(&mut self, time: Duration) -> Result<(), TestError> {
+        // Fail if tokio's clock is paused.
         check_clock()?;
         if self.time().skipped().saturating_add(time) > SKIPPED_MAX {
             return Err(TestError::TooFar { time, time_max: SKIPPED_MAX });
         }
         let nodes = self.connected();
+        // Wait until these nodes have one leader, and get its number.
         let leader = ready(nodes.clone()).await?;
         let leader = self.node(leader).clone();
-        let cut = self.running(true);
+        let cut = self.cut_off();
         let nodes: Vec<Cluster> = nodes.into_iter().map(|(_, cluster)| cluster).collect();
         // A task that began after the jump would not notice it.
         let _ =
@@ -66,6 +71,7 @@ fn jump<'a>(
         // the connected nodes first, and end the locks of the nodes that are cut off.
         let mut presences = Vec::new();
         for cluster in connected {
+            // `outlast` returns a lock that keeps the extended presence open until it is released below.
             presences.push(cluster.outlast(time).await?);
         }
         for cluster in cut {
@@ -75,7 +81,8 @@ fn jump<'a>(
         let began = Instant::now();
         leader.time().skip(time);
         loop {
-            // The leader may change before an entry has the new time.
+            // The leader may change before an entry has the new time. So ask all nodes to continue the log at that
+            // time; only a leader does.
             connected.iter().for_each(|cluster| cluster.skip_to(goal));
             let has_jumped = leader.log_time().await? >= goal;
             // A state machine may need several entries for the work that is due.
@@ -90,6 +97,7 @@ fn jump<'a>(
             presence.release().await?;
         }
         for cluster in connected {
+            // Wait until the node has applied everything up to the jump.
             cluster.catch_up().await?;
         }
         Ok(())

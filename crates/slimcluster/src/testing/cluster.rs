@@ -22,7 +22,7 @@ use crate::{Cluster, ClusterBuilder, Raft, Swim, Wal};
 
 /// A generous timeout: only a cluster that cannot work exceeds it, even on a busy host.
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The limit is low, because each node has five threads.
+/// The limit is low, because each node has several threads.
 const NODES_MAX: usize = 15;
 /// A wiped node returns with a new id, and replaces its old id as a voter after this time.
 const REPLACE_AFTER: Duration = Duration::from_secs(1);
@@ -47,7 +47,9 @@ struct NodeFactory<T> {
     settings: Box<dyn Fn(usize, ClusterBuilder) -> ClusterBuilder + Send + Sync>,
     setup: Arc<dyn Fn(Cluster) -> BoxFuture<'static, Result<T, BoxError>> + Send + Sync>,
     network: Network,
+    /// Chooses the request timeout of each node by the current faults.
     timeouts: Arc<Timeouts>,
+    /// The clock that all nodes share, and that `advance` moves.
     time: Arc<Time>,
     data: TempDir,
 }
@@ -194,7 +196,12 @@ impl<T> TestCluster<T> {
         self.running(false)
     }
 
-    pub(super) fn running(&self, is_cut: bool) -> Vec<(usize, Cluster)> {
+    /// The nodes that run and are cut off, with their numbers.
+    pub(super) fn cut_off(&self) -> Vec<(usize, Cluster)> {
+        self.running(true)
+    }
+
+    fn running(&self, is_cut: bool) -> Vec<(usize, Cluster)> {
         let cut = self.factory.network.cut();
         let all = self.nodes.iter().map(|(cluster, _)| cluster.clone()).enumerate();
         all.filter(|(node, cluster)| !cluster.is_stopped() && cut.contains(&port_of(*node)) == is_cut).collect()
@@ -253,6 +260,7 @@ pub(super) fn check_clock() -> Result<(), TestError> {
     if before.elapsed().is_zero() { Err(TestError::PausedClock) } else { Ok(()) }
 }
 
+/// Waits until all these nodes have caught up with one leader, and returns its number.
 pub(super) fn ready(nodes: Vec<(usize, Cluster)>) -> SyncBoxFuture<'static, Result<usize, TestError>> {
     Box::pin(async move {
         let check = || {

@@ -14,6 +14,7 @@ use crate::Cluster;
 use crate::driver::{Shared, StopPhase};
 use crate::settings::request_timeout::{REQUEST_TIMEOUT_DEFAULT, RequestTimeout};
 
+/// A node is identified by its port in the test network. `network.cut()` has the ports that are cut off.
 pub(super) struct Timeouts {
     network: Network,
     /// The latest node on each port.

@@ -35,6 +35,7 @@ impl AddressWait {
         has_time
     }
 
+    /// Whether the start should wait on. The first such call passes a warning to `warn`.
     fn has_time(&mut self, missing: Missing<'_>, warn: fn(String)) -> bool {
         let has_time = self.began.elapsed() < self.time && missing.may_come();
         if has_time && !std::mem::replace(&mut self.has_warned, true) {

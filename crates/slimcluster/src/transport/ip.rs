@@ -22,6 +22,7 @@ use crate::{descriptors, log};
 pub struct IpTransport {
     host: String,
     port: u16,
+    /// The multicast group for discovery.
     group: Option<Group>,
 }
 
@@ -80,6 +81,8 @@ impl IpTransport {
         Ok(UdpEndpoint { address, socket, multicast })
     }
 
+    /// Joins the multicast group, if there is one. A wrong IP version is an error only if the node has no other way to
+    /// find its peers.
     async fn join(
         &self,
         bound: SocketAddr,
@@ -112,6 +115,7 @@ impl IpTransport {
         }
     }
 
+    /// Refuses a multicast address, and one that other hosts can reach unless the options allow that.
     fn allowed(&self, wanted: SocketAddr, options: BindOptions) -> Result<SocketAddr, StartError> {
         if wanted.ip().is_multicast() {
             return Err(StartError::address(
@@ -246,6 +250,7 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 
 struct Datagrams {
     socket: UdpSocket,
+    /// Whether the socket is IPv6. It then reaches IPv4 peers through mapped addresses.
     v6: bool,
 }
 
@@ -283,6 +288,7 @@ impl StreamListener for Streams {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Box<dyn Stream>, SocketAddr)>> {
         loop {
             let (stream, from) = ready!(self.0.poll_accept(cx))?;
+            // The last file descriptors are reserved for the log, and for the connections that this node opens.
             if descriptors::nodes_may_keep(&stream) {
                 tune(&stream)?;
                 return Poll::Ready(Ok((Box::new(stream), canonical(from))));
@@ -321,12 +327,15 @@ const FREE_PORT_TRIES: usize = 16;
 const BACKLOG: i32 = 1024;
 // Room for a thousand datagrams of full length, with the overhead of the kernel.
 const UDP_BUFFER_BYTES: usize = 4 << 20;
+/// A smaller receive buffer causes a warning.
 const UDP_BUFFER_BYTES_LOW: usize = 128 << 10;
+/// The most unsent bytes in the kernel (`TCP_NOTSENT_LOWAT`). A heartbeat waits behind at most these.
 #[cfg(target_os = "linux")]
 const NOTSENT_LOWAT_BYTES: u32 = 128 << 10;
 // TCP keepalive begins late, because the nodes ping their connections themselves. Earlier probes would be most of the
 // traffic of a large idle cluster, which has a connection for each pair of nodes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+/// The interval of the keepalive probes.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
 // A connection is dead if the peer acknowledges no bytes for this long, even if the kernel would still retransmit.
 #[cfg(target_os = "linux")]

@@ -3,6 +3,8 @@
 //! One socket receives, and shares its port with the other nodes of the host. For each interface, another socket sends.
 //! It is bound to the interface's address, because receivers ping the source of an announcement. Announcements have a
 //! TTL of 1, so they never leave the network. A task polls the interfaces, which may come and go.
+//!
+//! An interface *leads out* if it is connected to other hosts.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -103,6 +105,7 @@ pub(super) async fn join(
     Ok(Box::new(multicast))
 }
 
+/// Joins the group on new interfaces, and drops those that are gone, as long as the transport lives.
 async fn follow_interfaces(multicast: Weak<Multicast>) {
     loop {
         tokio::time::sleep(FOLLOW_EVERY).await;
@@ -117,7 +120,9 @@ type Senders = Vec<(Interface, Arc<Socket>)>;
 struct Multicast {
     receiver: UdpSocket,
     senders: Latest<Arc<Senders>>,
+    /// The address and the port of the group.
     to: SocketAddr,
+    /// The address that the node is bound to. It selects the interfaces.
     bound: IpAddr,
 }
 
@@ -185,6 +190,7 @@ impl MulticastSocket for Arc<Multicast> {
     }
 
     fn try_send(&self, bytes: &[u8]) -> io::Result<()> {
+        // The send succeeds if any interface takes the datagram.
         let mut result = Err(io::ErrorKind::NotConnected.into());
         for (_, sender) in self.senders.load().iter() {
             result = result.or(sender.send_to(bytes, &self.to.into()).map(drop));
@@ -228,7 +234,8 @@ fn open_receiver(group: &Group) -> io::Result<Socket> {
         socket.set_only_v6(true)?;
     }
     // If the system allows it, bind to the group's address, so that the socket receives no other traffic to this port.
-    // A link-local group, such as ff02::1, can only be bound for a single interface.
+    // A link-local group, such as ff02::1, can only be bound for a single interface. The low four bits of the first
+    // segment are the scope, and 2 means link-local.
     let is_of_one_link = matches!(group.address, IpAddr::V6(v6) if v6.segments()[0] & 0xf <= 2);
     let bound = if is_of_one_link { Ipv6Addr::UNSPECIFIED.into() } else { group.address };
     socket.bind(&SocketAddr::new(bound, group.port).into())?;

@@ -10,6 +10,10 @@
 //! The event loop can apply a few commands itself (*inline*), which saves two wake-ups. It does so only if all state
 //! machines are `INLINE` (they promise to be quick), no reader is active, no earlier job waits, and the work fits into
 //! one slice. The mutex around the `Applier` ensures that only one thread applies at a time.
+//!
+//! The *core* is the pure Raft logic on the event loop. A *run* is a batch of log entries, and a *baseline* describes
+//! the last entry that a snapshot covers. The *observer* lets the built-in services, such as locks, react to applied
+//! entries.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -51,8 +55,9 @@ pub(super) enum Job {
     },
     /// Store a piece of the leader's snapshot; see [`Host::receive`].
     Receive(Index, Option<(u64, Bytes)>),
+    /// Attach a state machine under this name.
     Register(String, Box<dyn Machine>),
-    /// The node gave up an attempt to form a cluster, and took a new id.
+    /// The node gave up an attempt to form a cluster, and took a new id. The generation counts its process starts.
     ChangeOwner(NodeId, Generation),
     CommandStatus(CommandId, oneshot::Sender<CommandStatus>),
     /// Take a sample at this log time; see [`Host::request_sample`].
@@ -78,6 +83,7 @@ impl<O: ApplyObserver> ApplyThread<O> {
         let on_thread = Arc::clone(&work);
         let builder = std::thread::Builder::new().name(format!("snapshot-{node_name}"));
         let writer = builder.spawn(move || {
+            // The machines whose last snapshot could not be loaded again.
             let mut unloadable = Unloadable::new();
             for work in snapshot_queue {
                 on_thread.on_finished(work.finish(&on_thread.shared, &mut unloadable));
@@ -96,6 +102,7 @@ impl<O: ApplyObserver> ApplyThread<O> {
     }
 
     pub fn send(&self, job: Job) {
+        // A mere wake-up does not count, because it has no work that later entries could overtake.
         self.work.queued.fetch_add(usize::from(!matches!(job, Job::Wake)), Ordering::SeqCst);
         // The send cannot fail, because the thread runs until it gets [`Job::End`].
         let _ = self.jobs.send(job);
@@ -176,6 +183,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
                 applier.take_sample(clock, snapshot_jobs);
                 match applier.step(clock) {
                     Some(applied) => self.publish(&mut applier, applied),
+                    // The next entry must wait for a sample. Go round again, so that `take_sample` takes it.
                     None if applier.host.has_stopped_for_sample() => {}
                     None => break applier.host.sample_timeout().map_or(Duration::MAX, |at| at.since(clock.now())),
                 }
@@ -188,11 +196,13 @@ impl<O: ApplyObserver> SharedApplier<O> {
     /// Begins a snapshot if one is due, and gives the rest of its work to the snapshot thread.
     fn take_snapshot(&self, snapshot_jobs: &Sender<SnapshotJob>) {
         let mut applier = self.applier();
+        // Report the snapshots that have waited for on-disk state machines, and no longer do.
         while let Some(unblocked) = applier.host.poll_disks() {
             self.shared.inbox.report(unblocked.into());
         }
         let snapshot = applier.host.begin_snapshot();
         if snapshot.is_some() {
+            // An older build may be unable to load this snapshot, so the status may have to rule out a rollback.
             self.shared.change_versions(|known| known.note_snapshot(self.shared.view.load().own));
         }
         let work = match snapshot {
@@ -214,6 +224,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
                     self.shared.inbox.report(Input::SnapshotTaken(taken));
                 }
                 if host.is_snapshot_due() {
+                    // This wakes the apply thread, which begins the next snapshot.
                     self.shared.disks.wake_host();
                 }
                 checks
@@ -252,6 +263,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             }
             Job::End => return true,
         }
+        // The job has loaded a snapshot. Show the versions of its state machines in the status.
         if let Some(machines) = applier.host.in_snapshot.take() {
             self.shared.change_versions(|known| known.note_loaded(self.shared.view.load().own, machines));
         }
@@ -315,6 +327,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
 
     /// Makes the result of a slice visible: first to readers, and then to the core.
     fn publish(&self, applier: &mut Applier<O>, mut applied: Applied) {
+        // A node has announced its build in the log: which log formats and which state machine versions it can read.
         if let Some(builds) = &mut applied.builds {
             self.shared.format.store(Arc::new(KnownFormat::of(builds)));
             self.shared.change_versions(|known| known.update(std::mem::take(&mut builds.versions)));
@@ -332,6 +345,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             );
         }
         applier.observer.before_publish(&self.shared);
+        // A halted state machine, as after a panic in `apply`, applies nothing more. Its callers must not wait for it.
         let halted = match &applied.waiting {
             Some(Waiting::Halted(reason)) => Some(reason.as_str().into()),
             _ => None,
@@ -367,7 +381,7 @@ impl<O> Applier<O> {
 
     fn register(&mut self, name: String, machine: Box<dyn Machine>) {
         if let Err(error) = self.host.register(name.clone(), machine) {
-            log!(ERROR, "the machine {name:?} was not attached: {error}");
+            log!(ERROR, "the state machine {name:?} was not attached: {error}");
         }
     }
 

@@ -17,6 +17,7 @@ const AWAITED_FOR: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Batching {
     state: Mutex<State>,
+    /// Signals that a caller has ended the pause.
     ended: Condvar,
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct DiskAnswers(Mutex<Answers>);
 
 #[derive(Default)]
 struct Answers {
-    // This map needs no limit, because the backlog limits the commands that are not applied.
+    // This map needs no limit, because the machine's queue limits the commands that are not applied.
     waiting: BTreeMap<Index, oneshot::Sender<Option<Reply>>>,
     /// The replies that no caller has asked for yet.
     unclaimed: BTreeMap<Index, Reply>,
@@ -32,6 +32,7 @@ struct Answers {
     through: Index,
     /// The indices of the commands whose callers have timed out. `resubmit` finds their replies by this.
     timed_out: BTreeMap<CommandId, Index>,
+    /// Whether the machine's thread has ended.
     is_closed: bool,
 }
 
@@ -39,6 +40,7 @@ struct Answers {
 pub(crate) type Awaited = oneshot::Receiver<Option<Reply>>;
 
 impl DiskAnswers {
+    /// Asks for the reply to the command at `index`.
     pub fn wait(&self, index: Index) -> Awaited {
         let (answer, awaited) = oneshot::channel();
         let mut answers = self.lock();
@@ -52,8 +54,10 @@ impl DiskAnswers {
         awaited
     }
 
+    /// Remembers the index of a command whose caller has stopped waiting.
     pub fn note_timed_out(&self, id: CommandId, index: Index) {
         let timed_out = &mut self.lock().timed_out;
+        // A node can resubmit only its last `WINDOW_NUMBERS` (65,536) commands, so older entries are useless.
         if timed_out.len() as u64 >= WINDOW_NUMBERS {
             timed_out.pop_first();
         }
@@ -68,6 +72,7 @@ impl DiskAnswers {
     pub(super) fn deliver(&self, new: Vec<Answer>, through: Index) {
         let mut answers = self.lock();
         for Answer { index, reply } in new {
+            // A failed send returns the reply. Keep it then, because its caller may ask again with `resubmit`.
             let unsent = match answers.waiting.remove(&index) {
                 Some(caller) => caller.send(reply).err().flatten(),
                 None => reply,

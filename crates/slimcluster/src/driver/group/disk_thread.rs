@@ -39,17 +39,22 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) struct DiskThread {
     pub backlog: Arc<Backlog>,
+    /// Passes the replies to their callers.
     pub answers: DiskAnswers,
     pub availability: watch::Sender<Availability>,
+    /// Wakes the callers that wait for the state or for its events.
     pub wakers: Arc<Wakers>,
     /// Wakes the task that fetches an image from a peer.
     pub needs_image: Notify,
-    /// Counts the image requests of peers that this node could not serve. A running export gives way if this grows.
+    /// Counts the image requests of peers that this node could not serve. A machine has one image at a time, so a
+    /// backup that is reading it gives up if this count grows.
     pub unserved_requests: Arc<AtomicU64>,
     pub is_stopping: Arc<AtomicBool>,
     name: String,
+    /// See the method of the same name. It is set once.
     local_read_floor: OnceLock<LogId>,
     health: Mutex<DiskHealth>,
+    /// Wakes the thread.
     wake: SyncSender<()>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -61,6 +66,7 @@ pub(crate) struct Availability {
     pub readable: Option<Bookmark>,
     /// Why the machine applies no commands: its disk is full, its state is unusable, or it has failed.
     pub trouble: Option<Trouble>,
+    /// Whether the thread has left its loop. It may still be closing the files.
     pub has_ended: bool,
 }
 
@@ -125,6 +131,7 @@ impl DiskThread {
             self.publish(Availability { readable: replica.readable(), trouble, has_ended: false });
             self.answers.deliver(step.answers, replica.readable().unwrap_or_default().index());
             self.notify_if_image_needed();
+            // The apply thread (the *host* of all machines) may wait for this step, as for room in the backlog.
             if step.concerns_host {
                 shared.disks.wake_host();
             }
@@ -138,6 +145,7 @@ impl DiskThread {
     /// have shown before its restart, so that local reads never go back in time. Returns `None` until the node has
     /// caught up with the cluster.
     pub fn local_read_floor(&self, shared: &Shared) -> Option<LogId> {
+        // The node has been ready once since its start, and the log has registered this machine.
         let has_caught_up =
             || shared.was_ready.load(Ordering::Relaxed) && shared.machines.borrow().contains_key(&self.name);
         let known = self
@@ -157,11 +165,13 @@ impl DiskThread {
                 self.name
             );
             log!(WARN, node = shared.settings.node_name, "{text}");
+            // Show it in the list of recent events on the dashboard, too.
             shared.note(text, None);
         }
     }
 
     fn notify_if_image_needed(&self) {
+        // `wanted` names the command that an image must include, if this node needs one.
         if self.backlog.wanted().is_some() {
             self.needs_image.notify_one();
         }

@@ -40,6 +40,7 @@ struct NodeContext {
 #[derive(Default)]
 struct Threads {
     by_name: BTreeMap<String, Arc<DiskThread>>,
+    /// Set at the shutdown. A machine that is added later is stopped at once.
     is_stopped: bool,
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct DiskHealth {
     pub transfer_obstacle: Option<String>,
     /// When the thread has begun its present step.
     pub busy_since: Option<Instant>,
-    /// Set while the digest of this replica differs from that of a peer.
+    /// Set while the digest (the hash of the applied changes) of this replica differs from that of a peer.
     pub difference: Option<Problem>,
     /// The problems that the machine has reported through its handle, at most one of each kind.
     pub reported: Vec<Problem>,
@@ -94,6 +95,7 @@ impl Disks {
         self.threads().by_name.clone()
     }
 
+    /// Wakes the apply thread, which may wait for the progress of a machine.
     pub(super) fn wake_host(&self) {
         self.node.get().into_iter().for_each(|node| (node.wake_host.0)());
     }

@@ -3,6 +3,9 @@
 //! * Write a snapshot from frozen copies of the states.
 //! * Verify a new snapshot by loading it again. The snapshot replaces the log, so an unloadable one would lose data.
 //! * Finish a *sample*: the digests of the states, which the nodes compare to detect diverging replicas.
+//!
+//! A *frozen copy* is an immutable copy of a state, which can be written while commands go on. To *read back* a
+//! snapshot is to load it again as a check.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,12 +79,14 @@ impl SnapshotJob {
 /// Verifies a snapshot by loading each state from it, if there is memory for a second copy of that state.
 fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> SnapshotJobResult {
     let mut loaded_bytes = 0;
+    // The closure gets the encoded size of each state, and decides whether it is loaded.
     let results = written.read_back(&mut |bytes| {
         let has_room = has_room_for_state(bytes, shared.memory.usage(), available_on_host);
         loaded_bytes += if has_room { bytes } else { 0 };
         has_room
     });
     if loaded_bytes >= TRIMMED_FROM_BYTES {
+        // Only the trimming matters here, not the measurement that it returns.
         Heap::trimmed();
     }
     let mut checks = Vec::new();

@@ -4,6 +4,9 @@
 //! * Each change wakes the callers that wait for the state or for its events.
 //!
 //! The *journal* is the bounded buffer of the events that the machine has emitted. A *run* is a batch of log entries.
+//!
+//! `Typed` holds the application's state, and adapts it to the untyped trait `Machine`. All other methods only delegate
+//! to it; the trait explains them.
 
 use std::io;
 use std::sync::Arc;
@@ -58,7 +61,9 @@ impl<S: StateMachine> Machine for Traced<S> {
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
         // Creating a span costs time. If the span of the first command is disabled, skip it for the rest of the run.
         let mut is_enabled = true;
+        // The end of the journal at the last check. Subscribers are woken only if it has moved.
         let mut notified_end = None;
+        // This runs before each command, and returns the guard of its span.
         let enter = |cx: &ApplyContext| {
             if cx.index().0.is_multiple_of(WAKE_EVERY) {
                 let end = self.machine.journal().end();

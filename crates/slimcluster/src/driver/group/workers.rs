@@ -2,6 +2,10 @@
 //!
 //! There are three: the WAL thread writes the log, the read thread reads it back, and the apply thread runs the state
 //! machines. Each reports its results to the event loop through the inbox.
+//!
+//! A *run* is a batch of log entries, a *piece* is a part of a snapshot, and a *baseline* describes the last entry that
+//! a snapshot covers. The `Host` owns the state machines, and the `observer` tells the built-in services what it has
+//! applied. `shared.disks` has the on-disk state machines, each with a further thread.
 
 use std::io;
 use std::sync::Arc;
@@ -60,6 +64,7 @@ impl<O: ApplyObserver> Workers<O> {
             Output::Write(write) => self.wal.send(write_queue::Job::Write(write)),
             Output::RememberPeers(peers) => self.wal.send(write_queue::Job::RememberPeers(peers)),
             Output::KeepSnapshot(baseline) => self.wal.send(write_queue::Job::KeepSnapshot(baseline)),
+            // The node has its data again from its peers, so the damaged files can be moved aside.
             Output::GiveUpDamaged => self.wal.send(write_queue::Job::GiveUpDamaged),
             Output::FreeLog(baseline) => self.wal.send(write_queue::Job::FreeLog(baseline)),
             Output::Fetch { group, first, last, bytes_max } => self.read.fetch(group, first, last, bytes_max),
@@ -67,7 +72,9 @@ impl<O: ApplyObserver> Workers<O> {
             Output::Restore(baseline) => self.apply.send(Job::Restore(baseline)),
             Output::Apply(runs) => self.apply.apply(runs),
             Output::Durable(index) => self.shared.disks.on_durable(index),
+            // The node has taken a new id.
             Output::Renamed { node, generation } => self.apply.send(Job::ChangeOwner(node, generation)),
+            // `damaged` names a stored snapshot that the new one must replace.
             Output::TakeSnapshot { damaged } => self.apply.send(Job::TakeSnapshot { damaged }),
             Output::Receive { index, piece } => self.apply.send(Job::Receive(index, piece)),
             output => return Some(output),
@@ -83,6 +90,7 @@ impl<O: ApplyObserver> Workers<O> {
         self.apply.send(Job::CommandStatus(id, answer));
     }
 
+    /// Asks for the digests of all states at this log time, to compare the replicas.
     pub fn request_sample(&self, at: Option<LogTime>, answer: oneshot::Sender<LogTime>) {
         self.apply.send(Job::Sample(at, answer));
     }
@@ -98,6 +106,7 @@ impl<O: ApplyObserver> Workers<O> {
     /// Ends the threads. Returns the description of the storage if its disk does not answer.
     pub fn end(self) -> Option<String> {
         self.shared.disks.stop();
+        // False if the WAL thread hangs, and so still holds the storage.
         let is_free = self.wal.end();
         self.apply.end();
         self.shared.disks.join();

@@ -1,6 +1,9 @@
 //! The thread that reads log entries and snapshots from the storage, for example for a follower that is behind.
 //!
 //! It does nothing else, so that a read never waits for an fsync. Each result goes to the event loop through the inbox.
+//!
+//! The *core* is the pure Raft logic on the event loop, which asks for these reads. A snapshot is read in numbered
+//! *pieces*.
 
 use std::io;
 use std::sync::Arc;
@@ -55,6 +58,7 @@ impl ReadThread {
                     }
                     ReadJob::Piece { to, index, piece } => {
                         let opened = snapshots.open(index);
+                        // The bytes of this piece, and the number of all pieces.
                         let read = opened.and_then(|snapshot| Ok((snapshot.read(piece)?, snapshot.pieces()?)));
                         Input::PieceRead { to, index, piece, read }
                     }

@@ -30,6 +30,7 @@ pub(in crate::driver) struct WalThread {
     jobs: Sender<Option<Job>>,
     /// Set if the storage is quick, so that the event loop may write by itself.
     inline: Option<Arc<SharedWriter>>,
+    /// How many jobs are in the channel, and not yet in the queue.
     sent: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
@@ -50,7 +51,7 @@ impl WalThread {
 
     pub fn send(&self, job: Job) {
         // Write on the caller's thread only if no earlier job is in the channel or in the queue. Otherwise this write
-        // could overtake it.
+        // could overtake it. `poll_timeout` is `None` if the queue has no work at all.
         if let (Job::Write(_), Some(work), 0) = (&job, &self.inline, self.sent.load(Ordering::SeqCst))
             && let Ok(mut queue) = work.queue.try_lock()
             && queue.poll_timeout().is_none()
@@ -99,6 +100,7 @@ impl SharedWriter {
             };
             let mut queue = self.queue();
             if matches!(first, Err(RecvTimeoutError::Disconnected)) {
+                // The node is stopping. Finish the queued writes, and report their results.
                 return queue.close(self.clock.now()).into_iter().for_each(|input| self.report(input));
             }
             for job in first.into_iter().chain(waiting.try_iter()).flatten() {
@@ -114,6 +116,7 @@ impl SharedWriter {
         let began = self.clock.now();
         let input = queue.step(began);
         if matches!(input, Some(Input::Written(_))) {
+            // Record the duration of this write and its fsync, for the metrics.
             self.shared.syncs.add(self.clock.now().since(began), 1);
         }
         self.publish(queue);

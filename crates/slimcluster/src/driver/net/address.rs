@@ -13,7 +13,7 @@ use crate::error::StartError;
 use crate::log;
 use crate::transport::address_wait::{ADDRESS_WAIT_MAX, AddressWait, Missing};
 
-/// The address at which other nodes reach this one.
+/// The address at which other nodes reach this one. `advertise` is the setting, and `sources` yield the seeds.
 pub(in crate::driver) async fn advertised(
     advertise: Option<&str>,
     bound: SocketAddr,
@@ -31,9 +31,11 @@ pub(super) async fn advertised_within(
 ) -> Result<SocketAddr, StartError> {
     let mut wait = AddressWait::new(time);
     if let Some(advertise) = advertise {
+        // The host name to wait for, without its port.
         let name = if advertise.contains(':') { Missing::name_in(advertise) } else { Missing::Name(advertise) };
         let address = loop {
             let found = resolve_advertise(advertise, bound).await;
+            // `waits_for` pauses before the next attempt, and returns false once the time is up.
             if found.is_ok() || !wait.waits_for(name).await {
                 break found?[0];
             }
@@ -95,6 +97,7 @@ fn why_unserved(advertised: SocketAddr, bound: SocketAddr) -> Option<String> {
     let is_local = || if_addrs::get_if_addrs().unwrap_or_default().iter().any(|interface| interface.ip() == ip);
     let is_other_ip_with_same_port =
         ip != own && !own.is_unspecified() && !ip.is_loopback() && advertised.port() == bound.port();
+    // In the second case, a successful test bind proves that no proxy listens at the advertised address.
     let why = if ip.is_ipv4() != own.is_ipv4() && !serves_both {
         "has another IP version"
     } else if is_other_ip_with_same_port && is_local() && TcpListener::bind(advertised).is_ok() {

@@ -2,6 +2,9 @@
 //!
 //! The best guess is the source address from which the system would reach a seed. Otherwise the node takes the address
 //! of an interface that leads to other hosts, and as a last resort the loopback address.
+//!
+//! The `sources` are the discovery sources, which yield the addresses of the seeds. An interface *leads out* if it is
+//! connected to other hosts.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -46,6 +49,7 @@ pub(super) async fn guess(bound: SocketAddr, sources: &[Arc<dyn Discover>]) -> A
     }
     let mut usable = interfaces().unwrap_or_default();
     usable.retain(|interface| !interface.address.is_loopback() && serves(bound, interface.address));
+    // Prefer an interface that leads out, and then IPv4.
     let best = usable.iter().min_by_key(|interface| (!interface.leads_out, interface.address.is_ipv6()));
     let lacks_network = lacks_route || lacks_names && !best.is_some_and(|best| best.leads_out);
     let ip = best.map(|best| best.address).or(loopback).unwrap_or(Ipv4Addr::LOCALHOST.into());
@@ -97,7 +101,7 @@ pub(super) fn local_address_towards(to: SocketAddr) -> Option<IpAddr> {
     socket.connect(to).ok()?;
     let ip = socket.local_addr().ok()?.ip();
     // Before the network is configured, the system offers a loopback or link-local source address, which a remote seed
-    // cannot answer.
+    // cannot answer. `is_local` is true for those two kinds.
     let is_fallback = is_local(ip) && !is_local(to.ip()) && !to.ip().is_unspecified();
     (!ip.is_unspecified() && !is_fallback).then_some(ip)
 }

@@ -20,7 +20,7 @@ pub(super) async fn receive_datagrams(socket: Arc<dyn DatagramSocket>, encryptio
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;
-        accept(received, &buffer, &encryption, &arrivals, |from, bytes| Input::Datagram { from, bytes }).await;
+        queue_datagram(received, &buffer, &encryption, &arrivals, |from, bytes| Input::Datagram { from, bytes }).await;
     }
 }
 
@@ -32,11 +32,13 @@ pub(super) async fn receive_announcements(
     let mut buffer = [0; BUFFER_BYTES];
     loop {
         let received = poll_fn(|cx| socket.poll_receive(cx, &mut buffer)).await;
-        accept(received, &buffer, &encryption, &arrivals, |from, bytes| Input::Announcement { from, bytes }).await;
+        queue_datagram(received, &buffer, &encryption, &arrivals, |from, bytes| Input::Announcement { from, bytes })
+            .await;
     }
 }
 
-async fn accept(
+/// Decrypts one received datagram, and queues it as the input that `input` makes of it.
+async fn queue_datagram(
     received: std::io::Result<(usize, SocketAddr)>,
     buffer: &[u8],
     encryption: &Encryption,
@@ -46,10 +48,12 @@ async fn accept(
     match received {
         // No node sends datagrams of this length, so nothing is lost.
         Ok((length, from)) if length > DATAGRAM_BYTES_MAX => {
+            // This counts it for the metrics.
             arrivals.drop_datagram();
             log!(DEBUG, "a datagram of more than {DATAGRAM_BYTES_MAX} bytes from {from} was dropped");
         }
         Ok((length, from)) => {
+            // `open` decrypts and verifies. It counts and logs a refused datagram itself.
             if let Some(bytes) = encryption.open(from, &buffer[..length]) {
                 arrivals.push_datagram(input(from, bytes));
             }

@@ -3,6 +3,10 @@
 //! To *seal* is to encrypt and authenticate, and to *open* is to decrypt and verify. The crate `slimcluster-seal` has
 //! the cryptography; this file adds the I/O. Each datagram is sealed by itself. A stream begins with a handshake, which
 //! yields the keys of its session. A node without a key passes all bytes on as plaintext.
+//!
+//! The *node port* is the port for traffic between nodes. The *dialler* opens a stream, and sends the *opening*: the
+//! first message of the handshake. The acceptor sends the *answer*. The `Purpose` of a stream says whether it carries
+//! Raft or forwarded HTTP requests.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -33,6 +37,7 @@ pub(in crate::driver) struct Encryption {
     opener: RefCell<DatagramOpener>,
     /// The keys that peers have used lately, and the traffic that was refused, for the status and for warnings.
     heard: RefCell<Heard>,
+    /// The thread that computes the key exchanges for forwarded HTTP requests.
     handshakes: SideThread,
 }
 
@@ -44,6 +49,7 @@ pub(in crate::driver) struct EstablishedStream {
     /// The first bytes of a stream that is not sealed.
     pub first_bytes: BytesMut,
     pub from: SocketAddr,
+    /// The cluster key that the handshake has used. `None` for plaintext.
     pub key: Option<KeyName>,
 }
 
@@ -63,15 +69,16 @@ impl Encryption {
     }
 
     /// A virtual machine may resume from an old copy of its memory. The sealer would then use its sequence numbers
-    /// again, and peers would refuse the datagrams as replays. Only a jump of the wall clock reveals that case.
+    /// again, and peers would refuse the datagrams as replays. Only a jump of the wall clock reveals that case. A
+    /// sealer with a new random id begins a new sequence.
     fn renew_sealer_after_clock_jump(&self) {
         let Some(epoch) = SystemTime::now().checked_sub(self.started.elapsed()) else { return };
         let jump = epoch.duration_since(self.epoch.get()).unwrap_or_default();
         if jump > CLOCK_JUMP
-            && let Ok(process) = random()
+            && let Ok(sender_id) = random()
         {
             self.epoch.set(epoch);
-            self.sealer.replace(DatagramSealer::new(&self.ring, process));
+            self.sealer.replace(DatagramSealer::new(&self.ring, sender_id));
         }
     }
 
@@ -93,6 +100,7 @@ impl Encryption {
         let Some(key) = self.ring.sealing() else {
             return Ok(EstablishedStream { stream, session: None, first_bytes: BytesMut::new(), from: to, key: None });
         };
+        // `ephemeral` is the random secret of this one key exchange.
         let (own_key, ephemeral) = (key.clone(), random()?);
         let begun =
             self.run_key_exchange_step(Some(purpose), move || Dialling::new(&own_key, purpose, ephemeral)).await?;
@@ -109,6 +117,7 @@ impl Encryption {
         }
         let finished = self.run_key_exchange_step(Some(purpose), move || dialling.finish(&answer)).await?;
         let session = finished.map_err(|reason| self.refuse(to, reason))?;
+        // The peer has the same key, so forget its earlier failures.
         self.heard.borrow_mut().agrees(to);
         Ok(EstablishedStream {
             stream,
@@ -139,6 +148,7 @@ impl Encryption {
                 .run_key_exchange_step(Purpose::claimed_by(&first_bytes), move || accept(&ring, &opening, ephemeral))
                 .await?;
             match accepted.map_err(|reason| self.refuse(from, reason))? {
+                // The opening is incomplete, so read more.
                 Accepted::NotYet => {}
                 Accepted::Plain => {
                     return Ok(EstablishedStream { stream, session: None, first_bytes, from, key: None });
@@ -175,6 +185,7 @@ impl Encryption {
         self.heard.borrow_mut().opened(self.started.elapsed(), from, key);
     }
 
+    /// Records a refusal, and returns it as the error that ends the stream.
     pub fn refuse(&self, from: SocketAddr, reason: Refused) -> io::Error {
         self.record_refusal(from, reason);
         io::Error::other(reason.text())

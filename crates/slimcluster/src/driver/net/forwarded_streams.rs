@@ -43,7 +43,9 @@ type Dial = (SocketAddr, oneshot::Sender<io::Result<EstablishedStream>>);
 
 /// Passes streams between the event loop's thread and the application's HTTP server and client.
 pub(crate) struct ForwardedStreams {
+    /// The queue to the event loop's thread, which opens the connections. It is set at the start of the node.
     dials: OnceLock<mpsc::Sender<Dial>>,
+    /// The queue to the HTTP server, once there is one.
     server: Mutex<Option<mpsc::Sender<ForwardedStream>>>,
     non_tcp_permits: Arc<Semaphore>,
 }
@@ -93,16 +95,21 @@ impl ForwardedStreams {
         }
     }
 
+    /// Releases a stream from the event loop's runtime, so that the application's runtime can take it over.
     fn detach(
         &self,
         EstablishedStream { stream, session, .. }: EstablishedStream,
         peer: SocketAddr,
     ) -> io::Result<ForwardedStream> {
-        let session = session.ok_or_else(|| io::Error::other("this node has no key"))?;
+        let session =
+            session.ok_or_else(|| io::Error::other("this node has no cluster key, so it cannot encrypt the stream"))?;
         if !(&*stream as &dyn Any).is::<tokio::net::TcpStream>() {
             let permit = Arc::clone(&self.non_tcp_permits).try_acquire_owned();
-            let permit = permit
-                .map_err(|_| io::Error::other(format!("{NON_TCP_STREAMS_MAX} connections forward requests already")))?;
+            let permit = permit.map_err(|_| {
+                io::Error::other(format!(
+                    "this node has reached its limit of {NON_TCP_STREAMS_MAX} connections for forwarded requests"
+                ))
+            })?;
             return Ok(ForwardedStream { carrier: Carrier::Other(Mutex::new(stream), permit), session, peer });
         }
         let tcp =
@@ -117,9 +124,11 @@ impl ForwardedStreams {
     }
 }
 
+/// Opens a connection for each request, and limits the concurrent handshakes with each peer.
 async fn dial_all(mut dials: mpsc::Receiver<Dial>, listener: Arc<dyn StreamListener>, encryption: Rc<Encryption>) {
     let mut handshake_limits: HashMap<SocketAddr, Rc<Semaphore>> = HashMap::new();
     while let Some((to, mut answer)) = dials.recv().await {
+        // Forget the peers without a running handshake.
         handshake_limits.retain(|_, limit| Rc::strong_count(limit) > 1);
         let limit = Rc::clone(handshake_limits.entry(to).or_insert_with(|| Rc::new(Semaphore::new(HANDSHAKES_MAX))));
         let (listener, encryption) = (Arc::clone(&listener), Rc::clone(&encryption));
@@ -133,6 +142,7 @@ async fn dial_all(mut dials: mpsc::Receiver<Dial>, listener: Arc<dyn StreamListe
             };
             tokio::select! {
                 established = established => drop(answer.send(established)),
+                // The caller has given up.
                 () = answer.closed() => {}
             }
         });

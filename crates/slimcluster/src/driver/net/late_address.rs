@@ -27,7 +27,8 @@ const DIALLED_WITHIN: Duration = Duration::from_secs(6);
 /// through NAT.
 const LOOKUPS_MAX: usize = 300;
 
-/// Runs as a task of the node. It ends when it is clear whether the advertised address is right.
+/// Runs as a task of the node. It ends when it is clear whether the advertised address is right. `sources` yield the
+/// seeds. `was_dialled` becomes true when a peer has connected to this node.
 pub(super) async fn watch(
     shared: Arc<Shared>,
     bound: SocketAddr,
@@ -35,9 +36,11 @@ pub(super) async fn watch(
     was_dialled: Rc<Cell<bool>>,
 ) {
     let advertised = shared.view.load().self_node.address.ip();
+    // A node that is bound to one address had that address at its start.
     if !bound.ip().is_unspecified() {
         return;
     }
+    // `Some` is a configured address or name, and `None` means that the node has guessed its address.
     let correct = match &shared.settings.advertise {
         Some(_) if leads_out(advertised) => None,
         None if leads_out(advertised) => after_wrong_guess(&shared, bound, &sources, advertised, &was_dialled).await,
@@ -50,6 +53,7 @@ pub(super) async fn watch(
          or set SLIMCLUSTER_ADVERTISE"
     );
     log!(ERROR, node = shared.settings.node_name, "{reason}");
+    // Keep the reason of an earlier failure. The program gets it as the error of its `serve` call.
     shared.failed.send_modify(|failed| *failed = failed.take().or(Some(reason.into())));
     shared.request_stop();
 }
@@ -61,6 +65,7 @@ async fn after_stale_name(name: &str, bound: SocketAddr, advertised: IpAddr) -> 
         sleep(POLL_INTERVAL).await;
         let Ok(found) = resolve_advertise(name, bound).await else { continue };
         let best = found[0].ip();
+        // `serves` checks that the bound socket has the IP version of the new address.
         if found.iter().all(|address| address.ip() != advertised) && serves(bound, best) && leads_out(best) {
             return Some(best);
         }

@@ -6,6 +6,9 @@
 //!
 //! The *core* is the pure Raft and SWIM logic; this file only moves its frames. `encryption.rs` does the handshake, and
 //! then a `Sealer` encrypts the stream and an `Opener` decrypts it.
+//!
+//! To *dial* is to open a connection. An `EstablishedStream` has passed the handshake. `Arrivals` is the queue into the
+//! event loop, and a *turn* is one iteration of that loop.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -104,6 +107,7 @@ impl Links {
                     Ok(established)
                         if established.session.as_ref().is_some_and(|session| session.purpose == Purpose::Http) =>
                     {
+                        // This stream is no link. The HTTP server takes it over, and for the core the link ends.
                         #[cfg(feature = "http")]
                         arrivals.shared().forwarded_streams.hand_to_server(established, from).await;
                         "it carries forwarded requests".to_owned()
@@ -111,6 +115,7 @@ impl Links {
                     Ok(established) => {
                         lanes.connected.set(true);
                         if established.session.is_some() {
+                            // Tell the core that the peer has shown the cluster key.
                             arrivals.push(Input::Opened(link));
                         }
                         serve(established, link, &lanes, &encryption, &arrivals).await
@@ -189,9 +194,13 @@ struct Lanes {
     messages: RefCell<Queue>,
     /// Alternates with each frame, so that neither the log nor the messages can starve the other.
     messages_go_first: Cell<bool>,
+    /// Whether the handshake has succeeded.
     connected: Cell<bool>,
+    /// Whether the link should end once its queues are empty.
     closed: Cell<bool>,
+    /// Wakes the writer.
     wake: Notify,
+    /// Starts the timeout of the close.
     closing: Notify,
 }
 
@@ -311,6 +320,7 @@ async fn read_frames(
     }
 }
 
+/// Writes the queued frames until the link is closed.
 async fn write_frames(
     mut writer: WriteHalf<Box<dyn Stream>>,
     mut sealer: Option<Sealer>,
@@ -320,10 +330,10 @@ async fn write_frames(
     // A large frame is written without a copy (vectored I/O), unless it must be encrypted.
     let is_direct = sealer.is_none() && writer.is_write_vectored();
     loop {
-        let mut long = Bytes::new();
+        let mut uncopied_frame = Bytes::new();
         // Take only enough frames for one write, so that new control frames can overtake the rest.
         while batch.len() < WRITE_BYTES
-            && long.is_empty()
+            && uncopied_frame.is_empty()
             && let Some(frame) = lanes.pop()
         {
             if batch.is_empty() {
@@ -331,7 +341,7 @@ async fn write_frames(
             }
             if is_direct && frame.len() >= DIRECT_BYTES_MIN {
                 batch.put_u32_le(frame.len() as u32);
-                long = frame;
+                uncopied_frame = frame;
             } else {
                 put_frame(&mut batch, &frame);
             }
@@ -340,7 +350,7 @@ async fn write_frames(
             if let Some(sealer) = &mut sealer {
                 batch = sealer.seal(&batch).map_err(|reason| io::Error::other(reason.text()))?;
             }
-            writer.write_all_buf(&mut (&mut batch).chain(long)).await?;
+            writer.write_all_buf(&mut (&mut batch).chain(uncopied_frame)).await?;
             writer.flush().await?;
         } else if lanes.closed.get() {
             return writer.shutdown().await;
@@ -350,9 +360,13 @@ async fn write_frames(
     }
 }
 
+/// The size of the read buffer for an authenticated peer.
 const READ_BYTES: usize = 128 << 10;
+/// The least free space before a read, and the size of the buffer for an unauthenticated peer.
 const READ_BYTES_MIN: usize = 16 << 10;
+/// Frames are collected for one write up to this size.
 const WRITE_BYTES: usize = 64 << 10;
+/// An unencrypted frame of this size is written without a copy.
 const DIRECT_BYTES_MIN: usize = 32 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -2,6 +2,9 @@
 //!
 //! It turns received data (*arrivals*) into inputs of the core, which is the pure Raft and SWIM logic. It sends the
 //! core's outputs as datagrams, or as frames on *links*, the connections to other nodes.
+//!
+//! An *announcement* is a multicast datagram with which a node makes itself known. Each link has a queue (*lane*) for
+//! each kind of frame. To *seal* is to encrypt and authenticate.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -52,6 +55,7 @@ impl Network {
         }
         let was_dialled = Rc::default();
         spawn_local(accept(Arc::clone(&streams), arrivals.clone()));
+        // This task stops the node if its advertised address turns out to be wrong.
         spawn_local(late_address::watch(
             Arc::clone(arrivals.shared()),
             address,
@@ -84,6 +88,7 @@ impl Network {
                 node.handle(Input::Accepted { link, from });
             }
             Arrival::Ended(link, reason, is_refused) => {
+                // False if the core has closed the link itself, and so needs no report.
                 if self.links.ended(link) {
                     log!(DEBUG, "connection {} ended: {reason}", link.0);
                     node.handle(Input::Disconnected { link, reason, is_refused });
@@ -100,6 +105,7 @@ impl Network {
                     log!(TRACE, "a datagram to {to} was lost: {error}");
                 }
             }
+            // Look up the seeds. Their addresses arrive later, as an input.
             Output::Discover => self.sources.ask(),
             Output::Announce(bytes) => {
                 if let Some(multicast) = &self.multicast

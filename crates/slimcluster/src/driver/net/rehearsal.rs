@@ -25,6 +25,7 @@ use crate::spawn::boxed;
 use crate::transport::address_wait::is_absent;
 use crate::transport::{BindOptions, MulticastSocket};
 
+/// How long the node waits to hear its own datagram in the multicast group.
 const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The results of the steps. A step is `None` if the node would not take it.
@@ -35,7 +36,9 @@ pub struct Rehearsal {
     pub cluster_ids: Vec<String>,
     /// The limit of the memory. It is an error if an empty node would be near it.
     pub memory: Result<String, String>,
+    /// The address that the transport has bound.
     pub bound: Result<SocketAddr, StartError>,
+    /// The address that the node would give to its peers.
     pub advertised: Option<Result<SocketAddr, StartError>>,
     /// The group with its interfaces, and whether the node would hear itself there.
     pub multicast: Option<(String, io::Result<()>)>,
@@ -52,6 +55,7 @@ pub async fn rehearse(builder: ClusterBuilder) -> (Result<Rehearsal, StartError>
 
 fn take_steps(builder: ClusterBuilder) -> BoxFuture<'static, Result<Rehearsal, StartError>> {
     Box::pin(async move {
+        // This rewords errors, so that they name the variables if the settings came from there.
         let naming = builder.naming();
         let (settings, plug_ins) = builder.finish().map_err(|error| naming.reword(error))?;
         let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
@@ -70,11 +74,13 @@ fn take_steps(builder: ClusterBuilder) -> BoxFuture<'static, Result<Rehearsal, S
         }
         let bound = endpoint.map(|endpoint| endpoint.address).map_err(|error| naming.reword(error));
         let seeds = seeds(settings.seeds.addresses(), bound.as_ref().ok().copied()).await;
+        // If the variable has spaces or quotes around the id, the node also accepts data for the id without them.
         let cluster_ids = std::iter::once(settings.cluster_id).chain(settings.trimmed_cluster_id).collect();
         Ok(Rehearsal { cluster_ids, memory: memory(settings.memory_limit), bound, advertised, multicast, seeds })
     })
 }
 
+/// Describes the memory limit. Measures as for an empty node: no freed heap, and no reserve for snapshots.
 fn memory(setting: Option<u64>) -> Result<String, String> {
     let Some(usage) = Limits::find(setting).measure(Heap::default(), 0) else {
         return Ok("the node knows no limit".to_owned());
@@ -113,6 +119,7 @@ async fn seeds(names: &[String], bound: Option<SocketAddr>) -> Vec<Seed> {
 
 /// Keeps the addresses to which this node could send. Returns the first obstacle if none is left.
 fn reachable(mut found: Vec<SocketAddr>, bound: Option<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    // `serves` compares the IP versions. `is_absent` is true for an address that is not on this host.
     let obstacle = |seed: &SocketAddr| match bound {
         Some(bound) if !serves(bound, seed.ip()) => {
             Some(format!("the node is bound to {bound}, which has another IP version; bind :: for both"))

@@ -21,9 +21,12 @@ use crate::transport::StreamListener;
 
 pub(super) struct DiscoverySources {
     sources: Rc<[Rc<Source>]>,
+    /// Whether a call of `ask` is under way.
     running: Rc<Cell<bool>>,
+    /// Makes the test connections that explain why no node answers.
     streams: Arc<dyn StreamListener>,
     bound: SocketAddr,
+    /// The queue into the event loop.
     arrivals: Arrivals,
     /// When to warn that no node answers at the found addresses. `None` while this node is not alone.
     next_warning: Rc<Cell<Option<Instant>>>,
@@ -68,6 +71,7 @@ impl DiscoverySources {
         let next_warning = Rc::clone(&self.next_warning);
         spawn_local(async move {
             let _running = RunningGuard(running);
+            // Skip a source that still works on an earlier request, and mark all others as running.
             let idle = sources.iter().filter(|source| !source.running.replace(true));
             let asked = idle.map(|source| spawn_local(Rc::clone(source).ask())).collect();
             let all = || sources.iter().flat_map(|source| source.found.borrow().clone());
@@ -83,6 +87,7 @@ impl DiscoverySources {
                 None => next_warning.set(Some(now + WARN_AFTER)),
                 Some(at) if at <= now => {
                     next_warning.set(Some(now + WARN_EVERY));
+                    // First check whether this node's own addresses rule out every peer, as a loopback address does.
                     match why_none_works(&silent_addresses, bound, arrivals.shared().view.load().self_node.address) {
                         Some(why) => log!(WARN, "no other node answers: {why}"),
                         None => drop(spawn_local(async move {

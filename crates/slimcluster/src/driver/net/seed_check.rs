@@ -21,6 +21,7 @@ pub(in crate::driver) async fn check_seeds(
 ) -> Result<(), StartError> {
     let Ok(Ok(found)) = tokio::time::timeout(ANSWER_WITHIN, seeds.discover()).await else { return Ok(()) };
     match why_none_works(&found, bound, advertised) {
+        // A seed whose name has not resolved yet may still work, so the node starts in that case.
         Some(why) if !seeds.has_unresolved_names() => {
             Err(StartError::option("seeds", seeds.addresses().join(","), why))
         }
@@ -37,8 +38,9 @@ pub(super) fn why_none_works(seeds: &[SocketAddr], bound: SocketAddr, advertised
 fn why_unreachable(seed: SocketAddr, bound: SocketAddr, advertised: SocketAddr) -> Option<String> {
     let ip = seed.ip().to_canonical();
     // Another node of this host may be listed with the host's network address. If such a seed has this node's port, it
-    // means this node itself, so it does not count.
+    // means this node itself, so it does not count. `is_absent` is true for an address that this host does not have.
     let is_on_this_host = || ip.is_loopback() || ip.is_unspecified() || seed.port() != bound.port() && !is_absent(seed);
+    // `serves` checks that the bound socket has the IP version of the seed.
     if bound.ip().is_loopback() && !is_on_this_host() {
         Some(format!("the node is bound to {bound}, so it cannot reach {seed}; bind :: (SLIMCLUSTER_BIND), with a key"))
     } else if !serves(bound, ip) {

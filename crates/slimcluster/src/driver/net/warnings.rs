@@ -16,6 +16,7 @@ const WARNINGS_MAX: usize = 100;
 pub(super) async fn collect<T>(work: impl Future<Output = T>) -> (T, Vec<String>) {
     let (sender, warnings) = sync_channel(WARNINGS_MAX);
     let result = work.with_subscriber(WarningCollector(sender)).await;
+    // The library passes its log lines to the subscriber on another thread, so wait for that thread.
     crate::logging::flush();
     (result, warnings.try_iter().collect())
 }
@@ -35,6 +36,7 @@ impl Subscriber for WarningCollector {
         });
     }
 
+    // Spans are ignored, so they all get the same id.
     fn new_span(&self, _: &Attributes<'_>) -> Id {
         Id::from_u64(1)
     }
