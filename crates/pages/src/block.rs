@@ -31,16 +31,28 @@ pub(crate) fn count_of(bytes: u64) -> u32 {
     bytes.div_ceil(BLOCK_BYTES as u64) as u32
 }
 
-/// Cuts a part of the file at the borders of blocks. Yields each block's number, the range in that block, and the same
-/// range in the part.
-pub(crate) fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u32, Range<usize>, Range<usize>)> {
+/// The part of a read or a write that falls into one block.
+pub(crate) struct Piece {
+    /// The number of the block.
+    pub number: u32,
+    pub in_block: Range<usize>,
+    /// The same bytes in the caller's buffer.
+    pub in_buffer: Range<usize>,
+}
+
+/// Cuts the `length` bytes from `offset` on at the borders of blocks.
+pub(crate) fn pieces(offset: u64, length: usize) -> impl Iterator<Item = Piece> {
     let mut done = 0;
     std::iter::from_fn(move || {
         let at = offset + done as u64;
         let start = (at % BLOCK_BYTES as u64) as usize;
         let size = (BLOCK_BYTES - start).min(length - done);
         done += size;
-        (size > 0).then_some(((at / BLOCK_BYTES as u64) as u32, start..start + size, done - size..done))
+        if size == 0 {
+            return None;
+        }
+        let number = (at / BLOCK_BYTES as u64) as u32;
+        Some(Piece { number, in_block: start..start + size, in_buffer: done - size..done })
     })
 }
 
@@ -50,7 +62,7 @@ pub(crate) fn read_bytes<E>(
     buffer: &mut [u8],
     mut read: impl FnMut(u32, &mut Block) -> Result<(), E>,
 ) -> Result<(), E> {
-    for (number, in_block, in_buffer) in pieces(offset, buffer.len()) {
+    for Piece { number, in_block, in_buffer } in pieces(offset, buffer.len()) {
         let piece = &mut buffer[in_buffer];
         if let Some(whole) = piece.first_chunk_mut() {
             read(number, whole)?;

@@ -18,7 +18,7 @@ pub(crate) struct Changes {
     /// added, so they are zeros unless the transaction has written them.
     kept_blocks: u32,
     pub blocks: Blocks,
-    /// Set if the commit needs a command of its own.
+    /// Set if the host wants to add data or a fencing token to the commit, which then needs a command of its own.
     pub mark: Option<Mark>,
 }
 
@@ -39,6 +39,7 @@ impl Changes {
         Changes { bytes, kept_blocks: count_of(bytes), ..Changes::default() }
     }
 
+    /// The number of written blocks.
     pub fn count(&self) -> usize {
         match &self.blocks {
             Blocks::Small(blocks) => blocks.len(),
@@ -52,7 +53,7 @@ impl Changes {
         blocks.into_iter().flatten()
     }
 
-    /// Returns false if the transaction has left this block alone.
+    /// Reads a block that the transaction has written, cut off or added. Returns false for any other block.
     pub fn read(&self, number: u32, block: &mut Block) -> Result<bool, PageError> {
         let is_written = match &self.blocks {
             Blocks::Small(blocks) => blocks.get(&number).map(|written| *block = **written).is_some(),
@@ -75,12 +76,12 @@ impl Changes {
         if (self.count() * BLOCK_BYTES) as u64 > pages.transaction_bytes_max() {
             return Err(PageError::TooLarge(pages.transaction_bytes_max()));
         }
-        self.leave_room(pages, 0)
+        self.spill_unless_fits(pages, 0)
     }
 
-    /// Spills the write set to disk, unless one command can hold it and this many further blocks.
-    pub fn leave_room(&mut self, pages: &Pages, blocks: usize) -> Result<(), PageError> {
-        if matches!(self.blocks, Blocks::Small(_)) && self.count() + blocks > pages.limits.command_blocks_max {
+    /// Spills the write set to disk, unless one command can hold it and `further_blocks` more.
+    pub fn spill_unless_fits(&mut self, pages: &Pages, further_blocks: usize) -> Result<(), PageError> {
+        if matches!(self.blocks, Blocks::Small(_)) && self.count() + further_blocks > pages.limits.command_blocks_max {
             let mut spill = SpillFile::new(pages.scratch_file()?);
             self.in_memory().try_for_each(|(number, block)| spill.write(*number, block))?;
             self.blocks = Blocks::Large(spill);
@@ -88,6 +89,7 @@ impl Changes {
         Ok(())
     }
 
+    /// Sets the size of the file, and forgets the written blocks beyond it.
     pub fn resize(&mut self, bytes: u64) {
         let count = count_of(bytes);
         self.bytes = bytes;
@@ -98,8 +100,8 @@ impl Changes {
         }
     }
 
-    /// Writes zeros into each new block that the transaction has skipped. The ledger refuses a commit that lacks a new
-    /// block, because an old one from before a truncation could otherwise come back.
+    /// Writes zeros into each new block that the transaction has skipped. All nodes refuse a commit that lacks a new
+    /// block (see `ledger.rs`), because an old one from before a truncation could otherwise come back.
     pub fn fill_holes(&mut self, pages: &Pages) -> Result<(), PageError> {
         for number in self.kept_blocks..count_of(self.bytes) {
             let is_written = match &self.blocks {

@@ -2,6 +2,9 @@
 //!
 //! A command either moves the write token, or carries changes of the file. `ledger.rs` accepts or refuses it, and that
 //! decision is its *verdict*.
+//!
+//! The *ledger* is the replicated record of the last commit and of the queue for the write token. The *store* applies
+//! the log to the files of one node, and the *host* is the code around this crate.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +18,8 @@ pub struct WriterId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitId(pub WriterId, pub u64);
 
-/// The name of [`Entry::Pages`]. Its first character tells the log that all versions of SQLite apply it alike.
+/// The name of [`Entry::Pages`]. Nodes announce such names, so that the log knows which commands each can read. The
+/// first character tells the log that the result does not depend on a node's version of SQLite.
 pub const VARIANT: &str = "\u{1}pages";
 
 /// A command as the log has it.
@@ -24,7 +28,7 @@ pub const VARIANT: &str = "\u{1}pages";
 pub enum Entry {
     #[serde(rename = "\u{1}pages")]
     Pages(Command),
-    /// A log of format 4 has the command without a name.
+    /// The older form, without the name of the variant. A log with format version 4 still has it.
     #[serde(untagged)]
     Bare(Command),
 }
@@ -75,10 +79,12 @@ pub struct Command {
     /// Counts the commands of this writer.
     pub serial: u64,
     pub(crate) action: Action,
-    /// The host may add these bytes to a marked commit. This crate does not read them.
+    /// Data that commits atomically with the transaction, such as the events of a `Database`. The host may add it to a
+    /// command that has a `mark`. This crate does not read it.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub note: Bytes,
-    /// The [mark](crate::Connection::mark) of the transaction that this command commits. It stays in this process.
+    /// The number by which the host recognizes a commit that it has [marked](crate::Connection::mark), to add a `note`
+    /// or a fencing token. It stays in this process.
     #[serde(skip)]
     pub mark: Option<u64>,
 }
@@ -98,7 +104,8 @@ impl Command {
 pub(crate) enum Action {
     /// Gets the write token, or a place in its queue. From the holder, this is a keepalive.
     Ask,
-    /// Takes the write token from a silent holder. It is refused unless the ledger's `activity` still has this value.
+    /// Takes the write token from a silent holder. It is refused unless the ledger's `activity`, a counter of the
+    /// holder's commands, still has this value.
     Take {
         activity: u64,
     },

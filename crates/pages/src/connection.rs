@@ -15,7 +15,7 @@ use std::time::Duration;
 use slimcluster_core::machine::disk::Bookmark;
 
 use crate::answer::Answer;
-use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, ZEROS};
+use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, Piece, ZEROS};
 use crate::changes::Changes;
 use crate::command::CommitId;
 use crate::mutants::mutant;
@@ -30,9 +30,10 @@ pub enum Intent {
     Read,
     /// Reads a committed version, and keeps other writers away for a moment.
     MayWrite,
-    /// Takes the write lock, and reads a committed version.
+    /// Takes the write lock, waits until this node has no pending commit, and reads the committed version.
     WriteSettled,
-    /// Catches up with the cluster, takes the write lock, and reads the pending commits of this node, too.
+    /// Catches up with the cluster (a linearizable read), takes the write lock, and reads the pending commits of this
+    /// node, too.
     WriteCaughtUp,
     /// The same without catching up, which saves a round trip. Only its commit proves that it has read the latest data.
     Write,
@@ -48,13 +49,15 @@ pub enum Kind {
     Import,
 }
 
-/// Gives a transaction a command of its own. The host can then attach data to it (a *note*), or a fencing token.
+/// Gives a transaction a command of its own. The *host*, the code that submits commands, can then attach data to it (a
+/// *note*), or a fencing token.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     /// The host finds this number in [`Command::mark`](crate::Command::mark).
     pub number: u64,
+    /// The size of the note, for which the command must leave room.
     pub note_bytes: usize,
-    /// How many callers share the transaction.
+    /// How many writes of different callers the transaction combines. The policy for the write token counts them.
     pub callers: usize,
 }
 
@@ -104,10 +107,10 @@ impl Connection {
         Ok(reader)
     }
 
-    /// Chooses the version to read. `catch_up` waits until this node is new enough for a reader.
+    /// Chooses the version to read. `catch_up` waits until this node has applied enough of the log for a reader.
     ///
     /// Returns whether the caller may keep the bytes that it has cached. The bytes of the file cannot tell that: a lost
-    /// commit and the next one have the same change counter.
+    /// commit and the next one have the same change counter in SQLite's header.
     pub async fn begin(
         &mut self,
         intent: Intent,
@@ -119,6 +122,7 @@ impl Connection {
         }
         let view = match intent {
             Intent::Read => None,
+            // Without the lock, this transaction goes on as a plain reader.
             Intent::MayWrite => self.acquire(BaseVersion::CommittedSpeculative, times).await.ok(),
             Intent::WriteSettled => Some(self.acquire(BaseVersion::Committed, times).await?),
             Intent::WriteCaughtUp => Some(self.acquire(BaseVersion::Latest, times).await?),
@@ -134,6 +138,7 @@ impl Connection {
     /// come since the transaction began. After an error, the transaction can still read.
     pub async fn reserve(&mut self, times: LockTimes) -> Result<(), PageError> {
         let Tip { id, bytes, .. } = self.view()?.tip;
+        // `begin` may have taken the lock on a prediction. `confirm` fails if it was revoked since.
         let holds_lock = self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times)));
         if !holds_lock {
             self.release();
@@ -200,8 +205,8 @@ impl Connection {
         let end = offset.saturating_add(bytes.len() as u64);
         self.change(end, |pages, view, changes| {
             changes.bytes = changes.bytes.max(end);
-            block::pieces(offset, bytes.len()).try_for_each(|(number, in_block, in_bytes)| {
-                let piece = &bytes[in_bytes];
+            block::pieces(offset, bytes.len()).try_for_each(|Piece { number, in_block, in_buffer }| {
+                let piece = &bytes[in_buffer];
                 if let Some(whole) = piece.first_chunk() {
                     return changes.write(pages, number, whole);
                 }
@@ -225,12 +230,12 @@ impl Connection {
         })
     }
 
-    /// Call this right before the commit, which is then hidden.
+    /// Gives the commit a command of its own. Call this right before the commit, which is then like [`Kind::Hidden`].
     pub fn mark(&mut self, mark: Mark) -> Result<(), PageError> {
         self.change(0, |pages, _, changes| {
             changes.mark = Some(mark);
             changes.fill_holes(pages)?;
-            changes.leave_room(pages, mark.note_bytes / BLOCK_BYTES)
+            changes.spill_unless_fits(pages, mark.note_bytes / BLOCK_BYTES)
         })
     }
 
@@ -262,7 +267,8 @@ impl Connection {
         Ok(())
     }
 
-    /// The connection has kept the lock, but may never write again. Other writers wait only a moment longer.
+    /// The connection has kept the lock after a commit, but may never write again. It now loses the lock once other
+    /// writers have waited another second.
     pub fn shorten_hold(&mut self) {
         if let Some(lock) = self.lock {
             self.pages.writers(|writers, _| writers.shorten_hold(lock));
@@ -300,6 +306,7 @@ impl Connection {
         Ok(View { tip, pin, committed: None })
     }
 
+    /// Waits for the write lock, and returns the version that `base` asks for.
     async fn acquire(&mut self, base: BaseVersion, times: LockTimes) -> Result<View, PageError> {
         let (lock, answer) = self.pages.writers(|writers, _| writers.request(base, times));
         self.lock = Some(lock);
@@ -307,6 +314,7 @@ impl Connection {
         view.inspect_err(|_| self.release())
     }
 
+    /// The view of the holder of the write lock. Remembers the pending commits on which its reads depend.
     fn view_of(&mut self, lock: LockId) -> Result<View, PageError> {
         let (pin, tip, read_dependency) = self.pages.view_of(lock)?;
         self.read_dependency = read_dependency;

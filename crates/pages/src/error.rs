@@ -37,7 +37,7 @@ impl PageError {
         PageError::Unavailable("the node has stopped; it also stops when its last handle is dropped".to_owned())
     }
 
-    /// The error for a write on a node that is much slower than the others.
+    /// The error for a write on a node (a "copy" of the service) that is much slower than the others.
     pub fn slow_copy() -> Self {
         PageError::Unavailable(
             "this node is much slower than the others, and would hold up their writes: use another one".to_owned(),

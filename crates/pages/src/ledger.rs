@@ -19,7 +19,7 @@ use crate::command::{Action, Command, Commit, CommitId, Content, Pass, WriterId}
 use crate::mutants::mutant;
 use crate::patch;
 
-/// Twice the nodes of the largest cluster. Beyond that, the oldest writer loses its place, and asks again if it lives.
+/// Twice the nodes of the largest cluster. Beyond that, the first waiter loses its place, and asks again if it lives.
 const QUEUE_MAX: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(crate) struct Ledger {
     pub queue: Vec<WriterId>,
     /// Rises with each new holder, and with each command of the holder. While it stays the same, the holder is silent.
     pub activity: u64,
-    /// The large commit that the holder is sending.
+    /// The large commit that the holder is sending, and the blocks that have arrived so far.
     pub staged: Option<(CommitId, Coverage)>,
 }
 
@@ -82,6 +82,7 @@ impl Ledger {
         is_accepted
     }
 
+    /// Queues a writer for the token, unless it is queued already.
     fn ask(&mut self, writer: WriterId) {
         if !self.queue.contains(&writer) {
             self.queue.push(writer);
@@ -91,6 +92,7 @@ impl Ledger {
         }
     }
 
+    /// Takes the token from a holder that has sent nothing since the ledger had this `activity`.
     fn take(&mut self, writer: WriterId, activity: u64) -> bool {
         let is_silent = activity == self.activity;
         if is_silent {
@@ -102,6 +104,7 @@ impl Ledger {
         is_silent
     }
 
+    /// Takes a writer out of the queue, which passes the token on if it is the holder.
     fn pass(&mut self, writer: WriterId, pass: Pass) {
         self.queue.retain(|other| *other != writer);
         if pass == Pass::AskAgain {
@@ -109,7 +112,8 @@ impl Ledger {
         }
     }
 
-    /// Adds a chunk to the staged blocks. Returns `None` unless it is a first chunk, or continues the earlier ones.
+    /// Adds a chunk to the staged blocks. Returns `None` unless it is a first chunk, or continues the earlier ones,
+    /// which had `before` blocks.
     fn stage(&mut self, id: CommitId, before: u32, numbers: &[u32]) -> Option<()> {
         let earlier = if before == 0 { Coverage::default() } else { self.staged_with(id, before)? };
         self.staged = Some((id, self.cover(earlier, numbers.iter().copied())?));
@@ -152,7 +156,10 @@ impl Ledger {
     /// Adds blocks to a summary. Returns `None` unless their numbers rise.
     fn cover(&self, earlier: Coverage, mut numbers: impl Iterator<Item = u32>) -> Option<Coverage> {
         numbers.try_fold(earlier, |Coverage { count, added, end }, number| {
-            let end = number.checked_add(1).filter(|_| number >= end)?;
+            if number < end {
+                return None;
+            }
+            let end = number.checked_add(1)?;
             let is_new = number >= count_of(self.bytes);
             Some(Coverage { count: count.checked_add(1)?, added: added.checked_add(is_new.into())?, end })
         })

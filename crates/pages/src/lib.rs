@@ -23,8 +23,12 @@
 //! 4. A process has only a few commands in flight, and handles their outcomes in the order of sending. Commits that
 //!    arrive meanwhile share the next command (group commit).
 //!
-//! The [`Host`] passes in the time, the files and the results of the log. It also runs the steps of the checkpoints.
-//! This crate contains no SQLite, and the simulator runs all of it.
+//! The *host* ([`Host`]) is the code around this crate: `slimcluster-vfs`, or the simulator. It passes in the time, the
+//! files and the results of the log. It also runs the steps of the checkpoints. This crate contains no SQLite, and the
+//! simulator runs all of it.
+//!
+//! `sometimes` counts a rare path for the simulator, and `mutant!` plants a bug for mutation testing. Neither changes
+//! the behaviour of a normal build.
 //!
 //! Reading order: `command`, `ledger` (the rules of the log), `block`, `patch`, `connection`, `changes`, `writers`,
 //! `pages` (joins them), `store`, `scratch`.

@@ -1,4 +1,7 @@
 //! The size limits for transactions, commands and checkpoints. Nodes may differ, and the simulator uses small values.
+//!
+//! A *block* is 4 KiB of the database file. Committed blocks first go to memory and to a redo *journal*. A *checkpoint*
+//! later writes them into the file.
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -13,7 +16,8 @@ pub struct Limits {
     pub checkpoint_journal_bytes: u64,
     /// A checkpoint syncs after this many blocks, so that a sync of the log never waits behind much data.
     pub step_blocks: usize,
-    /// The blocks that are kept for old readers, unless the file itself has more.
+    /// The overwritten blocks that are kept for readers of old versions, unless the file itself has more blocks. Beyond
+    /// that, the oldest readers fail.
     pub old_blocks_max: usize,
 }
 

@@ -16,7 +16,8 @@ use crate::store::{BlockCache, CacheCounts, Checkpoints, Pin, Version, Versions}
 use crate::writers::{LockId, Tip, Verdict, Writers};
 use crate::{Command, CommitId, File, Limits, PageError, WriterId};
 
-/// The process around the file. Any thread may call it, and no call may block.
+/// The code around this crate, which has the clock, the threads and the Raft log. Any thread may call it, and no call
+/// may block.
 pub trait Host: Send + Sync {
     fn now(&self) -> Instant;
 
@@ -28,7 +29,7 @@ pub trait Host: Send + Sync {
         self.wake_sender();
     }
 
-    /// The cache for a store that opens its files.
+    /// The block cache that the store uses from its next opening on.
     fn cache(&self) -> Option<Arc<BlockCache>> {
         None
     }
@@ -96,7 +97,8 @@ impl Pages {
     }
 
     /// The host has given up a command. The error must be [`PageError::Unknown`] if the log may have it.
-    /// [`PageError::Displaced`] concerns this command alone, such as a lost fence. Other errors end all waits.
+    /// [`PageError::Displaced`] concerns this command alone, as with an outdated fencing token. Other errors end all
+    /// waits.
     pub fn on_failure(&self, serial: u64, error: &PageError) {
         self.writers(|writers, now| writers.on_failure(now, serial, error));
     }
@@ -111,7 +113,7 @@ impl Pages {
         self.checkpoints.step(self) == Ok(true)
     }
 
-    /// The host passes on each change of the condition of its node.
+    /// Sets which writes this node takes. The host passes on each change of that verdict of the node's health.
     pub fn allow(&self, writes: SqlWrites) {
         self.writers(|writers, _| writers.allow(writes));
     }
@@ -123,6 +125,7 @@ impl Pages {
         self.writers(|writers, _| writers.set_home(is_home));
     }
 
+    /// A Raft leader was elected. A holder of the write token that fell silent then loses the token sooner.
     pub fn on_new_leader(&self) {
         self.writers(Writers::on_new_leader);
     }
@@ -188,8 +191,8 @@ impl Pages {
         lock(&self.writers).lost_reads()
     }
 
-    /// Waits for the pending commits that open or rolled-back transactions have read. Returns whether all their reads
-    /// count, from the moment at which [`Pages::lost_reads`] returned `lost_before`.
+    /// Waits for the pending commits that open or rolled-back transactions have read. Returns false if a commit that
+    /// was read has been lost since [`Pages::lost_reads`] returned `lost_before`.
     pub async fn confirm_reads(&self, lost_before: u64) -> bool {
         let outcome = lock(&self.writers).watch_reads();
         if let Some(outcome) = outcome {
@@ -210,8 +213,8 @@ impl Pages {
         writers.read_tip(holder).map(|(tip, outcome)| (pin, tip, outcome))
     }
 
-    /// Makes `version` the current one, and tells the writers the verdicts of its batch. Both happen under one lock, so
-    /// a caller whose commit has returned always finds it in its next read.
+    /// Makes `version` the current one, and tells the writers the *verdicts* of its batch: which commands were
+    /// accepted. Both happen under one lock, so a caller whose commit has returned always finds it in its next read.
     pub(crate) fn publish(&self, version: &Arc<Version>, verdicts: &[Verdict]) {
         // The old version may be large, so it is dropped outside the lock.
         let _old = self.writers(|writers, now| {
@@ -221,7 +224,8 @@ impl Pages {
         self.host.on_version(version.position.ledger.head);
     }
 
-    /// Changes the writers, and then wakes everybody whom that concerns.
+    /// Changes the state of the write path under its mutex. Then wakes the connections whose waits have ended, and the
+    /// sender if it has work.
     pub(crate) fn writers<R>(&self, change: impl FnOnce(&mut Writers, Instant) -> R) -> R {
         self.writers_then(Host::wake_sender, change)
     }

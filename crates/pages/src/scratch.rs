@@ -17,9 +17,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use slimcluster_wal::file_system::available_bytes;
 use tempfile::TempDir;
 
-/// In the order of SQLite.
+/// The environment variables that name a folder, in the order in which SQLite tries them.
 const VARIABLES: [&str; 2] = ["SQLITE_TMPDIR", "TMPDIR"];
-/// The next segment of the log and the journal of a database take up to 64 MiB each.
+/// The space that temporary files leave free. The next segment of the log and the journal of a database take up to 64
+/// MiB each.
 const RESERVE_BYTES: u64 = 128 << 20;
 /// A file asks for the free space again after it has grown by this much.
 const CHECK_EVERY_BYTES: u64 = 1 << 20;
@@ -29,7 +30,8 @@ const FOLDER_PREFIX: &str = "slimcluster-scratch-";
 static OWN_PREFIX: LazyLock<String> =
     LazyLock::new(|| format!("{FOLDER_PREFIX}{:016x}-", RandomState::new().hash_one(0)));
 
-/// Calls `create` with each folder of the rule, until one works. Returns its result and that folder.
+/// Calls `create` with each folder of the variables, and then with the data directory, until one works. Returns its
+/// result and that folder.
 pub(crate) fn create<T>(data: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<(T, PathBuf)> {
     let configured = VARIABLES.into_iter().filter_map(std::env::var_os).filter(|folder| !folder.is_empty());
     for folder in configured.map(PathBuf::from) {
@@ -78,9 +80,10 @@ impl GrowthLimit {
 
 /// The space that a file of this length must leave free.
 ///
-/// A short file may use the reserve, so that a `DELETE` of some MiB still works on a volume that is nearly full. A long
-/// one leaves as much as it takes: SQLite keeps the file of a failed temporary table while its connection is idle in a
-/// pool, and the temporary files of other connections must still find space then.
+/// A short file leaves only eight times its length, and may use the reserve, so that a `DELETE` of some MiB still works
+/// on a volume that is nearly full. A long one leaves as much as it takes: SQLite keeps the file of a failed temporary
+/// table while its connection is idle in a pool, and the temporary files of other connections must still find space
+/// then.
 fn free_bytes_min(length: u64) -> u64 {
     length.saturating_mul(8).min(RESERVE_BYTES).max(length)
 }

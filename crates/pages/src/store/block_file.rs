@@ -1,4 +1,5 @@
-//! The files `blocks-N`: whole blocks, by rising number. They hold a large commit, or the first copy of a checkpoint.
+//! The files `blocks-N`: whole blocks, by rising number. They hold a large commit, or the copy that a checkpoint syncs
+//! before it overwrites the database file (a doublewrite buffer).
 //!
 //! Such a file has no header. Its [`Listing`], which is stored in the journal or the manifest, says which block is at
 //! each *place* (position in the file), and gives its checksum.
@@ -13,6 +14,7 @@ use super::files::{BLOCKS, File, Folder, read_block};
 use crate::block::{Block, checksum, offset_of};
 use crate::mutants::mutant;
 
+/// One block: its number in the database file, and the checksum of its content.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub number: u32,
@@ -36,9 +38,12 @@ pub(super) struct BlockFile {
 /// A file that still grows. A clone takes constant time, and keeps the present length.
 #[derive(Clone)]
 pub(super) struct GrowingFile {
+    /// The `N` in the name of the file.
     pub number: u64,
     file: Arc<dyn File>,
+    /// The entries of each append, in a persistent vector.
     parts: VectorSync<Vec<Entry>>,
+    /// The length of the file, in blocks.
     count: u32,
 }
 

@@ -6,12 +6,13 @@
 //! Each block has exactly one slot, and neighbouring blocks have neighbouring slots. So a file that fits has no
 //! conflicts, and readers of different blocks share no lock. A list by recent use would need one lock for all.
 //!
-//! When memory is short, the host lets the cache fill only some of its slots. A new block then evicts another one by the
-//! CLOCK algorithm: the oldest block goes, unless it was read again since its last turn. Only a miss takes the lock of
-//! that list, and never while it holds a slot.
+//! When memory is short, the node lets the cache fill only some of its slots. A new block then evicts another one by
+//! the CLOCK algorithm: the oldest block goes, unless it was read again since its last turn. Only a miss takes the lock
+//! of that list, and never while it holds a slot.
 //!
 //! The cache needs no versions. No reader takes a block from the main file while a checkpoint overwrites it: a newer
-//! reader finds it in a layer, and an older one has its own copy (invariant 2 of the store).
+//! reader finds it among the blocks that the checkpoint is copying, and an older one has its own copy (invariant 2 of
+//! the store).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,9 +32,11 @@ pub struct BlockCache {
     groups: Box<[OnceLock<Box<[Slot]>>]>,
     slot_count: usize,
     clock: Mutex<Clock>,
+    /// Counts the openings of files, and so gives each an id.
     opened: AtomicU64,
 }
 
+/// The list of the CLOCK algorithm.
 struct Clock {
     /// The slots that have a block. The next one to be evicted comes first.
     filled: VecDeque<usize>,
@@ -47,10 +50,17 @@ pub(crate) struct CacheCounts {
     pub misses: AtomicU64,
 }
 
+#[derive(PartialEq)]
+struct BlockKey {
+    /// The id of the `CachedFile`.
+    file: u64,
+    number: u32,
+}
+
 struct Entry {
-    /// The file, and the number of the block.
-    key: (u64, u32),
-    /// A block that was read again survives one conflict. So a scan does not evict the roots of all indexes.
+    key: BlockKey,
+    /// A block that was read again survives one conflict, in which another block wants its slot. So a scan does not
+    /// evict the roots of all indexes.
     is_reused: bool,
     cached: Arc<CachedBlock>,
 }
@@ -84,7 +94,8 @@ impl BlockCache {
         while self.evict_excess(&mut lock(&self.clock)) {}
     }
 
-    /// Each opening of a file has its own blocks, because an image may have replaced the file in between.
+    /// Each opening of a file has its own blocks, because a snapshot from another node may have replaced the file in
+    /// between.
     pub(super) fn open(self: Arc<Self>, counts: Arc<CacheCounts>) -> CachedFile {
         CachedFile { id: self.opened.fetch_add(1, Ordering::Relaxed), cache: self, counts }
     }
@@ -123,6 +134,7 @@ impl BlockCache {
     }
 }
 
+/// One opened file's access to the cache.
 pub(super) struct CachedFile {
     cache: Arc<BlockCache>,
     id: u64,
@@ -132,7 +144,7 @@ pub(super) struct CachedFile {
 impl CachedFile {
     pub fn get(&self, number: u32) -> Option<Arc<CachedBlock>> {
         let mut slot = self.slot(number);
-        let entry = slot.as_mut().filter(|entry| entry.key == (self.id, number))?;
+        let entry = slot.as_mut().filter(|entry| entry.key == self.key(number))?;
         entry.is_reused = true;
         self.counts.hits.fetch_add(1, Ordering::Relaxed);
         Some(Arc::clone(&entry.cached))
@@ -141,7 +153,7 @@ impl CachedFile {
     /// The block was just read from the file, and verified.
     pub fn offer(&self, number: u32, block: &Block) {
         self.counts.misses.fetch_add(1, Ordering::Relaxed);
-        let key = (self.id, number);
+        let key = self.key(number);
         let mut slot = self.slot(number);
         match &mut *slot {
             Some(entry) if entry.is_reused => entry.is_reused = false,
@@ -158,12 +170,17 @@ impl CachedFile {
         }
     }
 
+    /// A checkpoint writes this block to the file. A cached copy must change with it.
     pub fn on_overwrite(&self, number: u32, block: &Block) {
         if let Some(entry) = &mut *self.slot(number)
-            && entry.key == (self.id, number)
+            && entry.key == self.key(number)
         {
             Arc::make_mut(&mut entry.cached).bytes = *block;
         }
+    }
+
+    fn key(&self, number: u32) -> BlockKey {
+        BlockKey { file: self.id, number }
     }
 
     fn slot(&self, number: u32) -> MutexGuard<'_, Option<Entry>> {

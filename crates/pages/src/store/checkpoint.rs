@@ -9,8 +9,8 @@
 //! | `Copy` | saves old blocks for readers, and overwrites the main file | the start copies the blocks again |
 //! | `Cleanup` | deletes the old journals and files of blocks | the next checkpoint deletes them |
 //!
-//! The first copy is a doublewrite buffer. A power loss can tear a block of the main file, and the journal could not
-//! repair that, because it has only the changed bytes of each block.
+//! The copy that `Save` makes is a doublewrite buffer. A power loss can tear a block of the main file, and the journal
+//! could not repair that, because it has only the changed bytes of each block.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -69,8 +69,10 @@ enum CheckpointPhase {
 }
 
 impl Checkpoints {
-    /// `version` has no recent blocks. The numbers just below `journal` are free, one for each layer.
+    /// Prepares a checkpoint of `version`, whose newer blocks must all be in layers. `journal` is the number of the
+    /// journal that continues it. The file numbers just below that are free, one for each layer.
     pub(super) fn begin(&self, version: Arc<Version>, journal: u64) {
+        // The staged blocks are those of a large commit that is still arriving. The plan keeps their file alive.
         let staged = version.staged.as_ref().map(|staged| staged.complete().listing);
         let plan = Plan { position: version.position.clone(), journal, layers: Vec::new(), staged };
         let mut progress = lock(&self.progress);
@@ -94,6 +96,7 @@ impl Checkpoints {
         let result = failure.clone().map_or_else(|| checkpoint.step(pages, manifest), Err);
         match &result {
             Ok(true) => {}
+            // The next call repeats this step.
             Err(DiskError::Full(_)) => sometimes(Situation::CheckpointWithoutRoom),
             Ok(false) => *running = None,
             Err(error) => *failure = Some(error.clone()),
@@ -103,7 +106,7 @@ impl Checkpoints {
         result
     }
 
-    /// Call this only between checkpoints.
+    /// Verifies a part of the manifest, and fails if it is damaged or deleted. Call this only between checkpoints.
     pub(super) fn scrub_manifest(&self, is_deleted: bool) -> Result<(), DiskError> {
         lock(&self.progress).manifest.as_mut().map_or(Ok(()), |manifest| manifest.scrub(is_deleted))
     }
@@ -151,6 +154,7 @@ impl Checkpoint {
                 main.file.resize(version.position.ledger.bytes)?;
                 mutant!(MainFileNotSynced skips main.file.sync()?);
                 manifest.as_mut().map(Manifest::finish).transpose()?;
+                // The checksums now describe the new main file, and the older readers no longer need their layers.
                 plan.update(&mut lock(&main.checksums));
                 readers.drop_layers();
                 self.phase = CheckpointPhase::Cleanup;
@@ -172,6 +176,7 @@ impl Checkpoint {
         }
         let readers = pages.versions.older_than(&self.version);
         let changed = self.plan.entries().map(|entry| entry.number).filter(|number| *number < count);
+        // The truncation destroys the blocks beyond the new end, so older readers need copies of those, too.
         let mut numbers: Vec<u32> = changed.chain(count..readers.count_max()).collect();
         numbers.sort_unstable();
         numbers.dedup();

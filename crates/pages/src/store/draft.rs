@@ -1,8 +1,8 @@
 //! Applies one batch of commands from the Raft log to a private copy of the current version, the *draft*.
 //!
-//! The ledger accepts or refuses each command, and that decision is its *verdict*. Only an accepted command changes
-//! blocks. The store then writes the batch to its journal, and publishes the draft. After an error, it drops the draft,
-//! so readers never see half a batch.
+//! The *ledger*, the replicated record of the last commit and of the write token, accepts or refuses each command, and
+//! that decision is its *verdict*. Only an accepted command changes blocks. The store then writes the batch to its
+//! journal, and publishes the draft. After an error, it drops the draft, so readers never see half a batch.
 
 use slimcluster_core::machine::disk::{Bookmark, Digest, DiskError};
 use slimcluster_core::situations::{Situation, sometimes};
@@ -20,9 +20,11 @@ const BLOCKS_MAX: usize = 1_024;
 /// The next version, while a batch is applied to it.
 pub struct Draft<'a> {
     version: Version,
+    /// The highest number that a file of the store has got. A large commit takes the next one.
     last_file: &'a mut u64,
-    /// The recent blocks in memory before this batch.
+    /// The size of `version.recent`, the newest blocks in memory, before this batch.
     blocks_before: usize,
+    /// The changes of the accepted commands, for the journal.
     effects: Vec<Effect>,
     verdicts: Vec<Verdict>,
 }
@@ -39,7 +41,7 @@ impl<'a> Draft<'a> {
 
     /// Applies one command. `digest` is the hash by which nodes compare their states.
     pub fn apply(&mut self, command: Command, digest: Option<&mut Digest>) -> Result<(), DiskError> {
-        let count = self.version.count();
+        let count_before = self.version.count();
         let ledger = &mut self.version.position.ledger;
         let is_accepted = ledger.apply(&command);
         // The digest needs no blocks: the checksums in each patch already show a block that differs between nodes.
@@ -55,8 +57,8 @@ impl<'a> Draft<'a> {
                 Effect::Stage(self.staged(before == 0)?.append(&numbers, blocks.as_chunks().0)?)
             }
             Action::Commit(Commit { content: Content::Patch(patch), .. }) => {
-                self.version.patch(count, &patch)?;
-                Effect::Patch { count, patch }
+                self.version.patch(count_before, &patch)?;
+                Effect::Patch { count: count_before, patch }
             }
             Action::Commit(Commit { content: Content::Staged { .. }, .. }) => {
                 sometimes(Situation::StagedBlocksCommitted);
@@ -68,7 +70,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Takes the place of [`Draft::apply`] for a command that the hosts of all nodes refuse.
+    /// Takes the place of [`Draft::apply`] for a command that the caller refuses by rules of its own. All nodes must
+    /// decide alike.
     pub fn refuse(&mut self, command: &Command) {
         self.verdicts.push(Verdict { writer: command.writer, serial: command.serial, is_accepted: false });
     }
@@ -78,7 +81,8 @@ impl<'a> Draft<'a> {
         self.verdicts.last().is_some_and(|verdict| verdict.is_accepted)
     }
 
-    /// Returns the new version, its record for the journal, and the verdicts for the writers.
+    /// Returns the new version, its record for the journal, and the verdicts for the writers. `bookmark` is the
+    /// position in the Raft log after the batch.
     pub(super) fn finish(mut self, bookmark: Bookmark) -> (Version, Batch, Vec<Verdict>) {
         let Position { batches, ledger, .. } = self.version.position.clone();
         let position = Position { batches: batches + 1, bookmark: bookmark.to_bytes().into(), ledger };

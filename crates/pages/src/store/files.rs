@@ -10,9 +10,12 @@ use slimcluster_core::machine::disk::DiskError;
 use crate::block::{Block, checksum, offset_of};
 use crate::mutants::mutant;
 
+/// The *main file*: the database as of the last checkpoint.
 pub const MAIN_FILE: &str = "database.sqlite";
-/// The name of the main file while a database of release 0.1.2, which is being converted, still has the usual one.
+/// The name of the main file while `slimcluster convert` moves a database of release 0.1.2 to this store. The old
+/// engine's file has the usual name until then.
 pub const CONVERTED_FILE: &str = "converted.sqlite";
+/// The file from which recovery starts. It names the others.
 pub const MANIFEST: &str = "manifest";
 pub(super) const NEW_MANIFEST: &str = "manifest.new";
 pub(super) const JOURNAL: NumberedName = NumberedName("journal-");
@@ -68,16 +71,18 @@ impl NumberedName {
         format!("{}{number}", self.0)
     }
 
+    /// The number in `name`, if the store could have written that name. The limit leaves the counter room to rise.
     pub fn number(&self, name: &str) -> Option<u64> {
         name.strip_prefix(self.0)?.parse().ok().filter(|number| *number < 1 << 63 && self.name(*number) == name)
     }
 }
 
+/// The number of a journal or a file of blocks. `None` for any other name.
 pub(super) fn number_of(name: &str) -> Option<u64> {
     JOURNAL.number(name).or_else(|| BLOCKS.number(name))
 }
 
-/// Reads the block at this place of a file, and verifies it.
+/// Reads the block at `place`, a position in blocks, and verifies it against the checksum `expected`.
 pub(super) fn read_block(file: &dyn File, place: u32, expected: u32, block: &mut Block) -> Result<(), DiskError> {
     file.read(offset_of(place), block)?;
     if checksum(block) != expected && !mutant!(BlockNotVerified) {

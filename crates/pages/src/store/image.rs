@@ -24,13 +24,16 @@ use crate::mutants::mutant;
 use crate::{Limits, PageError};
 
 const MAGIC: [u8; 8] = *b"SLIMPAGE";
-/// Ends the image of a database of release 0.1.2 that is being converted. The size of its old file comes before.
+/// Ends the image of a database that `slimcluster convert` is moving from the engine of release 0.1.2 to this store.
+/// Such an image begins with the old engine's file, whose size stands just before these bytes.
 pub const CONVERTING_MAGIC: [u8; 8] = *b"SLIMBOTH";
 
 /// All that a store needs beside the blocks.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
+    /// The position in the Raft log, the last commit, and the size of the file.
     position: Position,
+    /// One for each block of the replicated file.
     checksums: Vec<u32>,
     staged: Option<Vec<Entry>>,
 }
@@ -46,7 +49,10 @@ pub(super) struct ExportedImage {
 
 impl ExportedImage {
     pub fn new(version: &Version, pin: Pin) -> Result<Self, DiskError> {
-        let staged = version.staged.as_ref().filter(|_| !mutant!(StagedBlocksNotExported)).map(GrowingFile::complete);
+        let staged = match &version.staged {
+            Some(staged) if !mutant!(StagedBlocksNotExported) => Some(staged.complete()),
+            _ => None,
+        };
         let entries = staged.as_ref().map(|staged| staged.listing.entries.clone());
         let tail_at = offset_of(version.count()) + offset_of(entries.as_ref().map_or(0, Vec::len) as u32);
         let summary = Summary { position: version.position.clone(), checksums: version.checksums(), staged: entries };
@@ -56,6 +62,7 @@ impl ExportedImage {
         Ok(ExportedImage { pin, staged, tail, tail_at })
     }
 
+    /// Reads a block of the image. Those beyond the end of the replicated file are the staged ones.
     fn read_block(&self, number: u32, block: &mut Block) -> Result<(), DiskError> {
         match (number.checked_sub(count_of(self.pin.bytes)), &self.staged) {
             (Some(place), Some(staged)) => staged.read(place as usize, block),
@@ -79,7 +86,8 @@ impl Image for ExportedImage {
     }
 }
 
-/// The size of the shared file, with which `image` begins. Returns `None` for the image of another kind of machine.
+/// The size of the replicated file, with which `image` begins. Returns `None` for the image of another kind of state
+/// machine.
 pub fn bytes_in_image(image: &dyn File) -> Result<Option<u64>, DiskError> {
     Ok(Summary::read(image)?.map(|summary| summary.position.ledger.bytes))
 }
@@ -97,6 +105,7 @@ fn number_before(image: &dyn File, magic: [u8; 8]) -> Result<Option<u64>, DiskEr
 }
 
 impl Summary {
+    /// Returns `None` if the file is no image of this store.
     pub fn read(image: &dyn File) -> Result<Option<Self>, DiskError> {
         let Some(offset) = number_before(image, MAGIC)? else { return Ok(None) };
         let mut records = RecordReader::new(image, offset)?;
@@ -111,6 +120,7 @@ impl Summary {
         let is_old = |name: &&String| *name == MANIFEST || number_of(name).is_some();
         folder.list()?.iter().filter(is_old).try_for_each(|name| folder.remove(name))?;
         folder.sync()?;
+        // The staged blocks follow those of the replicated file. They move to `blocks-0`, and `journal-1` comes next.
         let mut places = count_of(self.position.ledger.bytes)..;
         let mut plan = Plan { position: self.position, journal: 1, layers: Vec::new(), staged: None };
         if let Some(entries) = self.staged {

@@ -21,7 +21,7 @@ pub(super) struct Batch {
 /// The change of the blocks by one accepted command.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Effect {
-    /// The file had `count` blocks before.
+    /// A binary diff in the format of `patch.rs`. The file had `count` blocks before.
     Patch { count: u32, patch: Bytes },
     /// A chunk of a large commit is in a file of blocks. No reader sees it yet.
     Stage(Listing),
@@ -30,7 +30,7 @@ pub(super) enum Effect {
 }
 
 /// Applies the batches that continue `version`, up to a torn record or a gap. The Raft log still has the commands after
-/// that point. If it does not, the node notices that the state ends too early.
+/// that point. If it does not, the node notices that the state ends too early, and fetches a snapshot.
 pub(super) fn replay(journal: &dyn File, version: &mut Version) -> Result<(), DiskError> {
     let mut records = RecordReader::new(journal, 0)?;
     while let Some(Batch { position, effects }) = records.next()?

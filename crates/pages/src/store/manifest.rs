@@ -5,6 +5,8 @@
 //!
 //! Reading stops at the first bad record, because a crash may have torn the last one. Damage in an earlier record is
 //! still noticed: the records before it name files that are deleted by now.
+//!
+//! The *main file* is the database as of the last checkpoint. A checkpoint overwrites it with *layers* of newer blocks.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -27,11 +29,13 @@ const GROWTH_BYTES_MIN: u64 = 64 << 10;
 /// The state at the beginning of a checkpoint.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Plan {
+    /// The position in the Raft log, the last commit, and the size of the file.
     pub position: Position,
     /// This journal and the later ones continue the state.
     pub journal: u64,
-    /// The main file may or may not have these blocks.
+    /// The files of blocks that the checkpoint copies. The main file may or may not have these blocks yet.
     pub layers: Vec<Listing>,
+    /// The chunks of a large commit that is still arriving.
     pub staged: Option<Listing>,
 }
 
@@ -49,6 +53,7 @@ pub(super) struct Manifest {
 }
 
 impl Plan {
+    /// The numbers and checksums of the blocks in all layers, the oldest layer first.
     pub fn entries(&self) -> impl Iterator<Item = Entry> {
         self.layers.iter().flat_map(|layer| &layer.entries).copied()
     }
@@ -78,6 +83,7 @@ impl Manifest {
         self.records.scrub(is_deleted).inspect_err(|_| self.bytes_max = 0)
     }
 
+    /// Whether the next checkpoint may append to this file.
     pub fn has_room(&self) -> bool {
         self.records.end < self.bytes_max
     }
@@ -90,6 +96,7 @@ impl Manifest {
         self.append(&Record::Begun(plan))
     }
 
+    /// Durably records that the main file has all blocks of the last plan.
     pub fn finish(&mut self) -> Result<(), DiskError> {
         self.append(&Record::Done)
     }
@@ -110,6 +117,7 @@ pub(super) fn load(folder: &Arc<dyn Folder>, cache: Option<CachedFile>) -> Resul
         match record {
             Record::Begun(next) => plan = next,
             Record::Done => {
+                // A damaged size must not make `update` allocate without a limit.
                 plan.position.check(checksums.len() + plan.entries().count(), &*manifest)?;
                 plan.update(&mut checksums);
                 plan.layers.clear();

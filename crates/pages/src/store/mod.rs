@@ -18,9 +18,10 @@
 //! node calls `Store::sync` before it drops entries from its log.
 //!
 //! A start reads the manifest, and replays the journals up to a torn record. It then returns its *bookmark*, the
-//! position in the log that it has reached, and the node applies the later commands again. The ledger is stored with
-//! each batch, so those commands get the same verdicts as before. A node with damaged files, or one that is too far
-//! behind, gets an *image*: the snapshot of another node.
+//! position in the log that it has reached, and the node applies the later commands again. The *ledger*, the replicated
+//! state that accepts or refuses each command (its *verdict*), is stored with each batch. So those commands get the
+//! same verdicts as before. A node with damaged files, or one that is too far behind, gets an *image*: the snapshot of
+//! another node.
 //!
 //! # Invariants
 //!
@@ -35,6 +36,9 @@
 //! One thread owns the `Store`, and applies the batches. Any thread may take a step of a checkpoint, and holds the
 //! mutex of `Checkpoints` during it. The step may then lock the list in `Versions`, or one reader. A reader holds its
 //! own mutex during each read of a block, and takes the mutexes of the cache and of the checksums inside it.
+//!
+//! `sometimes` counts a rare path for the simulator, and `mutant!` plants a bug for mutation testing. Neither changes
+//! the behaviour of a normal build.
 //!
 //! Reading order: `files`, `version`, `block_file`, `versions` (the readers), `cache`, `spill`, `store`, `draft`,
 //! `journal`, `checkpoint`, `manifest`, `records`, `scrub`, `image`, `std_files`. Only tools use `stopped` and

@@ -14,6 +14,7 @@ use crate::answer::lock;
 use crate::block::{BlockMap, ZEROS, checksum, offset_of};
 use crate::{Command, Limits};
 
+/// An ordinary SQLite file, to which further commands can be applied.
 pub struct PlainCopy {
     /// Its main file has all committed blocks.
     version: Version,
@@ -27,6 +28,7 @@ impl PlainCopy {
         let main =
             Arc::new(MainFile { folder, file, checksums: Mutex::default(), cache: None, damage: OnceLock::new() });
         source.map(|source| copy_blocks(source, 0..source.count(), &main)).transpose()?;
+        // Staged blocks are the chunks of a large commit, which a later command may still complete.
         let staged = source.and_then(|source| source.staged.as_ref());
         let staged = staged.map(|staged| copy_staged(&staged.complete(), &*main.folder)).transpose()?;
         let position = source.map(|source| source.position.clone()).unwrap_or_default();
@@ -40,6 +42,7 @@ impl PlainCopy {
         let mut draft = Draft::new(self.version.clone(), &mut last_file);
         draft.apply(command, None)?;
         let (mut next, ..) = draft.finish(Bookmark::default());
+        // `freeze` moves the changed blocks into `layers`. They go straight into the file, so no layer remains.
         next.freeze();
         for layer in &next.layers {
             match layer {

@@ -1,6 +1,7 @@
 //! Checksummed records in a file: the format of journals, of the manifest, and of the end of a snapshot image.
 //!
-//! A record is its size (u64), an XXH3 that is seeded with its offset (u64), and a value as MessagePack without names.
+//! A record is the size of its value (u64), an XXH3 hash of the value (u64), and the value as MessagePack without field
+//! names. The record's offset seeds the hash, so a record at a wrong place is invalid.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub(super) struct RecordWriter {
     pub file: Arc<dyn File>,
     /// The offset of the next record.
     pub end: u64,
+    /// The progress of the background check of this file. See `store/scrub.rs`.
     pub scrub: RecordScrub,
 }
 

@@ -1,4 +1,5 @@
-//! Scrubbing: finds damaged or deleted files of an open store early, while a good copy still exists (rule 60).
+//! Scrubbing: finds damaged or deleted files of an open store early, while a good copy still exists (rule 60 in
+//! `docs/extend/rules.md`).
 //!
 //! Each *upkeep*, the node's call for background work about once per second, verifies a small part. A damaged block is
 //! repaired from another node. A damaged manifest or journal is replaced by a checkpoint, from the memory of this
@@ -18,6 +19,7 @@ const CACHED_UPKEEPS: u32 = 3_600;
 /// The progress of the pass over all blocks.
 #[derive(Default)]
 pub(super) struct BlockScrub {
+    /// The block at which the next step begins.
     next: u32,
     /// This pass reads from the disk, and not from the kernel's page cache.
     is_uncached: bool,
@@ -26,6 +28,7 @@ pub(super) struct BlockScrub {
 }
 
 impl BlockScrub {
+    /// Verifies the next `blocks` blocks. After the last one, a new pass begins.
     pub fn step(&mut self, version: &Version, blocks: usize) -> Result<(), DiskError> {
         let first = self.next;
         let end = version.count().min(first.saturating_add(blocks as u32));
@@ -53,13 +56,13 @@ pub(super) struct RecordScrub {
     debt: u64,
 }
 
-/// The average for each upkeep. These files are small beside the main file.
+/// The bytes of records that one upkeep verifies, on average. These files are small beside the main file.
 const RECORD_BYTES: u64 = 16 << 10;
 /// Even a tiny file costs a read from the disk, so a pass counts as at least ten upkeeps.
 const PASS_BYTES: u64 = 10 * RECORD_BYTES;
 
 impl RecordWriter {
-    /// Verifies the next records, at a limited rate.
+    /// Verifies the next records, at a limited rate. Fails at once if the caller has found the file deleted.
     pub fn scrub(&mut self, is_deleted: bool) -> Result<(), DiskError> {
         if is_deleted {
             return Err(DiskError::Damaged(format!("{} was deleted", self.file.name())));
@@ -101,6 +104,7 @@ impl DeletedFiles {
     }
 }
 
+/// The buffer of `write_back`.
 const COPIED_BYTES: usize = 1 << 20;
 
 /// Restores a deleted main file from its open descriptor. No peer is asked, because one script may have deleted it on

@@ -1,7 +1,8 @@
 //! Implements the store's [`Folder`] and [`File`] on the files of the operating system.
 //!
-//! It also sorts IO errors by the node's reaction: it waits after `DiskError::Full`, fetches the database from another
-//! node after `Damaged`, and stops applying commands after `Failed`.
+//! It also sorts IO errors by the node's reaction: it waits and retries after `DiskError::Full`, which stands for any
+//! error that can pass, fetches the database from another node after `Damaged`, and stops applying commands after
+//! `Failed`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,9 +20,10 @@ use crate::scratch::{self, GrowthLimit};
 
 pub struct StdFolder {
     path: PathBuf,
-    /// The real name of the main file. The store always calls it [`MAIN_FILE`], but during the conversion of a database
-    /// of release 0.1.2, the old file still has that name.
+    /// The real name of the main file. The store always calls it [`MAIN_FILE`], but while `slimcluster convert` moves a
+    /// database of release 0.1.2 to this store, the old engine's file still has that name.
     main: &'static str,
+    /// The conversion has ended, so `main` no longer applies.
     is_main_renamed: AtomicBool,
     /// Stays open, so that a sync needs no free descriptor.
     directory: fs::File,
@@ -30,6 +32,7 @@ pub struct StdFolder {
 pub struct StdFile {
     path: PathBuf,
     file: fs::File,
+    /// Keeps a temporary file from filling the disk. Other files have none.
     scratch_limit: Option<GrowthLimit>,
 }
 
@@ -44,7 +47,7 @@ impl StdFolder {
             path: path.to_owned(),
             main,
             is_main_renamed: false.into(),
-            directory: at(path, fs::File::open(path))?,
+            directory: with_path(path, fs::File::open(path))?,
         }))
     }
 
@@ -65,7 +68,7 @@ impl StdFolder {
     fn file(&self, name: &str, is_new: bool) -> Result<Arc<dyn File>, DiskError> {
         let path = self.path_of(name);
         let opened = fs::File::options().read(true).write(true).create(is_new).truncate(is_new).open(&path);
-        let file = if is_new { in_folder(&path, opened) } else { at(&path, opened) }?;
+        let file = if is_new { in_folder(&path, opened) } else { with_path(&path, opened) }?;
         Ok(Arc::new(StdFile { path, file, scratch_limit: None }))
     }
 }
@@ -113,7 +116,7 @@ impl Folder for StdFolder {
 impl StdFile {
     /// Opens a file for reading.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
-        Ok(StdFile { path: path.to_owned(), file: at(path, fs::File::open(path))?, scratch_limit: None })
+        Ok(StdFile { path: path.to_owned(), file: with_path(path, fs::File::open(path))?, scratch_limit: None })
     }
 }
 
@@ -123,7 +126,7 @@ impl File for StdFile {
     }
 
     fn bytes(&self) -> Result<u64, DiskError> {
-        Ok(at(&self.path, self.file.metadata())?.len())
+        Ok(with_path(&self.path, self.file.metadata())?.len())
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
@@ -142,18 +145,18 @@ impl File for StdFile {
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         if let Some(limit) = &self.scratch_limit {
-            at(&self.path, limit.check(&self.file, offset + bytes.len() as u64))?;
+            with_path(&self.path, limit.check(&self.file, offset + bytes.len() as u64))?;
         }
-        at(&self.path, self.file.write_all_at(bytes, offset))
+        with_path(&self.path, self.file.write_all_at(bytes, offset))
     }
 
     fn drop_cached(&self, bytes: Range<u64>) {
-        // After a failure, only the cache is verified.
+        // After a failure, the background check for damage reads the kernel's page cache instead of the disk.
         let _ = drop_cached(&self.file, bytes);
     }
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError> {
-        at(&self.path, self.file.set_len(bytes))
+        with_path(&self.path, self.file.set_len(bytes))
     }
 
     fn sync(&self) -> Result<(), DiskError> {
@@ -162,22 +165,22 @@ impl File for StdFile {
 }
 
 /// Adds the path to an error. A missing file counts as damage.
-fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
+fn with_path<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|error| match error.kind() {
         ErrorKind::NotFound => DiskError::Damaged(format!("{} is missing", path.display())),
         _ => disk_error(path, &error),
     })
 }
 
-/// Like [`at`], for a call on the names of a folder. Wrong permissions change nothing, and an operator can correct them
-/// while the node runs. So the store waits, as it does for space.
+/// Like [`with_path`], for a call on the names of a folder. Wrong permissions change nothing, and an operator can
+/// correct them while the node runs. So the store waits, as it does for space.
 fn in_folder<T>(path: &Path, result: io::Result<T>) -> Result<T, DiskError> {
     match result {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Err(DiskError::Full(format!(
             "{}: {error}; the user of this process needs write access to the data directory",
             path.display()
         ))),
-        result => at(path, result),
+        result => with_path(path, result),
     }
 }
 

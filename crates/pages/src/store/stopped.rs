@@ -25,8 +25,8 @@ pub struct StoppedStore {
 }
 
 impl StoppedStore {
-    /// Returns `None` for the files of another kind of machine. An image that waits for its import needs temporary
-    /// files. They go to the folder `scratch`, unless a variable names another one.
+    /// Returns `None` for the files of another kind of state machine. An image that waits for its import needs
+    /// temporary files. They go to the folder `scratch`, unless `SQLITE_TMPDIR` or `TMPDIR` names another one.
     pub fn open(files: &MachineFiles, scratch: &Path) -> Result<Option<Self>, DiskError> {
         let folder = files.folder();
         let image = files.image();
@@ -49,17 +49,20 @@ impl StoppedStore {
 /// Whether the folder belongs to this kind of state machine: it has a manifest, or a main file and a journal. With two
 /// signs, a store is still recognized after the loss of any one file.
 fn is_store(folder: &Path) -> Result<bool, DiskError> {
+    // A database of release 0.1.2 is in the middle of `slimcluster convert`, and still belongs to its old engine.
     if folder.join(CONVERTED_FILE).exists() {
         return Ok(false);
     }
     let has_journal = || Ok(StdFolder::open(folder)?.list()?.iter().any(|name| JOURNAL.number(name).is_some()));
     let manifest = folder.join(MANIFEST);
+    // A manifest begins with its format version, a `u32`.
     if manifest.is_file() && matches!(RecordReader::new(&StdFile::open(&manifest)?, 0)?.next::<u32>(), Ok(Some(_))) {
         return Ok(true);
     }
     if folder.join(MAIN_FILE).exists() { has_journal() } else { Ok(false) }
 }
 
+/// Unpacks the other files of an image into a temporary folder. The image itself serves as the main file.
 fn load_image(path: &Path, scratch: &Path) -> Result<Option<Version>, DiskError> {
     let image = StdFile::open(path)?;
     let Some(summary) = Summary::read(&image)? else { return Ok(None) };
@@ -73,6 +76,7 @@ fn load(folder: &Path, main: PathBuf) -> Result<Version, DiskError> {
     manifest::load(&(Arc::new(ReadOnly { path: folder.to_owned(), main }) as Arc<dyn Folder>), None)
 }
 
+/// Reads each block, which checks its checksum. Staged blocks are those of a large commit that was still arriving.
 fn verify(version: &Version) -> Result<(), DiskError> {
     let mut block = ZEROS;
     (0..version.count()).try_for_each(|number| version.read(number, &mut block))?;

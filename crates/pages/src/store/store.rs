@@ -1,7 +1,8 @@
 //! The on-disk state machine of a replicated file: it applies batches of commands, and schedules the checkpoints.
 //!
 //! `slimcluster::disk::DiskStateMachine` has the contract of each method, and `store/mod.rs` has the design. An
-//! *upkeep* is the node's call for background work, about once per second.
+//! *upkeep* is the node's call for background work, about once per second. A *layer* is a set of committed blocks that
+//! no checkpoint has moved into the main file yet. A *bookmark* is a position in the Raft log.
 //!
 //! After a full disk, the store stays open, and the node repeats the call. Any other error closes the store, and ends
 //! all transactions. In both cases, writers get the error until a call succeeds.
@@ -56,8 +57,10 @@ struct OpenStore {
     running: Option<RunningCheckpoint>,
     /// The upkeeps since the last batch.
     quiet_upkeeps: u32,
+    /// The progress of the background check for damaged blocks.
     scrub: BlockScrub,
-    /// The staged file of a large commit was committed or abandoned. A checkpoint must delete it.
+    /// The file that collects the chunks of a large commit (its *staged* blocks) was committed or abandoned. A
+    /// checkpoint must delete it.
     has_garbage: bool,
 }
 
@@ -124,7 +127,8 @@ impl Store {
         })
     }
 
-    /// Replaces the state by a snapshot. `move_in` renames the image to [`MAIN_FILE`] in the folder.
+    /// Replaces the state by a snapshot. `image` is the file of that snapshot, and `move_in` renames it to
+    /// [`MAIN_FILE`] in the folder.
     pub fn import(
         &mut self,
         folder: &dyn Folder,
@@ -138,7 +142,7 @@ impl Store {
         folder.sync()
     }
 
-    /// Closes the files, because others will replace them.
+    /// Closes the files, because a snapshot will replace them.
     pub fn give_up(&mut self) {
         let reason = "this node is replacing its copy of the database by a snapshot: try again, or use another node";
         self.close_with_error(PageError::Unavailable(reason.to_owned()));
@@ -163,6 +167,7 @@ impl Store {
             pages.host.on_repair(&format!("{} was deleted", open.version.main.file.name()));
             Ok(Some(Arc::clone(&open.version.main.folder)))
         })?;
+        // The store still has the deleted file open, so it must open the restored one.
         let Some(folder) = to_reopen else { return Ok(()) };
         let reason = "this node is restoring a deleted file of the database: try again, or use another node";
         self.close_with_error(PageError::Unavailable(reason.to_owned()));
@@ -233,6 +238,7 @@ impl Store {
 }
 
 impl OpenStore {
+    /// Loads the files, and begins a checkpoint, because a start must not append to an old journal or manifest.
     fn new(pages: &Pages, folder: &Arc<dyn Folder>) -> Result<Self, DiskError> {
         let names = folder.list()?;
         if !names.iter().any(|name| name == MANIFEST) {
@@ -240,15 +246,22 @@ impl OpenStore {
         }
         let cache = pages.host.cache().map(|cache| cache.open(Arc::clone(&pages.cache_counts)));
         let mut version = manifest::load(folder, cache)?;
-        // Verifies the first block, which another program changes with any write.
+        // Verifies the first block. If another program has written to the main file, SQLite's header there has changed.
         version.read(0, &mut { ZEROS })?;
         let mut last_file = names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0);
         let journal = next_journal(&mut version, &mut last_file)?;
         let running = Some(RunningCheckpoint { layers: version.layers.len(), journal: Arc::clone(&journal.file) });
         let version = Arc::new(version);
-        let (quiet_upkeeps, scrub, has_garbage) = Default::default();
         pages.checkpoints.begin(Arc::clone(&version), last_file);
-        Ok(OpenStore { version, journal, last_file, running, quiet_upkeeps, scrub, has_garbage })
+        Ok(OpenStore {
+            version,
+            journal,
+            last_file,
+            running,
+            quiet_upkeeps: 0,
+            scrub: BlockScrub::default(),
+            has_garbage: false,
+        })
     }
 
     /// Takes the result of the running checkpoint, and begins the next one if it is due.
@@ -317,8 +330,8 @@ impl OpenStore {
     }
 }
 
-/// Prepares a checkpoint: freezes the version, reserves a number for each layer, and begins the journal after it. A
-/// failure changes nothing.
+/// Prepares a checkpoint: makes the newest blocks a layer, reserves a file number for each layer, and begins the
+/// journal after it. A failure changes nothing.
 fn next_journal(version: &mut Version, last_file: &mut u64) -> Result<RecordWriter, DiskError> {
     let mut frozen = version.clone();
     frozen.freeze();

@@ -32,7 +32,7 @@ pub(crate) struct Version {
     pub main: Arc<MainFile>,
     /// The oldest layer comes first.
     pub(super) layers: Vec<Layer>,
-    /// The blocks above all layers.
+    /// The blocks that were committed since the last layer was made.
     pub(super) recent: BlockMap,
     /// The chunks of a large commit, which no reader sees yet.
     pub(super) staged: Option<GrowingFile>,
@@ -45,12 +45,14 @@ pub(crate) struct Position {
     pub batches: u64,
     /// The position in the Raft log after the last batch, as an encoded `Bookmark`.
     pub bookmark: Bytes,
+    /// The last commit, the size of the file, and the queue for the write token.
     pub ledger: Ledger,
 }
 
 impl Position {
     /// Refuses numbers that no store writes. They come from `file`, and `blocks` blocks have a checksum.
     pub(super) fn check(&self, blocks: usize, file: &dyn File) -> Result<(), DiskError> {
+        // Both counters only rise. A value in the upper half comes from damage, and could overflow.
         let counters_have_room = i64::try_from(self.batches.max(self.ledger.activity)).is_ok();
         if counters_have_room && self.ledger.bytes.div_ceil(BLOCK_BYTES as u64) <= blocks as u64 {
             return Ok(());
@@ -85,7 +87,7 @@ pub(crate) struct MainFile {
 pub(crate) enum ReadSource {
     /// Transactions use the cache, and fill it.
     Cache,
-    /// A scrub must find damage, and a backup must not evict the blocks of the queries.
+    /// The background check must find damage, and a backup must not evict the blocks of the queries.
     Disk,
 }
 
@@ -121,7 +123,7 @@ impl Version {
         Some(())
     }
 
-    /// Applies a patch to a file that had `count` blocks.
+    /// Applies a patch, the binary diff of a commit, to a file that had `count` blocks.
     pub(super) fn patch(&mut self, count: u32, bytes: &[u8]) -> Result<(), DiskError> {
         for patch in patch::parse(bytes)
             .ok_or_else(|| DiskError::Damaged("the stored changes of a commit are malformed".to_owned()))?
@@ -157,7 +159,9 @@ impl Version {
 
     /// Ends a batch. Drops the staged blocks if the ledger has abandoned their commit.
     pub(super) fn move_to(&mut self, position: Position) {
-        self.staged.take_if(|_| position.ledger.staged.is_none());
+        if position.ledger.staged.is_none() {
+            self.staged = None;
+        }
         self.position = position;
     }
 
@@ -211,6 +215,7 @@ impl MainFile {
         Ok(())
     }
 
+    /// Overwrites blocks from the number `first` on, in the cache and in the file.
     pub(super) fn write(&self, first: u32, blocks: &[Block]) -> Result<(), DiskError> {
         if let Some(cache) = &self.cache
             && !mutant!(CachedBlockKept)

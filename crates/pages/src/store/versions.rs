@@ -26,7 +26,9 @@ struct VersionsState {
 
 /// Keeps one version readable.
 pub(crate) struct Pin {
+    /// The last commit of that version.
     pub head: CommitId,
+    /// The size of the file in that version.
     pub bytes: u64,
     reader: Arc<Reader>,
 }
@@ -70,7 +72,7 @@ impl Versions {
         Ok(Pin { head, bytes, reader })
     }
 
-    /// Returns the version before.
+    /// Makes `version` the one that new readers get. Returns the version before.
     pub fn publish(&self, version: Arc<Version>) -> Option<Arc<Version>> {
         std::mem::replace(&mut lock(&self.0).current, Ok(version)).ok()
     }
@@ -97,12 +99,14 @@ impl Versions {
 }
 
 impl Pin {
+    /// The position of the version in the Raft log.
     pub fn bookmark(&self) -> Result<Bookmark, PageError> {
         let reader = lock(&self.reader);
         let pinned = reader.as_ref().map_err(|why| PageError::Expired(why))?;
         Ok(Bookmark::from_bytes(&pinned.version.position.bookmark)?)
     }
 
+    /// The block from the shared cache, if that has it as of this version.
     pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
         let reader = lock(&self.reader);
         let Pinned { version, saved } = reader.as_ref().ok()?;
@@ -149,7 +153,8 @@ impl OldReaders {
         }
     }
 
-    /// The checkpoint is done. So each block of the old layers is saved, or is in the main file.
+    /// Frees the blocks that the readers' versions hold above the main file (their *layers*). The checkpoint is done,
+    /// so each of these blocks is saved, or is in the main file.
     pub fn drop_layers(&self) {
         for reader in self.living() {
             if let Ok(Pinned { version, .. }) = &mut *lock(&reader) {
@@ -167,7 +172,7 @@ impl OldReaders {
 }
 
 impl Pinned {
-    /// Returns how many blocks are saved in all.
+    /// Copies these blocks to the reader's temporary file. Returns how many blocks are saved in all.
     fn save(&mut self, numbers: &[u32]) -> Result<usize, DiskError> {
         let saved = self.saved.take().map_or_else(|| self.version.main.folder.scratch().map(SpillFile::new), Ok)?;
         let saved = self.saved.insert(saved);

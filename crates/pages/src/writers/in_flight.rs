@@ -1,7 +1,8 @@
 //! The commands of this process that are sent to the log, and whose outcome is not processed yet (pipelining).
 //!
-//! A commit may be sent while earlier ones are undecided. It names its predecessor, so the ledger accepts it only after
-//! that one. Outcomes may arrive in any order, and are processed in the order of sending.
+//! A commit may be sent while earlier ones are undecided. It names its predecessor, so the *ledger*, the replicated
+//! state that gives each command its *verdict*, accepts it only after that one. Outcomes may arrive in any order, and
+//! are processed in the order of sending.
 //!
 //! An election can reorder the commands. The ledger then refuses a commit only because it came before its predecessor.
 //! Such a commit is sent again, so that its caller does not notice the election.
@@ -31,8 +32,11 @@ pub(super) struct InFlight {
 }
 
 pub(super) struct SentCommand {
+    /// The number of the command within this process.
     serial: u64,
+    /// When it was sent.
     pub at: Instant,
+    /// The pending commits that it carries.
     pub payload: Payload,
     /// Another command was in flight when this one was sent, so this one may have overtaken it.
     has_predecessor: bool,
@@ -45,7 +49,8 @@ pub(super) enum CommandOutcome {
     Refused,
     /// Refused, perhaps only because it reached the log before its predecessor. Its payload can be sent again.
     OutOfOrder,
-    /// The host has stopped retrying, without a verdict. With `PageError::Unknown`, the log may still have the command.
+    /// The code that submits commands has stopped retrying, without a verdict. With `PageError::Unknown`, the log may
+    /// still have the command.
     Failed(PageError),
 }
 
@@ -74,10 +79,10 @@ impl InFlight {
     /// The earliest time for the next commit. `None` if it must wait for an outcome.
     pub fn next_send_at(&self) -> Option<Instant> {
         let Some(last) = self.commands.back() else { return Some(Instant::ZERO) };
-        let is_open = self.may_be_followed && self.commands.iter().all(|sent| sent.outcome.is_none());
+        let may_follow = self.may_be_followed && self.commands.iter().all(|sent| sent.outcome.is_none());
         let interval = SEND_INTERVAL_MIN.max(self.round_trip / COMMANDS_MAX as u32);
         let has_room = self.commands.len() < COMMANDS_MAX;
-        if is_open && has_room { Some(last.at + interval) } else { None }
+        if may_follow && has_room { Some(last.at + interval) } else { None }
     }
 
     pub fn push(&mut self, now: Instant, serial: u64, payload: Payload, may_be_followed: bool) {

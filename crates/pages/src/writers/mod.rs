@@ -69,6 +69,10 @@
 //! `Writers` does no IO and reads no clock. One mutex in `Pages` guards it, and callers are woken after its release.
 //! The write lock is plain data inside it, so it can be revoked from a connection that hangs.
 //!
+//! The *host* is the code around this crate, and the *store* applies the log to the files of this node. `sometimes`
+//! counts a rare path for the simulator, and `mutant!` plants a bug for mutation testing. Neither changes the behaviour
+//! of a normal build.
+//!
 //! Reading order: `write_lock`, `token`, `throttle`, `pending`, `outgoing`, `in_flight`, `writers` (joins them).
 
 mod in_flight;

@@ -36,7 +36,7 @@ pub(super) enum PlannedCommand {
 /// Transactions that share one command (group commit). A block that several of them have written is sent once.
 #[derive(Default)]
 pub(super) struct CommitGroup {
-    /// The predecessor. The ledger accepts the group only while this is the head.
+    /// The predecessor. The ledger accepts the group only while this is the last commit.
     after: CommitId,
     /// The transactions in flight, which lead from the committed version to `after`.
     earlier: Vec<Arc<Changes>>,
@@ -46,7 +46,9 @@ pub(super) struct CommitGroup {
     blocks: BTreeMap<u32, Arc<Block>>,
     /// For a large transaction, the number of its blocks, which the log already has. Otherwise 0.
     staged: u32,
+    /// The group copies an existing file into the cluster.
     is_import: bool,
+    /// The number by which the host recognizes a commit to which it wants to add data or a fencing token.
     mark: Option<u64>,
     /// Passes the write token on with this commit.
     pub pass: Option<Pass>,
@@ -79,6 +81,7 @@ impl CommitGroup {
         CommitGroup { after, staged, ..CommitGroup::default() }
     }
 
+    /// The number of changed blocks.
     pub fn count(&self) -> usize {
         self.blocks.len()
     }
@@ -95,6 +98,7 @@ impl CommitGroup {
         mutant!(PatchOfOldBlocks skips self.earlier.push(Arc::clone(changes)));
     }
 
+    /// Adds the next transaction to the group.
     pub fn add(&mut self, id: CommitId, changes: &Changes, kind: Kind) {
         self.id = id;
         self.bytes = changes.bytes;

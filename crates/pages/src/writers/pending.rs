@@ -8,9 +8,9 @@
 //! in memory. A crash loses it, but no caller has been told of a success yet.
 //!
 //! Most commits are visible to the next writer while they are pending, and can share a command. The others are
-//! *hidden*: a change of the schema, an import, a commit with a [`Mark`](crate::Mark), and a large commit. No
-//! transaction begins until a hidden commit is decided. A *large* commit exceeds one command, so its blocks are
-//! *staged* first: sent in chunks, which a final command commits.
+//! *hidden*: a change of the schema, an import, a commit that needs its own command for added data or a fencing token
+//! (a [`Mark`](crate::Mark)), and a large commit. No transaction begins until a hidden commit is decided. A *large*
+//! commit exceeds one command, so its blocks are *staged* first: sent in chunks, which a final command commits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -53,6 +53,7 @@ pub(super) struct PendingCommits {
     transactions: VecDeque<PendingTransaction>,
     /// The number of changed blocks in all `transactions`.
     blocks: usize,
+    /// The most blocks in one command.
     command_blocks_max: usize,
     /// The progress of the first transaction, if that is a large one.
     staged: StagedProgress,
@@ -66,6 +67,7 @@ pub(super) struct PendingCommits {
 /// The part of a large commit that the ledger has accepted.
 #[derive(Clone, Copy, Default)]
 struct StagedProgress {
+    /// The number of accepted blocks.
     count: u32,
     /// The next chunk begins at this block number.
     end: u32,
@@ -76,7 +78,8 @@ struct PendingTransaction {
     changes: Arc<Changes>,
     kind: Kind,
     queued: Instant,
-    /// All who wait for its outcome: its own caller, and transactions that have read its changes.
+    /// The one-shot channels of all who wait for its outcome: its own caller, and transactions that have read its
+    /// changes.
     callers: Vec<Answer>,
     /// The transactions that have read it, and have not committed after it.
     readers: u32,

@@ -1,8 +1,9 @@
 //! The policy for the write token: when this process asks for it, uses it, passes it on, and takes it from a dead
 //! holder.
 //!
-//! The token itself is the first place in the ledger's queue, so it moves only by commands in the log. The times here
-//! affect only speed, never safety: if a process is wrong about the token, the ledger refuses its commit.
+//! The *ledger* is the replicated state that accepts or refuses each command (its *verdict*). The token itself is the
+//! first place in the ledger's queue, so it moves only by commands in the log. The times here affect only speed, never
+//! safety: if a process is wrong about the token, the ledger refuses its commit.
 //!
 //! | This process | Condition | It sends |
 //! |---|---|---|
@@ -26,7 +27,7 @@ use slimcluster_core::Instant;
 use slimcluster_core::timeouts::last_chance;
 
 use crate::WriterId;
-use crate::command::{Action, Pass};
+use crate::command::{Action, CommitId, Pass};
 use crate::ledger::Ledger;
 use crate::mutants::mutant;
 
@@ -51,9 +52,11 @@ const SILENCE_MAX_WHILE_STAGING: Duration = Duration::from_secs(3);
 /// The view that this process has of the write token.
 #[derive(Default)]
 pub(super) struct WriteToken {
+    /// This process.
     pub own: WriterId,
     /// The ledger as of the last batch that the local store has applied.
     pub ledger: Ledger,
+    /// The node shuts down, so it holds the token only while it writes.
     pub is_stopping: bool,
     /// This process is the *home*: all nodes forward their writes to it. So it keeps the token while no other one asks.
     pub is_home: bool,
@@ -129,6 +132,7 @@ impl WriteToken {
         self.is_held() && is_trusted && !self.is_passing && !self.is_slice_over(now, demand)
     }
 
+    /// A connection uses or awaits the write lock, or has a pending commit.
     pub fn on_needed(&mut self, now: Instant) {
         self.last_needed = now;
     }
@@ -138,7 +142,7 @@ impl WriteToken {
         self.transactions += 1;
     }
 
-    /// The last transaction has done the work of this many callers.
+    /// The last transaction has combined the writes of this many callers. Each counts as a transaction.
     pub fn on_shared(&mut self, callers: usize) {
         self.transactions += callers.saturating_sub(1) as u64;
     }
@@ -172,7 +176,8 @@ impl WriteToken {
         if ledger.holder() == Some(self.own) && !self.is_held() {
             // This process has just got the token. If it wrote only once last time, it will probably do so again,
             // unless its writes follow each other closely with no other writer in between.
-            let is_series = ledger.head.0 == self.own && self.has_sent_within(now, IDLE_MAX);
+            let CommitId(last_writer, _) = ledger.head;
+            let is_series = last_writer == self.own && self.has_sent_within(now, IDLE_MAX);
             self.expects_single_write = self.transactions == 1 && !is_series;
             self.slice_began = None;
             self.transactions = 0;
@@ -196,11 +201,8 @@ impl WriteToken {
         if !self.is_in_queue() {
             return demand.has_waiters().then_some(Action::Ask);
         }
-        if now.since(self.last_needed) >= IDLE_MAX
-            && !demand.is_writing
-            && !demand.has_waiters()
-            && !self.is_kept_as_home()
-        {
+        let is_idle = now.since(self.last_needed) >= IDLE_MAX && !demand.is_writing && !demand.has_waiters();
+        if is_idle && !self.is_kept_as_home() {
             return Some(Action::Pass(Pass::Leave));
         }
         if !self.is_held() {
@@ -223,6 +225,7 @@ impl WriteToken {
         if self.last_sent < Some(suspected) {
             return (now >= suspected).then_some(Action::Ask);
         }
+        // `last_chance` adds two such round trips, because the holder must apply our command, and commit its answer.
         let round = self.last_answered.since(self.last_sent?);
         let is_silent = now.since(self.last_answered) >= last_chance(LAST_CHANCE, round);
         is_silent.then_some(Action::Take { activity: self.ledger.activity })
@@ -255,6 +258,7 @@ impl WriteToken {
         }
     }
 
+    /// Whether the holder has used up its time slice. The slice ends only while another process waits.
     fn is_slice_over(&self, now: Instant, demand: LocalDemand) -> bool {
         let Some(began) = self.slice_began else { return false };
         if !self.is_awaited() {

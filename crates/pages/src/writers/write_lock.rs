@@ -61,7 +61,12 @@ pub(super) struct WriteLock {
     holder: Option<Holder>,
     waiters: VecDeque<Waiter>,
     /// Former holders that have not released the lock yet, each with the reason for its loss.
-    revoked: Vec<(LockId, PageError)>,
+    revoked: Vec<FormerHolder>,
+}
+
+struct FormerHolder {
+    id: LockId,
+    why: PageError,
 }
 
 struct Holder {
@@ -74,10 +79,12 @@ struct Holder {
     awaited_since: Option<Instant>,
 }
 
+/// One request in the queue for the lock.
 pub(super) struct Waiter {
     id: LockId,
     pub base: BaseVersion,
     pub times: LockTimes,
+    /// The one-shot channel on which the connection waits.
     answer: Answer,
 }
 
@@ -109,6 +116,7 @@ impl WriteLock {
     }
 
     /// Gives the lock to the first waiter. `is_awaited_elsewhere` says that another process waits for the write token.
+    /// `answers` collects the connections to wake.
     pub fn grant(&mut self, now: Instant, is_awaited_elsewhere: bool, answers: &mut Answers) {
         if let Some(Waiter { id, base, times, answer }) = self.waiters.pop_front() {
             let hold_max =
@@ -129,7 +137,9 @@ impl WriteLock {
 
     /// The holder commits, and keeps the lock.
     pub fn keep(&mut self) {
-        self.holder.iter_mut().for_each(|holder| holder.is_kept = true);
+        if let Some(holder) = &mut self.holder {
+            holder.is_kept = true;
+        }
     }
 
     /// Lowers the limit of a holder that has kept the lock.
@@ -155,24 +165,21 @@ impl WriteLock {
         if self.holder.as_ref().is_some_and(|holder| holder.id == id) {
             return Ok(());
         }
-        Err(self
-            .revoked
-            .iter()
-            .find(|(former_holder, _)| *former_holder == id)
-            .map_or(PageError::Displaced, |(_, why)| why.clone()))
+        let former = self.revoked.iter().find(|former| former.id == id);
+        Err(former.map_or(PageError::Displaced, |former| former.why.clone()))
     }
 
     /// Ends the request `id`, whether it holds the lock, waits for it, or has lost it.
     pub fn release(&mut self, id: LockId) {
         if self.holder.take_if(|holder| holder.id == id).is_none() {
             self.waiters.retain(|waiter| waiter.id != id);
-            self.revoked.retain(|(former_holder, _)| *former_holder != id);
+            self.revoked.retain(|former| former.id != id);
         }
     }
 
     /// Takes the lock from its holder, whose commit then fails with `why`.
     pub fn revoke(&mut self, why: PageError) {
-        self.revoked.extend(self.holder.take().map(|holder| (holder.id, why)));
+        self.revoked.extend(self.holder.take().map(|holder| FormerHolder { id: holder.id, why }));
     }
 
     /// Takes the lock from a holder that has held up others for too long.

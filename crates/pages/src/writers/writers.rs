@@ -1,7 +1,9 @@
 //! The state machine of the write path: it grants the write lock, chooses the next command, and handles its outcome.
 //!
-//! `writers/mod.rs` has the terms, and tells how a commit survives a failover. Each call from outside changes the
-//! state, and is followed by [`Writers::advance`], which returns the callers to wake.
+//! The *ledger* is the replicated state that gives each command its *verdict*, and its *head* is the last commit. A
+//! *round* is the time from sending a command to its verdict. `writers/mod.rs` has the other terms, and tells how a
+//! commit survives a failover. Each call from outside changes the state, and is followed by [`Writers::advance`], which
+//! returns the callers to wake.
 //!
 //! # Group commit
 //!
@@ -96,6 +98,7 @@ impl Writers {
         self.pending.watch_reads()
     }
 
+    /// How often this process has lost a commit that another transaction had read.
     pub fn lost_reads(&self) -> u64 {
         self.pending.lost_reads
     }
@@ -111,7 +114,7 @@ impl Writers {
     }
 
     /// Makes `changes` a pending commit. Returns the id of the new version, and the future outcome of the commit. Fails
-    /// if `holder` has lost the write lock.
+    /// if `holder` has lost the write lock. With `keeps_lock`, the holder may write again without waiting.
     pub fn commit(
         &mut self,
         now: Instant,
@@ -129,6 +132,7 @@ impl Writers {
         }
         held.inspect_err(|_| self.pending.failures += 1)?;
         self.serial += 1;
+        // A commit with a mark may combine the writes of several callers.
         self.token.on_shared(changes.mark.map_or(1, |mark| mark.callers));
         // A commit without changes keeps the id of its predecessor. It still goes through the log, because only the
         // verdict proves that the transaction has read the latest version.
@@ -138,10 +142,12 @@ impl Writers {
         Ok((id, self.pending.push(now, id, changes, kind)))
     }
 
+    /// Lowers the time for which a holder that has kept the lock after its commit may hold up others.
     pub fn shorten_hold(&mut self, holder: LockId) {
         self.lock.shorten_hold(holder);
     }
 
+    /// Lets a writing holder hold up others for `further` from now on, but at most for `in_all`.
     pub fn allow_hold(&mut self, holder: LockId, further: Duration, in_all: Duration) {
         self.lock.allow_hold(holder, further, in_all);
     }
@@ -239,10 +245,12 @@ impl Writers {
         self.store_error = store_error;
     }
 
+    /// Sets the writes that the health of this node allows.
     pub fn allow(&mut self, writes: SqlWrites) {
         self.throttle.writes = writes;
     }
 
+    /// Says whether all nodes forward their writes to this process, which then keeps the token while it is idle.
     pub fn set_home(&mut self, is_home: bool) {
         self.token.is_home = is_home;
     }
@@ -305,6 +313,7 @@ impl Writers {
         self.has_command(now) || self.timeout(now).is_some_and(is_early)
     }
 
+    /// The numbers for the metrics.
     pub fn figures(&self) -> Figures {
         Figures {
             bytes: self.token.ledger.bytes,
