@@ -100,7 +100,8 @@ impl Failure {
         let _ = LAST.try_with(|last| last.set(Some(self)));
     }
 
-    /// The extended code for SQLite. `primary` is the usual error of the call.
+    /// The extended code for SQLite. `primary` is the code with which this call of the VFS usually fails, such as
+    /// `SQLITE_IOERR`.
     pub(crate) fn code(&self, primary: c_int) -> c_int {
         match self.cause {
             Cause::Busy => SQLITE_BUSY,
@@ -109,7 +110,8 @@ impl Failure {
         }
     }
 
-    /// Not a `From`, which would make the inner crate a part of the interface.
+    /// Converts an error of `slimcluster-pages`. It is not a `From`, which would make the inner crate a part of the
+    /// interface.
     pub(crate) fn of(error: impl Into<PageError>) -> Self {
         let error = error.into();
         let cause = match error {
@@ -121,6 +123,10 @@ impl Failure {
             PageError::Unavailable(_) | PageError::Disk(_) => Cause::Unavailable,
             PageError::Unknown(_) => Cause::Unknown,
         };
+        if matches!(error, PageError::Disk(DiskError::Damaged(_))) {
+            // The store only describes the damage. It may be that of a temporary file, which no repair replaces.
+            return Failure::new(cause, format!("{error}: try again on another node, and check the disk of this one"));
+        }
         Failure::new(cause, error)
     }
 }
