@@ -30,6 +30,7 @@ pub enum Kind {
     Vacuum,
     /// A dot command without an effect on any file.
     Display,
+    /// `.quit`, `.exit`, or either word without its dot. The script ends here.
     Quit,
     /// Any other dot command.
     Command,
@@ -39,6 +40,7 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pragma {
     pub name: String,
+    /// The argument, read as a boolean.
     pub is_on: bool,
 }
 
@@ -55,9 +57,11 @@ impl Kind {
             ["rollback", ..] => Kind::Rollback,
             ["savepoint", name] => Kind::Savepoint((*name).to_owned()),
             ["release", .., name] => Kind::Release((*name).to_owned()),
+            // The first form names a schema, as in `PRAGMA main.foreign_keys`.
             ["pragma", _, ".", rest @ ..] | ["pragma", rest @ ..] => of_pragma(rest),
             ["vacuum"] | ["vacuum", "main"] => Kind::Vacuum,
             ["exit" | "quit"] | [".", "exit" | "quit" | "q"] | [".", "exit", "0"] => Kind::Quit,
+            // `#` begins a comment. Dumps switch the defensive mode off, which `Script` does itself where it is needed.
             ["#", ..] | [".", "dbconfig", "defensive", _] => Kind::Display,
             [".", name, ..] if is_among(name, DISPLAY) => Kind::Display,
             [".", ..] => Kind::Command,
@@ -72,6 +76,7 @@ fn of_pragma(words: &[&str]) -> Kind {
     let (name, value) = match *words {
         ["wal_checkpoint"] => return Kind::Tuning,
         [name, "=", value] | [name, "(", value, ")"] => (name, value),
+        // A sign and a decimal point are words of their own. SQLite reads a negative number as false.
         [name, "=", "+", value] | [name, "(", "+", value, ")"] | [name, "=", value, ".", _] => (name, value),
         [name, "=", "-", _] | [name, "(", "-", _, ")"] => (name, "off"),
         _ => return Kind::Other,

@@ -1,7 +1,7 @@
 //! Splits and runs SQL scripts for SQLite, as `sqlite3 .dump`, Python and people write them.
 //!
-//! `slimcluster sql` uses this crate, and so do the imports, the migrations and the writes of a `Database`. Its
-//! interface may change in any release.
+//! `slimcluster sql` uses this crate, and so do the imports, the migrations and the writes of a `Database` of
+//! `slimcluster-sqlite`. Its interface may change in any release.
 //!
 //! Reading order: `text` (from bytes to statements), `kind` (classifies them), `script` (one transaction for all).
 

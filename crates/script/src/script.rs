@@ -13,10 +13,10 @@ use crate::text::{begins_with, quoted, words};
 pub trait Connection {
     type Error: Display;
 
-    /// Runs a statement of the script, under the rules for users.
+    /// Runs a statement of the script, with the restrictions that the caller puts on a user's SQL.
     fn execute(&mut self, sql: &str) -> Result<(), Self::Error>;
 
-    /// Runs a statement without those rules. Returns its first cell, as text.
+    /// Runs a statement of this crate, without those restrictions. Returns its first cell, as text.
     fn own(&mut self, sql: &str) -> Result<Option<String>, Self::Error>;
 
     fn switch(&mut self, switch: Switch) -> Result<(), Self::Error>;
@@ -32,26 +32,31 @@ pub trait Connection {
 #[derive(Clone, Copy)]
 pub enum Switch {
     ForeignKeys(bool),
+    /// Switches SQLite's defensive mode off, which forbids `PRAGMA writable_schema`.
     NotDefensive,
 }
 
 /// Why this crate refuses a script.
 #[derive(Clone, Copy)]
 pub enum Refusal {
+    /// The script is incomplete, or would damage the database.
     Invalid,
+    /// It has a statement that cannot run here.
     NotAllowed,
+    /// It violates a foreign key.
     Constraint,
 }
 
 /// Where a script comes from.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Origin {
-    /// A `Database`. Its foreign keys must hold at the end, even if the script has switched them off.
+    /// The program, through a `Database` of `slimcluster-sqlite`. Its foreign keys must hold at the end, even if the
+    /// script has switched them off.
     #[default]
     Program,
-    /// A file for the shell.
+    /// A file that `slimcluster sql` imports.
     Import,
-    /// The input of the shell. It may roll its own transactions back.
+    /// The input of `slimcluster sql`. It may roll its own transactions back.
     Typed,
 }
 
@@ -72,11 +77,12 @@ pub struct Script {
 }
 
 impl Script {
-    /// Foreign keys must be on.
+    /// The connection must have foreign keys switched on.
     pub fn new(origin: Origin) -> Self {
         Script { origin, ..Script::default() }
     }
 
+    /// Runs, emulates or skips the next statement.
     pub fn execute<C: Connection>(&mut self, connection: &mut C, sql: &str) -> Result<(), C::Error> {
         match Kind::of(sql) {
             _ if self.has_quit => {}
@@ -103,7 +109,7 @@ impl Script {
                 if self.lacks_commit && begins_with(sql, &["create", "table"]) {
                     self.new_tables.extend(words(sql).take_while(|word| *word != "(").last().map(plain));
                 }
-                connection.execute(sql).or_else(|error| self.add_early_row(connection, sql, error))?;
+                connection.execute(sql).or_else(|error| self.recover_insert(connection, sql, error))?;
             }
             _ => connection.execute(sql)?,
         }
@@ -148,8 +154,14 @@ impl Script {
 
     /// Recovers from two errors of an `INSERT` in a dump, and returns any other. Python dumps the tables by name, so a
     /// row may precede its parent: it is inserted without foreign keys. Python also lists the rows of a virtual table
-    /// that is not loaded yet: they are skipped, because the shadow tables have them, too.
-    fn add_early_row<C: Connection>(&mut self, connection: &mut C, sql: &str, error: C::Error) -> Result<(), C::Error> {
+    /// that is not loaded yet: they are skipped, because the ordinary tables behind it (its shadow tables) have them,
+    /// too.
+    fn recover_insert<C: Connection>(
+        &mut self,
+        connection: &mut C,
+        sql: &str,
+        error: C::Error,
+    ) -> Result<(), C::Error> {
         if !self.lacks_commit || !begins_with(sql, &["insert", "into"]) {
             return Err(error);
         }
@@ -166,6 +178,7 @@ impl Script {
             && reason.ends_with(&format!("no such table: {table}"))
             && words(sql).nth(3) == Some("VALUES");
         let table = quoted(&table, '\'');
+        // A table with the root page 0 is a virtual one.
         let find =
             format!("SELECT name FROM sqlite_master WHERE (type, rootpage, lower(name)) = ('table', 0, {table})");
         if is_unloaded && connection.own(&find)?.is_some() { Ok(()) } else { Err(error) }
@@ -181,7 +194,8 @@ pub fn check_keys<E>(ask: impl FnOnce(&str) -> Result<Option<String>, E>) -> Res
     Ok(ask(first)?.map(reason).map_or(Ok(()), Err))
 }
 
-/// Loads the schema, and makes all other connections do so.
+/// Reloads and checks a schema that the script has edited. Then raises its version, so that all other connections
+/// reload it, too.
 fn check_schema<C: Connection>(connection: &mut C) -> Result<(), C::Error> {
     connection.own("PRAGMA writable_schema = RESET")?;
     if let Some(verdict) = connection.own("PRAGMA quick_check(1)")?.filter(|verdict| verdict != "ok") {

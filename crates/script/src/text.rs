@@ -4,6 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement<'a> {
     pub sql: &'a str,
+    /// The line on which it begins, from 1.
     pub line: u64,
 }
 
@@ -12,7 +13,10 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes.as_chunks();
         let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<String, _>>();
-        text.ok().filter(|_| rest.is_empty()).ok_or("its UTF-16 is damaged: save it as UTF-8")
+        match text {
+            Ok(text) if rest.is_empty() => Ok(text),
+            _ => Err("its UTF-16 is damaged: save it as UTF-8"),
+        }
     };
     let mut text = match bytes[..] {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
@@ -39,6 +43,7 @@ pub fn split(text: &str) -> impl Iterator<Item = Statement<'_>> {
 
 /// Whether `text` ends between two statements, so that a further line would begin a new one.
 pub fn is_complete(text: &str) -> bool {
+    // A dot on a new line becomes a statement of its own only if nothing before it is still open.
     split(&format!("{text}\n.")).last().is_some_and(|last| last.sql == ".")
 }
 
@@ -46,9 +51,10 @@ pub fn is_complete(text: &str) -> bool {
 pub fn words(mut sql: &str) -> impl Iterator<Item = &str> + Clone {
     let tokens = std::iter::from_fn(move || {
         sql = sql.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
-        let name = sql.find(|it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !matches!(it, '_' | '$'));
+        let name_end = sql.find(|it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !matches!(it, '_' | '$'));
         let token;
-        (token, sql) = sql.split_at(if name == Some(0) { token_length(sql) } else { name.unwrap_or(sql.len()) });
+        (token, sql) =
+            sql.split_at(if name_end == Some(0) { token_length(sql) } else { name_end.unwrap_or(sql.len()) });
         (!token.is_empty()).then_some(token)
     });
     tokens.filter(|token| !token.starts_with("--") && !token.starts_with("/*"))
@@ -96,6 +102,7 @@ pub(crate) fn is_command(text: &str) -> bool {
     text.starts_with(['.', '#']) || begins_with(text, &["exit quit"])
 }
 
+/// The bytes of the first statement of `text`, with its semicolon.
 fn statement_length(text: &str) -> usize {
     if is_command(text) {
         return text.lines().next().map_or(0, |line| line.trim_end().len());

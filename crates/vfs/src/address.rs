@@ -17,7 +17,8 @@ use crate::{Cause, Failure};
 
 /// Other files in the folder of a shared database belong to the program.
 const EXTENSION: &str = ".slimcluster-db";
-/// No such directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
+/// The folder in the addresses of this crate's own connections, and of a node that has no usable folder. No such
+/// directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
 pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
 /// The databases by their ids. An id is never used again, so that the pool of a stopped node cannot reach the database
@@ -33,7 +34,7 @@ pub(crate) enum Reads {
     Linearizable,
     Leased,
     Local,
-    /// Like `Linearizable`, but statements share the round trip with which a running request has caught up.
+    /// Like `Linearizable`, but statements share the linearizable read that a running request of the program has made.
     PerRequest,
 }
 
@@ -50,7 +51,8 @@ impl Reads {
     }
 }
 
-/// Gives a replica its id. That is its name, with a number if another node of this process had the name before.
+/// Gives a replica, one database on one node, its id. That is its name, with a number if another node of this process
+/// had the name before.
 pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> Arc<Replica> {
     let mut replicas = lock(&REPLICAS);
     let id = if replicas.contains_key(name) { format!("{name}.{}", replicas.len()) } else { name.to_owned() };
@@ -81,17 +83,18 @@ pub(crate) fn encoded(folder: &Path, id: &str, reads: Reads) -> String {
 pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
     let suffix = path[path.rfind('.')?..].strip_prefix(EXTENSION)?;
     let main = &path[..path.len() - suffix.len()];
-    // SQLite asks several times for each statement, also while it holds the write lock. So the spelling of `unique` is
-    // cut off without parsing the path.
+    // SQLite asks several times for each statement, also while it holds the write lock. So the `./` and `/` that
+    // `unique` adds are cut off without parsing the path.
     let mut folder = main.rsplit_once('/')?.0;
     while let Some(shorter) = folder.strip_suffix('/').or_else(|| folder.strip_suffix("/.")) {
         folder = shorter;
     }
+    // `-mj` begins the suffix of a super-journal, which SQLite writes for a transaction over several files.
     let is_known_suffix = matches!(suffix, "" | "-journal" | "-wal") || suffix.starts_with("-mj");
     if is_known_suffix && is_shared(Path::new(folder)) { Some((main, suffix)) } else { None }
 }
 
-/// The usual spelling needs only the first comparison, which is one of bytes.
+/// Whether this folder appears in addresses. The usual spelling needs only the first comparison, which is one of bytes.
 fn is_shared(folder: &Path) -> bool {
     let is_registered = |spelling: &OsStr| lock(&FOLDERS).contains(spelling);
     is_registered(folder.as_os_str()) || folder == Path::new(NO_FOLDER) || is_registered(plain(folder).as_os_str())

@@ -44,7 +44,8 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     /// The error of `load`, which is not kept. A node that cannot catch up always runs `load`.
     pub async fn get<E>(&self, key: K, load: impl Future<Output = Result<V, E>>) -> Result<V, E> {
         let DatabaseFile { replica, reads, .. } = &self.db;
-        // The version comes from the store. The watch channel of `commits` may still be old when a commit returns.
+        // After the same wait as a query, the id of the last commit names the version. It comes from the store, because
+        // the watch channel of `DatabaseFile::commits` may still be old when a commit returns.
         let version = replica.catch_up_statement(*reads).await.and_then(|()| replica.pages.head());
         let Ok(version) = version else { return load.await };
         if let Some(value) = lock(&self.entries).at(version).get(&key) {

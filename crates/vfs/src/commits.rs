@@ -11,6 +11,7 @@ use crate::{Cause, DatabaseFile, Failure};
 #[non_exhaustive]
 pub struct Commits {
     cluster: Cluster,
+    /// The id of the last commit that this node has applied.
     head: watch::Receiver<CommitId>,
 }
 

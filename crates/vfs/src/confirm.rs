@@ -13,10 +13,10 @@ impl DatabaseFile {
     /// wherever you act on a transaction that has rolled back: on its duplicate key, or on a balance that was too low.
     ///
     /// All transactions must begin within `work`, so put a `spawn_blocking` into an async block. The end of the call
-    /// usually waits for nothing, and otherwise for one round between the nodes.
+    /// usually waits for nothing, and otherwise for one round trip between the nodes.
     ///
-    /// A handle from [`per_request`](DatabaseFile::per_request) first catches up with the cluster. The queries of
-    /// `work` then need no further round.
+    /// A handle from [`per_request`](DatabaseFile::per_request) first makes one linearizable read. The queries of
+    /// `work` then need no further round trip.
     ///
     /// # Errors
     /// [`Cause::Unknown`](crate::Cause::Unknown) if this node has meanwhile lost a commit that some transaction had
@@ -24,6 +24,7 @@ impl DatabaseFile {
     /// be false then, and its own commits may have happened. With any other cause, the node could not catch up, and
     /// `work` has not run.
     pub async fn confirm<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        // `run_request` waits for the pending commits. `outage` is set if the cluster has failed a statement meanwhile.
         let (answer, outage) = self.replica.run_request(self.reads, self.replica.watch_outages(work)).await?;
         match outage {
             Some(failure) if self.checks_failures() => Err(failure),
@@ -40,11 +41,12 @@ impl DatabaseFile {
     #[must_use]
     pub fn without_failure_check(&self) -> Self {
         let mut handle = self.clone();
-        handle.trusts_handlers = true;
+        handle.skips_failure_check = true;
         handle
     }
 
+    /// Whether a statement that has failed in an outage makes the outcome of `confirm` unknown.
     pub(crate) fn checks_failures(&self) -> bool {
-        !self.trusts_handlers && self.reads != Reads::Local
+        !self.skips_failure_check && self.reads != Reads::Local
     }
 }

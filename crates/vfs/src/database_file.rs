@@ -38,15 +38,17 @@ pub async fn attach(cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error
 #[non_exhaustive]
 pub struct DatabaseFile {
     cluster: Cluster,
+    /// The state of the database on this node, which all handles and connections share.
     pub(crate) replica: Arc<Replica>,
+    /// How new the data of queries through this handle's addresses must be.
     pub(crate) reads: Reads,
     /// Set by [`DatabaseFile::without_failure_check`].
-    pub(crate) trusts_handlers: bool,
+    pub(crate) skips_failure_check: bool,
 }
 
 impl DatabaseFile {
     pub(crate) fn new(cluster: &Cluster, replica: Arc<Replica>) -> Self {
-        DatabaseFile { cluster: cluster.clone(), replica, reads: Reads::Linearizable, trusts_handlers: false }
+        DatabaseFile { cluster: cluster.clone(), replica, reads: Reads::Linearizable, skips_failure_check: false }
     }
 
     /// The name that was passed to [`attach`].
@@ -84,8 +86,8 @@ impl DatabaseFile {
         DatabaseFile { reads: Reads::Leased, ..self.clone() }
     }
 
-    /// Returns a handle that needs one round between the nodes for each request, instead of one for each query. Take
-    /// both the address and [`confirm`](DatabaseFile::confirm), or its layer, from this handle.
+    /// Returns a handle that needs one round trip between the nodes for each request, instead of one for each query.
+    /// Take both the address and [`confirm`](DatabaseFile::confirm), or its layer, from this handle.
     ///
     /// A query within a request sees every commit that had returned before the request. Any other query may lack the
     /// last second, while requests are running. But a job or the holder of a lock always sees the commits before it.
@@ -150,7 +152,10 @@ impl DatabaseFile {
             let import = move || {
                 let before = source::FileStamp::of(&file);
                 let is_imported = transfer::import(&replica, &file)?;
-                source::watch(&replica, file, before.filter(|_| is_imported));
+                // Warns if the file differs from the imported one. After this node's own import, it is known to be
+                // equal until its size or its time changes.
+                let known_equal = if is_imported { before } else { None };
+                source::watch(&replica, file, known_equal);
                 Ok(is_imported)
             };
             self.replica.background.run_blocking(import).await?

@@ -29,22 +29,26 @@ use crate::{Cause, DatabaseFile, Error, Failure, Options};
 
 /// The VFS of direct connections.
 pub const VFS: &CStr = c"slimcluster-direct";
-/// An endless statement must not fill the disk before its time is up.
+/// The growth of the file that `limit_space` allows. An endless statement must not fill the disk before its timeout.
 const GROWTH_BYTES_MAX: u64 = 1 << 30;
+/// The same limit for each temporary file.
 const TEMPORARY_BYTES_MAX: u64 = 4 << 30;
 
 thread_local! {
+    /// The file that this thread has entered, and the time that SQL's date and time functions return.
     static ENTERED: RefCell<Option<(DirectFile, WallTime)>> = const { RefCell::new(None) };
 }
 
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The `Database` of `slimcluster-sqlite` around a replica, as far as the shell and the metrics must know it.
+/// The `Database` of `slimcluster-sqlite` around a replica (one database on this node), as far as `slimcluster sql` and
+/// the metrics must know it.
 pub trait Wrapper: Send + Sync {
-    /// Whether the replicated file is the whole database. It is not while a database of release 0.1.2 is unconverted.
+    /// Whether the replicated file is the whole database. It is not while a database still has the engine of release
+    /// 0.1.2, until `slimcluster convert` has run, or while a new one is still empty.
     fn has_pages(&self) -> bool;
 
-    /// Fails unless a shell may use the pages now.
+    /// Fails unless `slimcluster sql` may read the replicated file now, or with `writes` change it.
     fn prepare(&self, writes: bool) -> Boxed<'_, slimcluster::Result<()>>;
 
     /// Adds the SQL functions that the wrapper's own connections have.
@@ -57,7 +61,7 @@ pub trait Wrapper: Send + Sync {
     fn convert(&self) -> Boxed<'_, slimcluster::Result<ActionAnswer>>;
 }
 
-/// Lets SQLite use this file on this thread. SQL's date and time functions return `now`.
+/// The names of the node and of the database whose file this thread has entered, for log lines.
 pub fn entered_names() -> Option<(String, String)> {
     DirectFile::entered(|file, _| (file.cluster().node_name().to_owned(), file.replica().name().to_owned()))
 }
@@ -67,7 +71,8 @@ pub fn entered_names() -> Option<(String, String)> {
 pub struct Attached(Arc<Replica>);
 
 impl Attached {
-    /// Attaches the state machine that `machine` builds. That must set the flag if it finds data in its files.
+    /// Attaches the state machine that `machine` builds. That must set the flag if it finds data in its files, which
+    /// allows local reads without a majority.
     pub async fn new<M: DiskStateMachine<Command: From<Command>>>(
         cluster: &Cluster,
         name: &str,
@@ -87,6 +92,7 @@ impl Attached {
         &self.0.background.runtime
     }
 
+    /// A handle through which drivers such as sqlx open the same database.
     pub fn for_drivers(&self, cluster: &Cluster) -> DatabaseFile {
         DatabaseFile::new(cluster, Arc::clone(&self.0))
     }
@@ -95,6 +101,7 @@ impl Attached {
         DirectFile::new(&self.0)
     }
 
+    /// Shows in the health that a write was given up, because these nodes cannot read the database's commands.
     pub fn report_refusal(&self, nodes: &[String]) {
         self.0.report_refusal(nodes);
     }
@@ -111,6 +118,7 @@ pub struct DirectFile(Arc<Shared>);
 struct Shared {
     replica: Arc<Replica>,
     file: Mutex<PageFile>,
+    /// A write at or beyond this offset fails.
     bytes_max: AtomicU64,
     writes: AtomicU64,
 }
@@ -137,7 +145,7 @@ impl DirectFile {
 
     /// Begins a replicated transaction. Returns whether the file is as this connection has left it. A writer blocks for
     /// at most `wait`, and keeps the write lock without a limit. A slow node may refuse a writer unless it
-    /// `is_essential`.
+    /// `is_essential`, like a migration. The caller must already have waited until this node is new enough.
     pub fn begin(&self, intent: Intent, wait: Duration, is_essential: bool) -> Result<bool, PageError> {
         let since = self.0.replica.now();
         let times = LockTimes { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };
@@ -147,6 +155,7 @@ impl DirectFile {
         if intent != Intent::Read {
             block_on(file.connection.reserve(times))?;
         }
+        // For the metric of the oldest open transaction.
         file.start.set(Some(since));
         Ok(is_unchanged)
     }
@@ -182,8 +191,9 @@ impl DirectFile {
         self.with(|it| it.resize(bytes)).map_err(Failure::of)
     }
 
-    /// Commits the transaction of `callers` callers, and blocks until the log has decided. `note` travels in its
-    /// command. `submit` brings the command to the log; see [`Pages::on_failure`] for its errors.
+    /// Commits a transaction that combines the writes of `callers` callers, and blocks until the log has decided.
+    /// `note` is extra data, such as events, that commits atomically in the same command. `submit` brings the command
+    /// to the log; see [`Pages::on_failure`] for its errors.
     pub fn commit<F: Future<Output = Result<(), PageError>> + Send + 'static>(
         &self,
         kind: Kind,
@@ -192,12 +202,14 @@ impl DirectFile {
         submit: impl FnOnce(Command) -> F + Send + 'static,
     ) -> Result<(), PageError> {
         let note_bytes = note.len();
+        // The mark gives the commit a command of its own. By its number, the sender finds `submit` for that command.
         let number = self.0.replica.marked.add(Box::new(move |mut command: Command| {
             command.note = note.into();
             Box::pin(submit(command))
         }));
         let mark = Mark { number, note_bytes, callers };
         let result = self.with(|it| it.mark(mark).and_then(|()| block_on(it.commit(kind))));
+        // The function is still there if the commit has failed before its command was sent.
         self.0.replica.marked.take(number);
         result
     }

@@ -106,8 +106,8 @@ fn cause_of(error: &(dyn std::error::Error + 'static)) -> Option<Cause> {
     if let Some(of_rusqlite) = error.downcast_ref::<libsqlite3_sys::Error>() {
         return Cause::of_code(of_rusqlite.extended_code.into());
     }
-    // This crate cannot name the types of sqlx and sea-orm, and the latter hides its sources. No text of a user comes
-    // before the code.
+    // This crate cannot name the types of sqlx and sea-orm, and the latter hides its sources. So it parses their
+    // messages. No text of a user comes before the code, so a value in a row cannot fake one.
     let prefixes = [
         "Connection Error: ",
         "Execution Error: ",

@@ -111,13 +111,15 @@ impl FeedWaiter {
     /// Reserves the next free slot, and returns the time until then.
     fn reserve_slot(&self) -> Duration {
         let now = self.replica.now();
+        // The reference count is about the number of feeds.
         let spacing = SPACING.min(DELAY_MAX / Arc::strong_count(&self.feeds.0) as u32);
         let mut times = lock(&self.feeds.0);
         times.last_slot = times.last_slot.clamp(now, now + DELAY_MAX) + spacing;
         times.last_slot.since(now)
     }
 
-    /// A load balancer leaves open connections alone, so only the end of its feed moves a client to another node.
+    /// Whether a linearizable read works on this node. If not, the feed must end: a load balancer leaves open
+    /// connections alone, so only that moves a client to another node.
     async fn follows_cluster(&self) -> bool {
         let now = self.replica.now();
         if self.reads == Reads::Local || now.since(lock(&self.feeds.0).caught_up) < CHECK_AFTER {
@@ -132,7 +134,7 @@ impl FeedWaiter {
         follows
     }
 
-    /// The caller's executor may have no timers.
+    /// A timer of the database's own runtime, because the caller's executor may have none.
     fn sleep(&self, time: Duration) -> Sleep {
         let _timers = self.replica.background.runtime.enter();
         tokio::time::sleep(time)

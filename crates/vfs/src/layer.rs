@@ -22,7 +22,8 @@ use crate::replica::Replica;
 use crate::{Cause, DatabaseFile, Failure};
 
 /// A node with this tag accepts forwarded writes. During the deployment that adds the layer, the leader may lack it.
-const TAG: (&str, &str) = ("slimcluster.sql", "layer");
+const TAG_NAME: &str = "slimcluster.sql";
+const TAG_VALUE: &str = "layer";
 /// How long a node waits for the leader's answer to a forwarded request. This is the timeout of usual proxies.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const GRPC: &str = "application/grpc";
@@ -35,6 +36,7 @@ type Answer<E> = Pin<Box<dyn Future<Output = Result<Response, E>> + Send>>;
 pub struct Confirm {
     replica: Arc<Replica>,
     reads: Reads,
+    /// False after `without_failure_check`, and for local reads.
     checks_failures: bool,
     /// `None` without forwarding. The first service initializes it, so that the node announces its tag only if a
     /// forwarding layer is really in use.
@@ -73,8 +75,8 @@ impl DatabaseFile {
 }
 
 impl Confirm {
-    /// Handles each request on the node that received it. Use it for routes that are not on the advertised server, go
-    /// to the owner of a key, or take long.
+    /// Handles each request on the node that received it. Use it for routes that are not on the server whose address
+    /// the node advertises, go to the owner of a shard key, or take long.
     #[must_use]
     pub fn without_forwarding(self) -> Self {
         Confirm { forwarding: None, ..self }
@@ -84,18 +86,20 @@ impl Confirm {
 /// Announces that this node accepts forwarded writes, and builds the layer that forwards its own.
 fn forwarding(replica: &Replica) -> DelegateToLeader {
     let cluster = replica.cluster().clone();
-    if let Err(error) = cluster.tag(TAG.0, TAG.1) {
+    if let Err(error) = cluster.tag(TAG_NAME, TAG_VALUE) {
         log!(WARN, node = cluster.node_name(), "other nodes will not forward their writes to this one: {error}");
     }
+    // From now on, this node keeps the write token while it leads, even when it is idle.
     replica.requests.are_forwarded.send_replace(true);
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);
+    // With `optional`, a request that the leader certainly has not taken runs on this node.
     replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional().transparent()
 }
 
 fn leader_takes_writes(cluster: &Cluster) -> bool {
     let Some(leader) = cluster.leader() else { return false };
     // Another build may have other routes.
-    let takes_them = |member: Member| member.build == cluster.self_node().build && member.tags.contains_key(TAG.0);
+    let takes_them = |member: Member| member.build == cluster.self_node().build && member.tags.contains_key(TAG_NAME);
     leader.is_self || cluster.member(leader.id).is_some_and(takes_them)
 }
 
@@ -132,6 +136,9 @@ where
                 let is_grpc =
                     request.headers().get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(GRPC.as_bytes()));
                 let handler = async move { inner.call(request).await.map(IntoResponse::into_response) };
+                // `work` also tells whether the cluster has failed a statement meanwhile. Both ways to run it wait for
+                // the commits that it has read. On the leader, a writing request saves the linearizable read at its
+                // start.
                 let work = replica.watch_outages(handler);
                 let answer = if writes {
                     replica.run_writing_request(work).await
@@ -162,9 +169,10 @@ fn admits_failure(answer: &Response) -> bool {
     answer.status().is_server_error() || matches!(grpc_code, Some(b"2" | b"4" | b"13" | b"14"))
 }
 
-/// Anybody may read the answer, so only the log has the details.
+/// The response that replaces the handler's after a failure. Anybody may read it, so only the log has the details.
 ///
-/// A client of gRPC would turn a 504 into `UNAVAILABLE`, and repeat a call that may have committed.
+/// A client of gRPC would turn a 504 into `UNAVAILABLE`, and repeat a call that may have committed. So it gets the gRPC
+/// code 2 (`UNKNOWN`) in that case, and otherwise 14 (`UNAVAILABLE`).
 fn refusal(failure: &Failure, is_grpc: bool) -> Response {
     let (status, grpc_code, outcome, text) = match failure.cause() {
         Cause::Unknown => {

@@ -42,6 +42,9 @@ mod differences {}
 // that safety rests on. `session/mod.rs` follows a commit along that path, also through a failover. `replica` connects
 // that crate to the node, and `shell` answers `slimcluster sql`. `direct` has everything that this crate shares with
 // `slimcluster-sqlite`.
+//
+// A *driver* is the program's SQLite library. A *replica* is one database on one node. A node *catches up* by applying
+// the log as far as a read requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
 mod address;
 mod boxed;
 mod cache;

@@ -49,7 +49,7 @@ impl DatabaseFile {
                 () = has_data(replica) => {}
             }
             if !lacks_file {
-                return self.mark_and_import(file).await;
+                return self.announce_and_import(file).await;
             }
             tokio::select! {
                 biased;
@@ -65,14 +65,15 @@ impl DatabaseFile {
         })
     }
 
-    async fn mark_and_import(&self, file: &Path) -> Result<bool, Error> {
+    /// Imports the file. Meanwhile, a key names this node, so that nodes without the file wait for it.
+    async fn announce_and_import(&self, file: &Path) -> Result<bool, Error> {
         if self.replica.pages.figures().bytes > 0 {
             return self.import(file).await;
         }
         let cluster = self.replica.cluster();
         let key = topic(&self.replica);
-        let marked = cluster.kv().put(&key, cluster.node_name().to_owned()).await;
-        marked.map_err(|error| Failure::new(Cause::Unavailable, format!("the import cannot begin: {error}")))?;
+        let announced = cluster.kv().put(&key, cluster.node_name().to_owned()).await;
+        announced.map_err(|error| Failure::new(Cause::Unavailable, format!("the import cannot begin: {error}")))?;
         let is_imported = self.import(file).await?;
         // The key has no effect once the database has data.
         let _ = cluster.kv().delete(&key).await;
@@ -85,6 +86,7 @@ fn topic(replica: &Replica) -> String {
     format!("slimcluster/import/{}", replica.name())
 }
 
+/// Waits until the database is not empty on this node.
 async fn has_data(replica: &Replica) {
     while replica.pages.figures().bytes == 0 {
         sleep(ASK_EVERY).await;
@@ -98,7 +100,10 @@ async fn all_lack_file(replica: &Replica) {
     let mut shown = None;
     while let Some(node) = first_unconfirmed_node(cluster, &topic(replica)).await {
         if replica.now().since(began) > WAIT_SHOWN_AFTER && shown.as_ref().is_none_or(|(last, _)| *last != node) {
-            let text = format!("this node waits for {node}, which may have the file for {:?}", replica.name());
+            let text = format!(
+                "this node waits for {node}, which may have the SQLite file to import into {:?}",
+                replica.name()
+            );
             let remedy = "Start that node with this build, with or without the file. Or give this node the file";
             shown = Some((node, cluster.show_problem(Problem::custom("import_waits", text, remedy))));
         }
@@ -109,12 +114,13 @@ async fn all_lack_file(replica: &Replica) {
 /// The name of a node that has not said that it lacks the file.
 async fn first_unconfirmed_node(cluster: &Cluster, topic: &str) -> Option<String> {
     let status = cluster.status();
-    let marked = match cluster.kv().get(topic).await {
-        Ok(mark) if !status.voters.is_empty() => mark.map(|mark| String::from_utf8_lossy(&mark.value).into_owned()),
+    let importer = match cluster.kv().get(topic).await {
+        Ok(entry) if !status.voters.is_empty() => entry.map(|it| String::from_utf8_lossy(&it.value).into_owned()),
+        // The key or the list of nodes is not known yet, so no node can be named.
         _ => return Some("a voter".to_owned()),
     };
     let members = cluster.members();
-    for name in marked.into_iter().chain(status.voters).chain(status.learners) {
+    for name in importer.into_iter().chain(status.voters).chain(status.learners) {
         match members.iter().find(|member| member.name == name && member.is_present()) {
             Some(member) if cluster.request(member, topic, "", ANSWER_WITHIN).await.is_ok() => {}
             _ => return Some(name),

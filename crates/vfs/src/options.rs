@@ -17,6 +17,7 @@ pub struct Options {
     pub(crate) hold_max: Duration,
     pub(crate) is_pipelined: bool,
     pub(crate) has_stable_plans: bool,
+    /// Only `transaction_bytes_max` can be set. The other limits keep their defaults.
     pub(crate) limits: Limits,
 }
 
@@ -53,7 +54,7 @@ impl Options {
     ///
     /// Such a writer may read rows that are lost a moment later. It then cannot commit. [`DatabaseFile::confirm`] holds
     /// the answers that rest on such reads. Switch this off if your program acts on them in another way before its
-    /// commit. Each commit then needs a round of its own.
+    /// commit. Each commit then needs its own round trip to a majority.
     #[must_use]
     pub fn pipelined(mut self, is_pipelined: bool) -> Self {
         self.is_pipelined = is_pipelined;

@@ -19,9 +19,10 @@ use crate::replica::{Replica, lock};
 use crate::transfer;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// `ANALYZE` writes the tables of statistics, also when a program only opens and closes its file.
+/// Lists the schema without the tables of statistics. `ANALYZE` writes those, also when a program only opens and closes
+/// its file.
 const SCHEMA: &str = "SELECT type, name, sql FROM sqlite_master WHERE name NOT LIKE 'sqlite\\_stat%' ESCAPE '\\'";
-/// Virtual tables keep their rows in ordinary ones.
+/// Narrows `SCHEMA` to ordinary tables. Virtual tables keep their rows in those.
 const TABLES: &str = "AND type = 'table' AND rootpage > 0";
 const REMEDY: &str = "Do not delete the file before you have checked its rows. To import it, attach the database under \
                       a new name, or empty the data directories of all nodes. To keep the cluster's rows, move the \
@@ -107,26 +108,28 @@ pub(crate) fn remember(replica: &Replica, digest: &Result<String, SqliteError>, 
 }
 
 /// Starts a task that compares the file with the imported one until the file is gone. While the file has the stamp
-/// `equal`, it is known to be the same.
-pub(crate) fn watch(replica: &Arc<Replica>, file: PathBuf, equal: Option<FileStamp>) {
+/// `checked`, it needs no comparison.
+pub(crate) fn watch(replica: &Arc<Replica>, file: PathBuf, checked: Option<FileStamp>) {
     let own = Arc::clone(replica);
     let task = replica.background.runtime.spawn(async move {
         tokio::select! {
             () = own.cluster().stopping() => {}
-            () = compare(&own, &file, equal) => {}
+            () = compare(&own, &file, checked) => {}
         }
     });
+    // A repeated import replaces the task of the earlier call.
     lock(&replica.source_watch).replace(task.abort_handle()).inspect(|earlier| earlier.abort());
 }
 
-async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<FileStamp>) {
+async fn compare(replica: &Arc<Replica>, file: &Path, mut checked: Option<FileStamp>) {
     let cluster = replica.cluster();
     let node = cluster.node_name();
-    // A file that differs once is not read again, because the old service may change it all the time.
+    // This holds the health problem. A file that differs once is not read again, because the old service may change it
+    // all the time.
     let mut shown = None;
     while let Some(stamp) = stamp_of(replica, file).await {
         if shown.is_none()
-            && equal.as_ref() != Some(&stamp)
+            && checked.as_ref() != Some(&stamp)
             && let Ok(entry) = cluster.kv().get(&key(replica)).await
         {
             let Some(imported) = entry else { return };
@@ -147,13 +150,14 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut equal: Option<FileStam
                     "the import file is ignored, and cannot be compared with the imported data: {error}"
                 ),
             }
-            equal = Some(stamp);
+            checked = Some(stamp);
         }
         sleep(POLL_EVERY).await;
     }
 }
 
-/// The file may lie on a mount that hangs, and the thread of this task also sends the commits of the database.
+/// Reads the stamp on another thread. The file may lie on a mount that hangs, and the thread of this task also sends
+/// the commits of the database.
 async fn stamp_of(replica: &Replica, file: &Path) -> Option<FileStamp> {
     let file = file.to_owned();
     replica.background.run_blocking(move || FileStamp::of(&file)).await.ok().flatten()

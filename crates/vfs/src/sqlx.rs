@@ -16,7 +16,8 @@
 macro_rules! sqlx_pool_options {
     () => {{
         const CHECK: &str = "PRAGMA slimcluster_same_schema";
-        // The program may replace `after_connect`. Each acquisition then needs the statement, to switch the check on.
+        // This flag is set once our `after_connect` has run. The program may replace that hook. Each acquisition then
+        // needs the pragma, whose first run switches the check on for its connection.
         let checks_new_connections = ::std::sync::Arc::new(::std::sync::OnceLock::new());
         let has_run = ::std::sync::Arc::clone(&checks_new_connections);
         sqlx::sqlite::SqlitePoolOptions::new()
@@ -31,6 +32,7 @@ macro_rules! sqlx_pool_options {
                     ::std::result::Result::Ok(is_current || sqlx::Executor::execute(db, CHECK).await.is_ok())
                 })
             })
+            // sqlx's own test would cost the change of thread that `is_current` saves.
             .test_before_acquire(false)
     }};
 }

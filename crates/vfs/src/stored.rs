@@ -11,13 +11,14 @@ use crate::boxed::SyncBoxFuture;
 use crate::replica::{Background, Machine, Replica};
 use crate::{Error, Options, address};
 
-/// A `Database` has this kind of command too, and only `slimcluster-sqlite` can attach it.
+/// The log lists the kinds of commands (*variants*) of each state machine, and all databases have `VARIANT`. A
+/// `Database` of `slimcluster-sqlite` also has this one, and only that crate can attach it.
 const VARIANT_OF_DATABASE: &str = "sql";
 /// Each database has threads, timers and an entry in each status. 300 of them hardly work.
 const DATABASES_ADVISED_MAX: usize = 128;
 
-/// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and that task may
-/// want the same name at the same time.
+/// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and the task of that
+/// function may want the same name at the same time.
 static AUTO_ATTACHING: Mutex<Vec<Cluster>> = Mutex::const_new(Vec::new());
 
 /// Attaches all databases that the cluster has, and each one that another node attaches later. Call it on every node,
@@ -62,10 +63,12 @@ pub(crate) fn attach_or_find<'a>(
     Box::pin(async move {
         let cluster = cluster.unowned();
         let name = name.to_owned();
-        // A driver may block the caller's thread while this future holds the lock.
+        // This future holds the lock, so it runs on another thread. A driver may block the caller's thread.
         let attached = async move {
-            let following = AUTO_ATTACHING.lock().await;
-            let may_repeat = following.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
+            let auto_attaching = AUTO_ATTACHING.lock().await;
+            let may_repeat =
+                auto_attaching.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
+            // Without its own state machine, the replica belongs to a `Database`, which must not be handed out.
             let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
             let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
                 return start(&cluster, &name, options).await;
@@ -82,7 +85,7 @@ async fn attach_new_databases(cluster: Cluster) {
     let mut status = cluster.watch_status();
     let mut failed = BTreeSet::new();
     loop {
-        let alone = AUTO_ATTACHING.lock().await;
+        let attach_lock = AUTO_ATTACHING.lock().await;
         // A `Database` appears in both lists, and must be skipped. In this order of reading, a new one cannot be in the
         // first list alone.
         let names = cluster.machines_with(VARIANT);
@@ -90,12 +93,16 @@ async fn attach_new_databases(cluster: Cluster) {
         known.extend(address::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
         for name in names.into_iter().filter(|name| !known.contains(name)) {
             if let Err(error) = start(&cluster, &name, Options::default()).await
-                && failed.insert(name)
+                && failed.insert(name.clone())
             {
-                log!(WARN, node = cluster.node_name(), "{error}");
+                log!(
+                    WARN,
+                    node = cluster.node_name(),
+                    "attach_stored cannot attach {name:?}, and tries again: {error}"
+                );
             }
         }
-        drop(alone);
+        drop(attach_lock);
         if status.changed().await.is_none() {
             return;
         }

@@ -24,7 +24,9 @@ use crate::{Error, Failure, source};
 const MAGIC: &[u8] = b"SQLite format 3\0";
 /// The files beside a database that belong to its content.
 const COMPANIONS: [&str; 2] = ["-wal", "-journal"];
+/// The name of a file's copy in a temporary folder.
 const COPY: &str = "copy";
+/// A node that lacks the file gives up once no other node has held the import lock for this time.
 const OTHERS_BEGIN_WITHIN: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// An export syncs after each part, so that a sync of the log never waits behind much data.
@@ -76,8 +78,9 @@ fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error>
     Ok(!needs_import(replica)?)
 }
 
+/// Returns false after an import, and true for an empty database. Fails if the database has other data.
 fn needs_import(replica: &Replica) -> Result<bool, Error> {
-    // A restarted node knows this without a majority.
+    // A restarted node that has data knows this without a majority. `snapshot` is a reader of the whole database.
     let reads = if replica.snapshot(Reads::Local)?.bytes() > 0 { Reads::Local } else { Reads::Linearizable };
     match replica.snapshot(reads)?.bytes() {
         _ if replica.pages.is_imported() => Ok(false),
@@ -86,27 +89,30 @@ fn needs_import(replica: &Replica) -> Result<bool, Error> {
     }
 }
 
+/// Copies the file into the database, and stores its digest, by which `source.rs` notices later changes of the file.
 fn copy_in(replica: &Replica, path: &Path) -> Result<(), Error> {
-    let (source, _, _spare) = open_source(replica.cluster(), path, open_checked)?;
-    let digest = source::digest(&source);
+    let file = open_source(replica.cluster(), path, open_checked)?;
+    let source = &file.connection;
+    let digest = source::digest(source);
     // This comes first, so that a crash after the commit leaves no import without its digest.
     source::remember(replica, &digest, false);
+    // With `import=1`, the VFS refuses the transaction unless the database is empty, and records it as an import.
     let uri = format!("file:{}&import=1", replica.address(Reads::Linearizable));
     let copied = Handle::open(uri.as_ref(), SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI).and_then(|to| source.copy_to(&to));
     copied.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))?;
-    // An attempt with another file may have come first.
+    // This import has won. Its digest replaces that of any earlier attempt with another file.
     source::remember(replica, &digest, true);
     Ok(())
 }
 
 pub(crate) fn digest_of(cluster: &Cluster, path: &Path) -> Result<String, Error> {
-    let (source, _, _spare) = open_source(cluster, path, open_version)?;
-    source::digest(&source).map_err(at(path))
+    let file = open_source(cluster, path, open_version)?;
+    source::digest(&file.connection).map_err(at(path))
 }
 
 /// Checks a file. Returns a path that SQLite can read, and the temporary folder in which that may lie.
 pub fn checked_source(cluster: &Cluster, path: &Path) -> Result<(PathBuf, Option<ScratchFolder>), Error> {
-    open_source(cluster, path, open_checked).map(|(_, readable, spare)| (readable, spare))
+    open_source(cluster, path, open_checked).map(|file| (file.path, file.folder))
 }
 
 /// A node without a data directory keeps its databases in the system's temporary folder.
@@ -115,13 +121,21 @@ pub(crate) fn scratch_folder(cluster: &Cluster) -> Result<ScratchFolder, Error> 
     ScratchFolder::new(&data).map_err(at(&data))
 }
 
-/// Opens a file with `open`. Returns the connection, the path that it reads, and the temporary folder of that path if
-/// the file had to be copied.
+/// An open file that is imported. The connection is closed before the folder is deleted.
+struct OpenSource {
+    connection: Handle,
+    /// The file that the connection reads.
+    path: PathBuf,
+    /// The temporary folder of that path, if the file had to be copied.
+    folder: Option<ScratchFolder>,
+}
+
+/// Opens a file with `open`, or a copy of it if SQLite cannot read the file without writing.
 fn open_source(
     cluster: &Cluster,
     path: &Path,
     open: fn(&Path, i32) -> Result<Handle, SqliteError>,
-) -> Result<(Handle, PathBuf, Option<ScratchFolder>), Error> {
+) -> Result<OpenSource, Error> {
     let mut start = Vec::new();
     // SQLite looks for the `-wal` beside the target of a link.
     let mut real = fs::canonicalize(path).map_err(at(path))?;
@@ -129,11 +143,11 @@ fn open_source(
     if start != MAGIC {
         return Err(at(path)("this is no SQLite database: name the main file, not a `-wal` or an archive"));
     }
-    let mut spare = None;
+    let mut copy_folder = None;
     let source = match open(&real, SQLITE_OPEN_READONLY) {
         // SQLite must write to recover after a crash, and to read a WAL without its index.
         Err(SqliteError { code: SQLITE_CANTOPEN | SQLITE_READONLY, .. }) => {
-            let folder = spare.insert(scratch_folder(cluster)?);
+            let folder = copy_folder.insert(scratch_folder(cluster)?);
             let copy = folder.path().join(COPY);
             copy_with_companions(&real, folder).map_err(at(&copy))?;
             real = copy;
@@ -142,7 +156,7 @@ fn open_source(
         opened => opened,
     };
     let source = source.map_err(at(path))?;
-    Ok((source, real, spare))
+    Ok(OpenSource { connection: source, path: real, folder: copy_folder })
 }
 
 /// Opens a file within a transaction, so that the checked version is the one that gets copied.
@@ -154,6 +168,7 @@ fn open_version(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
     Ok(source)
 }
 
+/// Like `open_version`, and checks the structure of the file.
 fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
     let source = open_version(path, flags)?;
     // SQLite reads the missing end of a page as zeros.

@@ -1,6 +1,7 @@
 //! The VFS of *direct* connections: those of `slimcluster-sqlite`, which commits by itself (see `vfs/src/direct.rs`).
 //!
-//! It ignores all paths, and takes its files and its clock from the [`DirectFile`] that the thread has entered.
+//! It ignores all paths, and takes its files and its clock from the [`DirectFile`] that the thread has *entered*:
+//! stored in a thread-local value before it runs SQL.
 
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr;
@@ -11,7 +12,7 @@ use super::file::{Content, File};
 use super::vfs::put_path;
 use crate::direct::{DirectFile, VFS};
 
-/// 1970 in SQLite's time: milliseconds of the Julian day.
+/// 1970 in SQLite's time: milliseconds of the Julian day. A `WallTime` counts microseconds from then.
 const EPOCH: i64 = 210_866_760_000_000;
 
 pub(super) fn vfs(base: sqlite3_vfs) -> sqlite3_vfs {
@@ -47,6 +48,7 @@ unsafe extern "C" fn open(
     SQLITE_OK
 }
 
+/// Journals are private, and vanish when they are closed. So there is nothing to delete, and `access` finds nothing.
 extern "C" fn delete(_: *mut sqlite3_vfs, _: *const c_char, _: c_int) -> c_int {
     SQLITE_OK
 }
@@ -57,7 +59,8 @@ unsafe extern "C" fn access(_: *mut sqlite3_vfs, _: *const c_char, _: c_int, exi
     SQLITE_OK
 }
 
-/// The system's VFS would look at each folder of the path, and so fail while the data directory has a wrong owner.
+/// Returns the path unchanged. The system's VFS would look at each folder of the path, and so fail while the data
+/// directory has a wrong owner.
 unsafe extern "C" fn full_pathname(_: *mut sqlite3_vfs, name: *const c_char, room: c_int, full: *mut c_char) -> c_int {
     // SAFETY: SQLite passes a C string, and `room` bytes for the result.
     unsafe { put_path(CStr::from_ptr(name).to_bytes(), room, full) }

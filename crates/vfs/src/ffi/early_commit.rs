@@ -2,10 +2,10 @@
 //!
 //! Outside a transaction, SQLite commits such a statement after its last row, or at its reset. But `fetch_one`,
 //! `query_row` and `get_result` take the first row, and ignore the error of the reset. SQLite has made all changes
-//! before that row, so the trace of the row does this:
+//! before that row, so the trace hook, which SQLite calls for each row, does this:
 //!
-//! 1. A statement fails on purpose. Its savepoint makes FTS write its buffers, and its rollback makes all cursors let
-//!    go of their pages.
+//! 1. A statement fails on purpose. Its savepoint makes full-text indexes write their buffers, and its rollback makes
+//!    all cursors let go of their pages.
 //! 2. `sqlite3_db_cacheflush` writes each changed page that no cursor holds.
 //! 3. SQLite drops all pages that are neither changed nor held. Only the first one may remain. **This proves for each
 //!    statement that the flush is whole.** A part of it would be a damaged database.
@@ -14,6 +14,9 @@
 //!
 //! If a step before the last is not possible, SQLite commits as usual. If that commit then fails, and the driver would
 //! ignore the error, the connection hangs: see `File::after_failure`.
+//!
+//! The *veto* is a progress handler that interrupts the statement (`ffi/veto.rs`). The *session* is the safe state
+//! behind the database file, and `Hooks` is the state of the connection.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_uint, c_void};
@@ -33,7 +36,7 @@ const FAILING_WRITE: &CStr = c"INSERT INTO main.slimcluster_flush SELECT 1 UNION
 /// A page in the cache has a header. Two headers, or one with the smallest page, take more than this.
 const PAGE_OVERHEAD_MAX: i64 = 512;
 
-/// Linking these would keep programs with an older SQLite from building.
+/// Functions that are looked up at run time. Linking them would keep programs with an older SQLite from building.
 struct NewFunctions {
     set_last_insert_rowid: unsafe extern "C" fn(*mut sqlite3, i64),
     serialize: unsafe extern "C" fn(*mut sqlite3, *const c_char, *mut i64, c_uint) -> *mut u8,
@@ -49,6 +52,8 @@ pub(super) struct EarlyCommit {
     pub wants_first_page: Cell<bool>,
 }
 
+/// Looks the `NewFunctions` up, once. 216 and 263 are their positions in `sqlite3_api_routines`.
+///
 /// # Safety
 /// `routines` is null, or the table that SQLite gives to an extension.
 pub(super) unsafe fn find_functions(routines: *const sqlite3_api_routines) {
@@ -75,14 +80,15 @@ impl Hooks {
         self.early.empty_bytes.set(self.status(SQLITE_DBSTATUS_CACHE_USED));
     }
 
-    /// A write with rows begins outside a transaction.
+    /// A write with rows begins outside a transaction. Measures the empty caches for step 3, unless another statement
+    /// still holds pages.
     pub(super) fn prepare_early_commit(&self) {
         if self.with_session(|session| session.is_reading()) == Some(false) {
             self.early.empty_bytes.set(self.shrink_caches());
         }
     }
 
-    /// The statement has its first row.
+    /// The statement has its first row. Runs the five steps.
     pub(super) fn commit_early(&self, statement: *mut sqlite3_stmt) {
         let Some(Some(functions)) = NEW_FUNCTIONS.get() else { return };
         if !self.nothing_else_decides(statement) {
@@ -115,6 +121,7 @@ impl Hooks {
             !self.is_in_transaction()
                 && self.can_veto()
                 && self.veto.was_called()
+                // The address 0 means that the program has no commit hook.
                 && veto::callbacks().is_some_and(|callbacks| callbacks.commit.read(self.connection) == 0)
                 && self.status(SQLITE_DBSTATUS_DEFERRED_FKS) == 0
                 && running(self.connection).all(|other| other == statement || sqlite3_stmt_readonly(other) != 0)
@@ -126,10 +133,12 @@ impl Hooks {
         let connection = self.connection;
         // SAFETY: see `Hooks`. SQLite allocates the copy, and tells its size.
         unsafe {
+            // The failing statement must not change what `last_insert_rowid` returns.
             let last_rowid = sqlite3_last_insert_rowid(connection);
             let code = self.run(FAILING_WRITE);
             (functions.set_last_insert_rowid)(connection, last_rowid);
-            // This pragma acts when it is compiled. Running it would make all statements expire.
+            // `sqlite3_db_cacheflush` needs `cache_spill`. This pragma acts when it is compiled. Running it would make
+            // all statements expire.
             let mut pragma = ptr::null_mut();
             sqlite3_prepare_v2(connection, c"PRAGMA cache_spill = ON".as_ptr(), -1, &mut pragma, ptr::null_mut());
             sqlite3_finalize(pragma);

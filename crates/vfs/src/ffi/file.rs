@@ -2,6 +2,9 @@
 //!
 //! Each method passes its call to the safe code in `session`, and turns a failure or a panic into an error code. SQLite
 //! never calls two of them on one file at the same time. The commit is the file control `SQLITE_FCNTL_COMMIT_PHASETWO`.
+//!
+//! `Hooks` is the state of the connection, with its trace hook. Its *veto* turns the result of a statement into an
+//! error where SQLite accepts none from a file (`ffi/veto.rs`).
 
 use std::ffi::{c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -31,6 +34,7 @@ const FCNTL_CONNECTION: c_int = 30;
 #[repr(C)]
 pub(super) struct File {
     base: sqlite3_file,
+    /// Leads to the connection that has opened the file.
     pub owner: Owner,
     content: Content,
     /// Only for the answer of `PRAGMA mmap_size`.
@@ -44,14 +48,16 @@ pub(super) enum Content {
     Database(Box<Session>),
     /// The database of a `Database` of `slimcluster-sqlite`.
     Direct(DirectFile),
+    /// A rollback journal. It is private to its connection.
     Journal(Journal),
+    /// A temporary file, such as that of a sort.
     Temporary(Journal),
     /// SQLite's list of the journals of a transaction over several files, with the path of its main file. See
     /// `ffi/two_files.rs`.
     SuperJournal(Arc<Replica>, String),
 }
 
-/// Without the methods for shared memory, SQLite keeps its rollback journal.
+/// The methods for shared memory are missing, so SQLite cannot switch to WAL mode, and keeps its rollback journal.
 static METHODS: sqlite3_io_methods = sqlite3_io_methods {
     iVersion: 3,
     xClose: Some(close),
@@ -107,6 +113,7 @@ impl File {
             Ok(Err(failure)) => failure,
             Err(_) => Failure::new(Cause::Unknown, "slimcluster-vfs has panicked: please report this"),
         };
+        // Both calls of `explain` may replace the cause by a truer one, such as an unknown outcome or a full disk.
         let failure = match self.session() {
             Some(session) => session.explain(failure),
             None => failure,
@@ -140,6 +147,7 @@ impl File {
         if let Some(hooks) = self.owner.hooks() {
             hooks.has_failed.set(true);
             hooks.has_failed_write.set(true);
+            // The program's own trace hook would hide the later statements of the failed transaction.
             if hooks.take_trace_back()
                 && let Content::Database(session) = &self.content
             {
@@ -159,6 +167,7 @@ impl File {
         }
     }
 
+    /// Like `call`, for work that concerns only the database file of a driver. It does nothing on other files.
     pub fn call_session(
         &mut self,
         primary: c_int,
@@ -253,6 +262,8 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         if owner.is_local() {
             return Err(Failure::new(Cause::Refused, ATTACHED));
         }
+        // SQLite has rolled the transaction back after a failure, and the driver may not know. A stand-in is the empty
+        // transaction that has replaced it. Without one, it counts as lost, and only its writes fail.
         if owner.hooks().is_some_and(|hooks| hooks.is_stand_in() || needs_lock && hooks.is_lost()) {
             return Err(Failure::new(Cause::Interrupted, ROLLED_BACK));
         }
@@ -281,7 +292,8 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     }
     file.call(SQLITE_IOERR, |content, owner| {
         let Content::Database(session) = content else { return Ok(SQLITE_OK) };
-        // An error makes SQLite drop its cache, and end its open queries.
+        // After an early commit (`ffi/early_commit.rs`), a rollback leaves SQLite's cache different from the file. An
+        // error makes SQLite drop its cache, and end its open queries.
         let code = if session.has_tried_early_commit() && level != SQLITE_LOCK_NONE { SQLITE_IOERR } else { SQLITE_OK };
         let ended = if level == SQLITE_LOCK_NONE { session.end() } else { session.stop_writing() };
         // SQLite ignores the errors of a rollback, so the veto fails the statement instead. A statement that has failed

@@ -11,7 +11,7 @@ use libsqlite3_sys::*;
 
 pub(crate) struct Handle(pub(super) *mut sqlite3);
 
-// SAFETY: `register` refuses a SQLite without threads, and only one thread at a time has a handle.
+// SAFETY: `ffi::register` refuses a SQLite without threads, and only one thread at a time has a handle.
 unsafe impl Send for Handle {}
 
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +23,7 @@ pub(crate) struct SqliteError {
 }
 
 impl SqliteError {
+    /// The error for a corrupt file. `verdict` describes the damage.
     pub fn damage(verdict: &str) -> Self {
         let message = format!("the database is damaged, so repair it with `sqlite3 FILE .recover` first: {verdict}");
         SqliteError { code: SQLITE_CORRUPT, message }

@@ -6,6 +6,10 @@
 //!
 //! An auto-extension sets the hook on each new connection. A program may replace it by its own. This crate then takes
 //! it back when a transaction fails.
+//!
+//! When a failure makes SQLite roll a transaction back, the tracker opens a *stand-in*: an empty transaction whose
+//! statements fail, so that they cannot commit one by one. If the program had replaced the trace hook, the transaction
+//! is only *lost*: reads work, and writes fail.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -37,7 +41,7 @@ const STABLE_QUERY_PLANS: c_int = 1007;
 /// has no transaction, so a pool would otherwise lend a connection that never writes again.
 const LOST_FOR: Duration = Duration::from_secs(10);
 
-/// By the path of the main file, which is unique.
+/// The hooks of all connections, by the path of the main file. Each connection spells that path differently.
 static ALL: Mutex<BTreeMap<Vec<u8>, Weak<Hooks>>> = Mutex::new(BTreeMap::new());
 
 /// All methods run within calls of the connection. So it is open, and no other thread uses it.
@@ -46,7 +50,8 @@ pub(super) struct Hooks {
     path: Vec<u8>,
     pub veto: Veto,
     pub early: EarlyCommit,
-    /// The open transaction is a migration under an inferred migration lock.
+    /// The open transaction is a migration under an *inferred* migration lock: one that the library has taken because a
+    /// statement looked like the start of migrations.
     pub is_migrating: Cell<bool>,
     /// A file has failed since the transaction began to write.
     pub has_failed_write: Cell<bool>,
@@ -98,6 +103,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
         lock(&ALL).insert(hooks.path.clone(), Arc::downgrade(&hooks));
         // Callbacks have no destructor. So the main file, a module and a function each keep the hooks alive. A program
         // can lose any of them while its connection is open, for example the file by `sqlite3_deserialize`.
+        // The first call of `hooks()` makes the file keep its reference. The SQL function below does nothing else.
         hooks.with_file(|file| file.owner.hooks().is_some());
         if hooks.with_session(|session| session.replica.options().has_stable_plans) == Some(true) {
             sqlite3_db_config(connection, STABLE_QUERY_PLANS, c_int::from(true), ptr::null_mut::<c_int>());
@@ -171,8 +177,8 @@ impl Hooks {
         self.has_failed_write.get() || temporary::has_failed()
     }
 
-    /// Whether the veto works: the program has replaced neither the trace hook nor the progress handler, also at the
-    /// beginning of the running write.
+    /// Whether the veto works: the program has replaced neither the trace hook nor the progress handler, and that
+    /// handler was set when the running write began.
     pub fn can_veto(&self) -> bool {
         self.has_trace() == Some(true) && self.veto.is_planned()
     }
@@ -202,6 +208,7 @@ impl Hooks {
         self.transaction_tracker.borrow().is_lost()
     }
 
+    /// Whether this write has given a row, and has neither ended nor been reset.
     pub fn is_still_stepped(&self, statement: *mut sqlite3_stmt) -> bool {
         self.stepped_writes.borrow().contains(&statement)
     }
@@ -224,6 +231,7 @@ impl Hooks {
         self.with_file(|file| file.session().map(work))?
     }
 
+    /// Runs `work` while the trace hook ignores all statements.
     pub fn untraced<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = self.runs_own_sql.replace(true);
         let result = work();
@@ -244,17 +252,19 @@ impl Hooks {
             if sql != sqlite3_sql(statement) {
                 return;
             }
-            // An earlier failure was that of another connection.
+            // Forgets an earlier failure of a temporary file on this thread, which was that of another connection.
             temporary::take_failure();
-            // A blob or a compilation may have failed.
+            // A file may have failed outside any statement: in incremental blob IO, or in a compilation.
             if self.has_failed.get() {
                 self.track_transaction();
             }
             if self.is_lost() && self.adopted_at.get().is_some_and(|at| at.elapsed() >= LOST_FOR) {
+                // Resets the tracker, so that the connection may write again.
                 self.transaction_tracker.take();
             }
             self.note_activity(true);
             let has_rows = sqlite3_column_count(statement) > 0;
+            // Only a statement without rows can begin or end a transaction. The tracker may want SQL to run before it.
             let first = if has_rows {
                 None
             } else {
@@ -286,6 +296,8 @@ impl Hooks {
                 && !self.is_still_stepped(statement)
             {
                 self.stepped_writes.borrow_mut().push(statement);
+                // This is the first row of a statement that may write: a pragma about the WAL, or a write with
+                // `RETURNING`.
                 self.answer_like_wal(statement);
                 self.commit_early(statement);
             }
@@ -299,6 +311,7 @@ impl Hooks {
             self.has_failed.set(true);
             self.has_failed_write.set(true);
         }
+        // After a failure in an inner statement, the outer one still runs. Its end updates the tracker.
         if !(self.has_failed.get() && self.is_inner(statement)) {
             self.track_transaction();
         }

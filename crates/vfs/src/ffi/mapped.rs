@@ -2,6 +2,8 @@
 //!
 //! After a commit of another connection, SQLite would otherwise allocate and copy each page again. No file is mapped.
 //! Whenever a block is not at hand, SQLite gets a null pointer, and reads the page in the usual way.
+//!
+//! A *block* is 4 KiB of the database, in the cache that all connections of the process share.
 
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
@@ -12,6 +14,8 @@ use slimcluster_pages::{BLOCK_BYTES, CachedBlock};
 
 use super::file::File;
 
+/// Makes SQLite call `fetch` before it reads a page.
+///
 /// # Safety
 /// The connection is open.
 pub(super) unsafe fn enable(connection: *mut sqlite3) {
@@ -26,7 +30,8 @@ pub(super) unsafe extern "C" fn fetch(
     length: c_int,
     page: *mut *mut c_void,
 ) -> c_int {
-    // SQLite itself never asks for the first page. `PageFile` must see each read of its header.
+    // SQLite itself never asks for the first page. That matters, because the session must see each read of the
+    // database's header.
     let is_one_block = length as usize == BLOCK_BYTES && offset > 0 && offset % BLOCK_BYTES as i64 == 0;
     // SAFETY: SQLite passes an open file, and a place for the result. A `CachedBlock` begins with its bytes, and SQLite
     // does not write to a mapped page.

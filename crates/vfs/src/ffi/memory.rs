@@ -69,8 +69,9 @@ fn charge(bytes: c_int) -> bool {
 }
 
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
+    let Some(own) = ALLOCATOR.get() else { return ptr::null_mut() };
     // SAFETY: The argument is SQLite's.
-    ALLOCATOR.get().filter(|_| charge(bytes)).map_or(ptr::null_mut(), |own| unsafe { (own.allocate)(bytes) })
+    if charge(bytes) { unsafe { (own.allocate)(bytes) } } else { ptr::null_mut() }
 }
 
 unsafe extern "C" fn reallocate(block: *mut c_void, bytes: c_int) -> *mut c_void {

@@ -3,6 +3,10 @@
 //!
 //! It links only functions of SQLite 3.14, because older versions of `libsqlite3-sys` declare no others.
 //!
+//! A *driver* is the program's SQLite library, such as sqlx. A *session* is the safe state behind the database file of
+//! one connection, and a *replica* is one database on this node. A *shared* database is a replicated one. A `Database`
+//! is the type of `slimcluster-sqlite`, which runs SQL without a driver.
+//!
 //! Reading order: `vfs` (names), `file` (open files), `mapped`, `pragmas`, `two_files`, `owner` (the connection of a
 //! file), `hooks` (its callbacks), `veto` (turns a statement's false result into an error), `early_commit` (commits
 //! before the first row of `RETURNING`), `wal_answers`, `private_fields` (all access to SQLite's private memory),

@@ -24,15 +24,19 @@ const PRAGMAS: &str = "analysis_limit application_id auto_vacuum case_sensitive_
                        quick_check recursive_triggers secure_delete table_info table_list table_xinfo user_version";
 
 /// The restrictions hold until this value is dropped.
-pub(crate) struct OperatorConnection<'a>(&'a Handle, Rc<Callbacks<'a>>);
+pub(crate) struct OperatorConnection<'a> {
+    handle: &'a Handle,
+    callbacks: Rc<Callbacks<'a>>,
+}
 
 struct Callbacks<'a> {
     should_cancel: &'a dyn Fn() -> bool,
     skips_authorizer: cell::Cell<bool>,
+    /// The authorizer notes the table of a `DROP TABLE` here, while SQLite compiles it.
     dropped_table: RefCell<Option<String>>,
 }
 
-/// An open connection of this thread.
+/// An open connection of this thread, on which `slimcluster-sqlite` can register its SQL functions.
 pub struct RawConnection<'a>(&'a Handle);
 
 pub(crate) struct Prepared<'a> {
@@ -68,14 +72,15 @@ impl<'a> OperatorConnection<'a> {
             sqlite3_set_authorizer(handle.0, Some(authorize), state);
             sqlite3_progress_handler(handle.0, STEPS_PER_CANCEL_CHECK, Some(on_progress), state);
         }
-        OperatorConnection(handle, callbacks)
+        OperatorConnection { handle, callbacks }
     }
 
     /// From now on, each write queues for the write lock before it reads. It may hold up other writers for `hold_max`,
-    /// if that is more than usual.
+    /// or for `Options::hold_max` if that is longer.
     pub fn queue_writes(&self, hold_max: Duration) {
         // SAFETY: the connection is open, and no other thread uses it.
-        let hooks = unsafe { text_of(sqlite3_db_filename(self.0.0, c"main".as_ptr())).and_then(|it| Hooks::of(it)) };
+        let hooks =
+            unsafe { text_of(sqlite3_db_filename(self.handle.0, c"main".as_ptr())).and_then(|it| Hooks::of(it)) };
         hooks.and_then(|hooks| hooks.with_session(|session| session.purpose = Purpose::Operator { hold_max }));
     }
 
@@ -91,20 +96,20 @@ impl<'a> OperatorConnection<'a> {
     fn switch(&self, setting: c_int, is_on: bool) -> Result<(), SqliteError> {
         let no_answer = ptr::null_mut::<c_int>();
         // SAFETY: the connection is open, and the settings of both callers take these arguments.
-        self.0.check(unsafe { sqlite3_db_config(self.0.0, setting, c_int::from(is_on), no_answer) })
+        self.handle.check(unsafe { sqlite3_db_config(self.handle.0, setting, c_int::from(is_on), no_answer) })
     }
 
     /// Whether a deferred foreign key would fail a commit now.
     pub fn has_open_violations(&self) -> bool {
         let (mut now, mut most) = (0, 0);
         // SAFETY: the connection is open.
-        unsafe { sqlite3_db_status(self.0.0, SQLITE_DBSTATUS_DEFERRED_FKS, &mut now, &mut most, 0) };
+        unsafe { sqlite3_db_status(self.handle.0, SQLITE_DBSTATUS_DEFERRED_FKS, &mut now, &mut most, 0) };
         now != 0
     }
 
     /// Runs a statement of this crate, without the authorizer. Returns the first column of up to `rows_max` rows.
     pub fn own(&self, sql: &str, rows_max: usize) -> Result<Vec<String>, SqliteError> {
-        self.1.skips_authorizer.set(true);
+        self.callbacks.skips_authorizer.set(true);
         let texts = self.prepare(sql).and_then(|mut statement| {
             let mut texts = Vec::new();
             while texts.len() < rows_max && statement.step()? {
@@ -113,24 +118,24 @@ impl<'a> OperatorConnection<'a> {
             }
             Ok(texts)
         });
-        self.1.skips_authorizer.set(false);
+        self.callbacks.skips_authorizer.set(false);
         texts
     }
 
     /// The table of the database that the last compiled statement drops.
     pub fn take_dropped_table(&self) -> Option<String> {
-        self.1.dropped_table.take()
+        self.callbacks.dropped_table.take()
     }
 
     pub fn is_in_transaction(&self) -> bool {
         // SAFETY: the connection is open.
-        unsafe { sqlite3_get_autocommit(self.0.0) == 0 }
+        unsafe { sqlite3_get_autocommit(self.handle.0) == 0 }
     }
 
     /// The changed rows of all statements with their triggers, and those of the last one that could change any.
     pub fn changes(&self) -> (c_int, c_int) {
         // SAFETY: the connection is open.
-        unsafe { (sqlite3_total_changes(self.0.0), sqlite3_changes(self.0.0)) }
+        unsafe { (sqlite3_total_changes(self.handle.0), sqlite3_changes(self.handle.0)) }
     }
 
     /// Compiles exactly one statement.
@@ -138,15 +143,19 @@ impl<'a> OperatorConnection<'a> {
         let misuse = |message: &str| SqliteError { code: SQLITE_MISUSE, message: message.to_owned() };
         let sql = CString::new(sql).map_err(|_| misuse("the SQL has a NUL character: write char(0) instead"))?;
         self.take_dropped_table();
-        let mut prepared = Prepared { statement: ptr::null_mut(), connection: self.0 };
+        let mut prepared = Prepared { statement: ptr::null_mut(), connection: self.handle };
         let mut rest = sql.as_ptr();
         // SAFETY: the connection is open, and `rest` stays within the C string.
         let rest = unsafe {
-            self.0.check(sqlite3_prepare_v2(self.0.0, rest, -1, &mut prepared.statement, &mut rest))?;
+            self.handle.check(sqlite3_prepare_v2(self.handle.0, rest, -1, &mut prepared.statement, &mut rest))?;
             CStr::from_ptr(rest)
         };
         let is_one = !prepared.statement.is_null() && rest.to_bytes().trim_ascii().is_empty();
-        if is_one { Ok(prepared) } else { Err(misuse("this is not exactly one statement")) }
+        if is_one {
+            Ok(prepared)
+        } else {
+            Err(misuse("this is not exactly one statement: send each SQL statement by itself"))
+        }
     }
 }
 
@@ -154,8 +163,8 @@ impl Drop for OperatorConnection<'_> {
     fn drop(&mut self) {
         // SAFETY: the connection is open.
         unsafe {
-            sqlite3_set_authorizer(self.0.0, None, ptr::null_mut());
-            sqlite3_progress_handler(self.0.0, 0, None, ptr::null_mut());
+            sqlite3_set_authorizer(self.handle.0, None, ptr::null_mut());
+            sqlite3_progress_handler(self.handle.0, 0, None, ptr::null_mut());
         }
     }
 }
@@ -267,6 +276,7 @@ unsafe extern "C" fn authorize(
         // `VACUUM` attaches a temporary file, which has no name.
         SQLITE_ATTACH => first == Some(b""),
         SQLITE_PRAGMA => second.is_none() || is_harmless_pragma(&lossy(first)),
+        // Both functions can make the process run foreign code, and `sqlite_dbpage` writes raw pages.
         SQLITE_FUNCTION => !is_among(&lossy(second), "fts3_tokenizer load_extension"),
         SQLITE_INSERT | SQLITE_UPDATE => !is_among(&lossy(first), "sqlite_dbpage"),
         _ => true,

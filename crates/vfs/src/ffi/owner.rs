@@ -2,6 +2,9 @@
 //!
 //! SQLite does not tell a VFS which statement asks for a lock or commits, so this file inspects the running statements.
 //! Its methods run within calls of that connection, so no other thread uses the connection meanwhile.
+//!
+//! `Hooks` is this crate's state of a connection. Its *veto* can still turn the result of one watched statement into an
+//! error, after SQLite has computed it (`ffi/veto.rs`).
 
 use std::cell::OnceCell;
 use std::ffi::CStr;
@@ -16,7 +19,7 @@ use crate::session::Statement;
 
 #[derive(Default)]
 pub(super) struct Owner {
-    /// Null for a journal.
+    /// Points to SQLite's own pointer to the connection. Null for a journal.
     connection: *const *mut sqlite3,
     hooks: OnceCell<Arc<Hooks>>,
 }
@@ -53,7 +56,7 @@ impl Owner {
     }
 
     /// Finds the statement that asks for a lock. A statement with a row only waits for the program, so it is skipped. A
-    /// write is preferred, because it may run queries of its own, as with FTS.
+    /// write is preferred, because it may run queries of its own, as with a full-text index.
     pub fn requester(&self) -> LockRequester {
         // SAFETY: the statements live during this call. These functions only read fields.
         unsafe {
@@ -62,9 +65,9 @@ impl Owner {
                 return LockRequester { statement: Statement::default(), may_read_pending: false };
             };
             let statement = describe(requester);
-            let is_single = sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction;
-            let watcher =
-                self.hooks().filter(|hooks| is_single && statement != Statement::default() && hooks.can_veto());
+            let is_autocommit_write = sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction;
+            let has_sql = statement != Statement::default();
+            let watcher = self.hooks().filter(|hooks| is_autocommit_write && has_sql && hooks.can_veto());
             watcher.inspect(|hooks| hooks.veto.watch(requester));
             LockRequester { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }
         }
@@ -81,7 +84,8 @@ impl Owner {
         self.running().any(|it| unsafe { sqlite3_data_count(it) > 0 && sqlite3_stmt_readonly(it) != 0 })
     }
 
-    /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit.
+    /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit. That is so
+    /// if it resets the write outside a transaction, instead of stepping it to its end.
     pub fn ignores_commit_error(&self) -> bool {
         // SAFETY: the statement lives during this call. These functions only read fields.
         self.running().any(|statement| unsafe {
@@ -92,6 +96,7 @@ impl Owner {
         })
     }
 
+    /// The path of the connection's main database, if that is a replicated one.
     fn shared_main_path(&self) -> Option<&CStr> {
         // SAFETY: see `connect`. The name is null or a C string.
         unsafe {
@@ -123,6 +128,8 @@ pub(super) unsafe fn running(connection: *mut sqlite3) -> impl Iterator<Item = *
     unsafe { statements(connection).filter(|statement| sqlite3_stmt_busy(*statement) != 0) }
 }
 
+/// Classifies a statement by its SQL. A statement without SQL gets the default.
+///
 /// # Safety
 /// The statement lives during this call.
 pub(super) unsafe fn describe(statement: *mut sqlite3_stmt) -> Statement {

@@ -25,12 +25,14 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
     if is(*name, c"locking_mode") && is(*value, c"exclusive") {
         return give(SQLITE_ERROR, EXCLUSIVE);
     }
-    // An early commit makes `sqlite3_serialize` copy only the first page; see `ffi/early_commit.rs`.
+    // The commit before the first row of `RETURNING` makes `sqlite3_serialize` copy only the first page; see
+    // `ffi/early_commit.rs`.
     if is(*name, c"page_count") && file.owner.hooks().is_some_and(|hooks| hooks.early.wants_first_page.get()) {
         return give(SQLITE_OK, c"1");
     }
+    // A pool asks whether it must replace this connection, because the schema has changed since it was opened.
     if is(*name, c"slimcluster_same_schema")
-        && let Some(Err(failure)) = file.session().map(|session| session.keep_schema())
+        && let Some(Err(failure)) = file.session().map(|session| session.check_same_schema())
     {
         return give(failure.code(SQLITE_CANTOPEN), &CString::new(failure.to_string()).unwrap_or_default());
     }

@@ -15,10 +15,14 @@ pub(super) struct Callbacks {
     pub commit: Slot,
 }
 
+/// The offset of one callback within the `sqlite3` struct, in words.
 #[derive(Clone, Copy)]
 pub(super) struct Slot(usize);
 
 impl Callbacks {
+    /// Sets a dummy as each callback, searches the connection for its address, and checks that removing it clears that
+    /// word.
+    ///
     /// # Safety
     /// The connection is open, has no callbacks, and no other thread knows it.
     pub unsafe fn find(connection: *mut sqlite3) -> Option<Self> {
@@ -71,8 +75,9 @@ impl Slot {
 pub(super) unsafe fn replace_text(statement: *mut sqlite3_stmt, new: &'static CStr) -> bool {
     // SAFETY: see above. A value has at least 24 bytes. SQLite frees no constant, and copies it before a change.
     unsafe {
-        let is_new = sqlite3_libversion_number() >= 3_039_000;
-        let (text_at, length_at) = if is_new { (8, 8 + size_of::<usize>()) } else { (16, 12) };
+        // The offsets of the text's pointer and length within `sqlite3_value`, whose layout depends on the version.
+        let has_new_layout = sqlite3_libversion_number() >= 3_039_000;
+        let (text_at, length_at) = if has_new_layout { (8, 8 + size_of::<usize>()) } else { (16, 12) };
         let value = sqlite3_column_value(statement, 0);
         let text = value.byte_add(text_at).cast::<*const u8>();
         let length = value.byte_add(length_at).cast::<c_int>();

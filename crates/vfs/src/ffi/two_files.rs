@@ -1,8 +1,8 @@
 //! Commits a transaction that has locked both a replicated database and attached files, as `BEGIN IMMEDIATE` does.
 //!
 //! SQLite lists the journals of all these files in a *super-journal*. Deleting that is its commit, and it ignores all
-//! later errors. So the shared database commits at this moment. No commit can be atomic in both, so the transaction
-//! must have left the other files alone.
+//! later errors. So the replicated (*shared*) database commits at this moment. No commit can be atomic in both, so the
+//! transaction must have left the other files alone.
 
 use std::ffi::{OsStr, c_int};
 use std::io::{ErrorKind, Read as _};
@@ -18,7 +18,7 @@ use crate::{Cause, Failure};
 /// A journal that is not in use is missing, is empty, or begins with this many zeros.
 const HEADER_BYTES: u64 = 28;
 
-/// The path of the main file, if this is a super-journal.
+/// The path of the main file, if this is a super-journal, whose suffix begins with `-mj`.
 pub(super) fn main_path(path: &str) -> Option<&str> {
     address::split(path).filter(|(_, suffix)| suffix.starts_with("-mj")).map(|(main, _)| main)
 }
@@ -36,6 +36,8 @@ pub(super) fn check(main: &str, offset: u64, journal: &[u8]) -> Result<(), Failu
     if is_allowed { Ok(()) } else { Err(Failure::new(Cause::Refused, reason)) }
 }
 
+/// Commits the replicated database now, ahead of SQLite's usual call, whose error would be ignored.
+///
 /// # Safety
 /// SQLite deletes the super-journal of the connection with this main file.
 pub(super) unsafe fn commit(main: &str) -> c_int {

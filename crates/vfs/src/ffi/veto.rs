@@ -1,7 +1,7 @@
 //! The *veto*: turns the result of a single statement into an error, after SQLite has computed it.
 //!
-//! This is required if an early commit fails, or if the statement has read a pending commit that is then lost. At both
-//! moments, SQLite accepts no error from the VFS.
+//! This is required if the commit before the first row of `RETURNING` fails, or if the statement has read a commit that
+//! the log had not decided yet, and that is then lost. At both moments, SQLite accepts no error from the VFS.
 //!
 //! SQLite calls its progress handler once more before a step returns: after the trace of a row, and after the rollback
 //! of a failed statement. If the handler says "stop" then, the step gives `SQLITE_INTERRUPT`. SQLite does not document
@@ -23,8 +23,8 @@ use super::Handle;
 use super::owner::statements;
 use super::private_fields::Callbacks;
 
-/// The handler would slow a scan by up to a half. So it gets a long interval after this many instructions without a
-/// row.
+/// The handler would slow a scan by up to a half. So it gets a long interval, which switches it off for the rest of the
+/// step, after this many instructions without a row.
 const CALLS_MAX: u32 = 2_000;
 
 /// Set only if the linked SQLite has passed the probe.
@@ -47,6 +47,7 @@ pub(super) struct Veto {
     has_long_interval: Cell<bool>,
 }
 
+/// The places at which a connection stores its callbacks. `None` if the veto does not work with this SQLite.
 pub(super) fn callbacks() -> Option<&'static Callbacks> {
     CALLBACKS.get()
 }
@@ -98,6 +99,7 @@ impl Veto {
 
     /// Sets the handler, unless the program has its own. This value must not move afterwards.
     pub fn arm(&self) {
+        // Either no handler is set, or it is ours and needs the short interval back.
         if self.handler() == Some(0) || self.has_long_interval.take() && self.is_armed() {
             self.set_interval(1);
         }
@@ -113,7 +115,7 @@ impl Veto {
         self.was_called.get()
     }
 
-    /// The first step of a write begins.
+    /// The first step of a write begins. `needs_veto` says that it returns rows outside a transaction.
     pub fn on_write(&self, statement: *mut sqlite3_stmt, needs_veto: bool) {
         self.was_called.set(false);
         let was_armed = self.is_armed();
@@ -122,6 +124,7 @@ impl Veto {
         self.must_restart.set(needs_veto && !was_armed && self.is_armed());
     }
 
+    /// Whether the present lock must answer `SQLITE_SCHEMA`. It is true only once.
     pub fn take_restart(&self) -> bool {
         self.must_restart.take()
     }
@@ -141,7 +144,7 @@ impl Veto {
         self.is_requested.get()
     }
 
-    /// A statement begins, or has a row.
+    /// A statement begins, or has a row. The count towards the long interval starts again.
     pub fn on_step(&self) {
         self.calls_left.set(CALLS_MAX);
     }

@@ -29,14 +29,17 @@ macro_rules! system {
     }};
 }
 
-/// Registers a VFS for each kind of reads. They stay for the life of the process, so no connection outlives its VFS.
+/// Registers a VFS for each kind of reads (linearizable, leased, local, per request), and one for `slimcluster-sqlite`.
+/// They stay for the life of the process, so no connection outlives its VFS.
 pub(crate) fn register() -> Result<(), Error> {
     static REGISTERED: OnceLock<Result<(), &str>> = OnceLock::new();
     let registered = REGISTERED.get_or_init(|| {
+        // This wraps SQLite's allocator, which works only before any other call of SQLite.
         memory::count_memory();
         if !hooks::install() {
             return Err(NO_EXTENSIONS);
         }
+        // Two features rely on behaviour that SQLite does not document, so they test it first.
         veto::probe_linked_sqlite();
         wal_answers::probe_linked_sqlite();
         let has_all = Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base)));
@@ -89,6 +92,7 @@ unsafe extern "C" fn open(
     // SAFETY: SQLite passes one of our VFSs, `szOsFile` bytes for the file, and null or a C string as the name. The
     // name of a main database is followed by its parameters.
     unsafe {
+        // A file without a name is a temporary one.
         if name.is_null()
             && let Ok(Some(content)) = catch_unwind(temporary::open)
         {
@@ -166,7 +170,8 @@ unsafe extern "C" fn delete(_: *mut sqlite3_vfs, name: *const c_char, syncs: c_i
         if !is_ours(name) {
             return system!(xDelete(name, syncs));
         }
-        // SQLite asks for a sync only when the deletion of a super-journal is the commit.
+        // A super-journal lists the journals of a transaction over several files. SQLite asks for a sync only when its
+        // deletion is the commit.
         match two_files::main_path(&CStr::from_ptr(name).to_string_lossy()) {
             Some(main) if syncs != 0 => two_files::commit(main),
             _ => SQLITE_OK,
@@ -186,6 +191,7 @@ unsafe extern "C" fn access(_: *mut sqlite3_vfs, name: *const c_char, flags: c_i
 unsafe extern "C" fn full_pathname(_: *mut sqlite3_vfs, name: *const c_char, room: c_int, full: *mut c_char) -> c_int {
     // SAFETY: SQLite passes a C string, and `room` bytes for the result.
     unsafe {
+        // Each connection gets its own spelling of the path, so that SQLite's shared cache never joins two of them.
         let Some(unique) = CStr::from_ptr(name).to_str().ok().and_then(address::unique) else {
             return system!(xFullPathname(name, room, full));
         };

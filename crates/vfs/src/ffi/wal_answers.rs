@@ -68,16 +68,19 @@ impl Hooks {
 
 /// Both functions need a statement with its first row.
 impl WalPragma {
+    /// Recognizes the two pragmas on the main database, by their first column and their SQL.
     unsafe fn of(statement: *mut sqlite3_stmt) -> Option<Self> {
         // SAFETY: see above. Both texts are null or C strings.
         unsafe {
             let text = |text: *const c_char| text.as_ref().map(|_| CStr::from_ptr(text).to_bytes());
             let (wal_pragma, name) = match text(sqlite3_column_name(statement, 0))? {
                 b"journal_mode" => (WalPragma::JournalMode, "journalmode"),
+                // This is the first column of `wal_checkpoint`.
                 b"busy" => (WalPragma::Checkpoint, "walcheckpoint"),
                 _ => return None,
             };
             let sql = without_comments(text(sqlite3_sql(statement))?).to_ascii_lowercase();
+            // Spaces, quotes and underscores are dropped, so that all spellings of the pragma compare equal.
             let letters: String =
                 sql.into_iter().map(char::from).filter(|it| it.is_alphanumeric() || *it == '.').collect();
             let pragma = letters.strip_prefix("pragma")?;
@@ -85,6 +88,7 @@ impl WalPragma {
         }
     }
 
+    /// Overwrites the row. Returns whether that has worked.
     unsafe fn answer(self, statement: *mut sqlite3_stmt) -> bool {
         // SAFETY: see above.
         unsafe {

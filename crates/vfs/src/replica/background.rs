@@ -63,7 +63,7 @@ impl Background {
 /// Runs `work` on the caller's thread.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     thread_local!(static SIGNAL: Arc<Signal> = Arc::default());
-    // A connection may close while its thread ends.
+    // A connection may close while its thread ends. The thread-local value is gone then, so a new signal serves.
     let signal = SIGNAL.try_with(Arc::clone).unwrap_or_default();
     let mut work = pin!(work);
     let waker = Waker::from(Arc::clone(&signal));
@@ -80,7 +80,8 @@ fn system(error: impl std::fmt::Display) -> Error {
     Error::System(error.to_string())
 }
 
-/// Parking the thread instead could swallow a wake-up that is meant for the caller's own executor.
+/// The waker of `block_on`. Parking the thread instead could swallow a wake-up that is meant for the caller's own
+/// executor.
 #[derive(Default)]
 struct Signal {
     is_woken: Mutex<bool>,

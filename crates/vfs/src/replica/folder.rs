@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::address::{self, NO_FOLDER};
 
-/// The store has its own folder, which a repair or a restore replaces. This one stays.
+/// The database's real files have their own folder, which a repair or a restore replaces. This one stays.
 const NAME: &str = "files";
 /// SQLite allows 512 bytes for the whole path.
 const PATH_BYTES_MAX: usize = 320;
@@ -23,6 +23,8 @@ pub(super) struct Folder {
 }
 
 impl Folder {
+    /// Picks the folder for the database `id`. After a failure, it is `NO_FOLDER`: a path that does not exist, but that
+    /// the VFS accepts in addresses.
     pub fn choose(cluster: &Cluster, id: &str) -> Self {
         let folder = Folder::try_choose(cluster).unwrap_or_else(|error| {
             warn(cluster, id, &error);
@@ -32,10 +34,10 @@ impl Folder {
         folder
     }
 
-    /// The next call tries again after a failure, such as a full disk.
+    /// Creates the folder, and returns it. The next call tries again after a failure, such as a full disk.
     pub fn create(&self, cluster: &Cluster, id: &str) -> &Path {
-        // A directory stands at the place of the file. So an address that has lost its `vfs` fails, and so does a
-        // second process. Both would otherwise create a local database.
+        // A directory is created under the name of the database file. So an address that has lost its `vfs` parameter
+        // fails, and so does a second process. Both would otherwise create a local database.
         if self.path != Path::new(NO_FOLDER)
             && let Err(error) = std::fs::create_dir_all(self.path.join(address::file_name(id)))
         {

@@ -27,14 +27,18 @@ pub(super) trait AnyOnDisk: Send + Sync {
     fn name(&self) -> &str;
     fn cluster(&self) -> &Cluster;
     /// The nodes that cannot apply the commands of this database.
-    fn nodes_without_pages(&self) -> Vec<String>;
+    fn nodes_without_database(&self) -> Vec<String>;
     /// Waits until the local state is new enough for this kind of reads.
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError>;
+    /// Waits until the database has applied all commands that the rest of this node has. No other node is asked.
     fn applied(&self) -> Outcome<'_, ReadError>;
+    /// Runs `work` as a linearizable read. A leader confirms its role only afterwards, which a commit does for free.
     #[cfg(feature = "http")]
     fn latest_during<'a>(&'a self, work: Work<'a>) -> Outcome<'a, ReadError>;
     fn submit_within(&self, time: Duration, command: Command) -> Outcome<'_, SubmitError>;
+    /// Sends a command with an unknown outcome again. The log applies it at most once.
     fn resubmit(&self, id: CommandId) -> Outcome<'_, SubmitError>;
+    /// Shows a health problem, or with `None` ends it.
     fn report_problem(&self, kind: ProblemKind, text: Option<String>);
 }
 
@@ -47,7 +51,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
         self.cluster()
     }
 
-    fn nodes_without_pages(&self) -> Vec<String> {
+    fn nodes_without_database(&self) -> Vec<String> {
         self.nodes_without(VARIANT)
     }
 
@@ -88,7 +92,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
     }
 }
 
-/// The submit functions of marked commits, by the number of the mark. Each direct connection has at most one.
+/// The submit functions of marked commits, by the number of the mark. Each connection of a `Database` has at most one.
 #[derive(Default)]
 pub(crate) struct MarkedCommits {
     next: AtomicU64,

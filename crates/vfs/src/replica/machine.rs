@@ -12,7 +12,8 @@ use slimcluster_pages::{Entry, Folder, MAIN_FILE, Pages, StdFile, StdFolder, Sto
 
 pub(crate) struct Machine {
     store: Store,
-    /// The files had commands when they were opened. Empty ones may stand for a lost state.
+    /// The files had commands when they were opened, so local reads may use them without a majority. Empty files do not
+    /// count, because the data may have been lost.
     has_found_state: Arc<AtomicBool>,
 }
 
@@ -27,8 +28,8 @@ impl DiskStateMachine for Machine {
     type Reply = ();
     type Reader = ();
 
-    /// With its own name for commands, this database never exchanges one with another kind of database that some node
-    /// has attached under the same name.
+    /// The kinds of commands that this state machine reads. With its own name for them, this database never exchanges
+    /// one with another kind of database that some node has attached under the same name.
     fn variants(&self) -> Vec<String> {
         vec![VARIANT.to_owned()]
     }
@@ -41,12 +42,14 @@ impl DiskStateMachine for Machine {
 
     fn open(&mut self, folder: &Path) -> Result<Bookmark, DiskError> {
         let bookmark = self.store.open(&(StdFolder::open(folder)? as Arc<dyn Folder>))?;
+        // A bookmark is the position in the log that the files have reached.
         self.has_found_state.fetch_or(bookmark != Bookmark::default(), Ordering::Relaxed);
         Ok(bookmark)
     }
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
         self.store.apply(|draft| {
+            // The draft is the next version of the file. Commands that no longer fit stay for the next call.
             while draft.has_room() && batch.apply_next(|_, entry, digest| draft.apply(entry.into(), Some(digest)))? {}
             Ok(batch.bookmark())
         })
@@ -65,6 +68,7 @@ impl DiskStateMachine for Machine {
         self.store.import(&*StdFolder::open(folder)?, &StdFile::open(file)?, move_in)
     }
 
+    /// The node's call for background work, about once per second.
     fn upkeep(&mut self) -> Result<(), DiskError> {
         self.store.upkeep()
     }

@@ -18,7 +18,8 @@ use crate::ffi::Handle;
 
 /// The interval between reads of the last migration's number. Each read parses the schema.
 const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
-/// The queries for `Database`, sqlx, diesel, refinery, sea-orm and `rusqlite_migration`. The first result counts.
+/// The queries for the last migration of `slimcluster-sqlite`, sqlx, diesel, refinery, sea-orm and
+/// `rusqlite_migration`. The first result counts.
 const LAST_MIGRATION: [&CStr; 6] = [
     c"SELECT max(number) FROM _slimcluster_migrations",
     c"SELECT max(version) FROM _sqlx_migrations",
@@ -73,6 +74,7 @@ pub(super) fn table() -> Table {
         .counter("cache_misses", "The reads of 4 KiB that went to the file, because the SQL cache lacked them.")
 }
 
+/// The values, in the order of the columns of `table`.
 pub(super) fn row(replica: &Replica) -> Vec<u64> {
     let figures = replica.pages.figures();
     vec![
@@ -94,6 +96,7 @@ pub(super) async fn follow_migrations(replica: Arc<Replica>) {
     loop {
         sleep(MIGRATION_READ_EVERY).await;
         let version = Connection::reader(Arc::clone(&replica.pages)).ok().and_then(|reader| reader.version());
+        // A `Database` of release 0.1.2 keeps its data in another engine until it is converted.
         if version == seen || replica.wrapper().is_some_and(|wrapper| !wrapper.has_pages()) {
             continue;
         }
@@ -105,11 +108,15 @@ pub(super) async fn follow_migrations(replica: Arc<Replica>) {
     }
 }
 
+/// Reads the number from this node's copy, without asking other nodes. `None` if the file cannot be read.
 fn last_migration(file: &DirectFile) -> Option<u64> {
+    // This lets SQLite on this thread use `file`. The queries need no date, so the time is 0.
     let _entered = file.enter(WallTime(0));
     file.begin(Intent::Read, Duration::ZERO, false).ok()?;
     let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), VFS.to_string_lossy());
     let connection = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
     let number = LAST_MIGRATION.iter().find_map(|query| connection.run(query).ok()?.parse().ok());
-    Failure::take_from_thread().is_none().then_some(number.unwrap_or(0))
+    // A missing table also fails a query. Only a failure of the file leaves a `Failure` on the thread.
+    let has_file_failed = Failure::take_from_thread().is_some();
+    if has_file_failed { None } else { Some(number.unwrap_or(0)) }
 }

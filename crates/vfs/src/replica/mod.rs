@@ -6,6 +6,9 @@
 //! A driver blocks its thread during a commit, and that may be the only thread of the program. So no work of a replica
 //! runs on the program's runtime.
 //!
+//! The *store* of that crate has the files of the database. A node *catches up* by applying the log as far as a read
+//! requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
+//!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
 //! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `outages` (the failures that a request
 //! must not hide), `folder`, `metrics`.

@@ -15,7 +15,7 @@ use slimcluster_pages::PageError;
 use super::Replica;
 use crate::{Cause, Failure};
 
-const HIDDEN: &str =
+const MAY_BE_HIDDEN: &str =
     "the outcome is unknown: a statement has failed in a cluster outage, and the request may have ignored that error";
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl Outages {
 }
 
 impl Replica {
-    /// Like [`Replica::record_failure`], for the failure of a statement.
+    /// Logs and remembers the failure of a statement, and counts it if an outage has caused it.
     pub fn record_statement_failure(&self, failure: &Failure) {
         let is_outage = match failure.cause() {
             Cause::Unknown => true,
@@ -38,6 +38,7 @@ impl Replica {
                 let status = self.cluster().status();
                 status.leader.is_none() || matches!(status.stage, Stage::WaitingForLeader { .. })
             }
+            // Of these, only `Displaced` counts: the node has lost the write token, or an earlier commit has failed.
             Cause::Interrupted => *failure == Failure::of(PageError::Displaced),
             _ => false,
         };
@@ -52,6 +53,6 @@ impl Replica {
         let before = self.outages.0.load(Ordering::SeqCst);
         let answer = work.await;
         let has_failed = self.outages.0.load(Ordering::SeqCst) != before;
-        (answer, has_failed.then(|| Failure::new(Cause::Unknown, HIDDEN)))
+        (answer, has_failed.then(|| Failure::new(Cause::Unknown, MAY_BE_HIDDEN)))
     }
 }

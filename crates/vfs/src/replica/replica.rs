@@ -35,12 +35,12 @@ use crate::{Cause, Error, Failure, Options};
 
 /// A program ends if its first statements fail. So these wait while people start the other nodes.
 const START_WAIT_MAX: Duration = Duration::from_secs(300);
-/// A failed read counts as permanent once the node has stayed in the same stage for this time.
+/// A failed read counts as permanent once the node has stayed in the same `Stage` of its status for this time.
 const FAILURE_LASTS_FOR: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 /// A node without a majority may fail thousands of statements per second.
 const LOG_EVERY: Duration = Duration::from_secs(1);
-/// A caller that tries again and again is refused within this time.
+/// How long the health problem of a refused write stays. A caller that keeps retrying renews it within this time.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 
 const IGNORED_ERROR: &str =
@@ -48,45 +48,57 @@ const IGNORED_ERROR: &str =
 const IGNORED_ERROR_REMEDY: &str = "This statement cannot commit before that row, so put it into a transaction";
 
 pub(crate) struct Replica {
+    /// The replicated file: its versions, its write lock and its commits.
     pub pages: Arc<Pages>,
     options: Mutex<Options>,
     /// Whether the state machine is this crate's `Machine`. False for a `Database` of `slimcluster-sqlite`.
     pub has_own_machine: bool,
+    /// The running requests of the program, whose statements can share one linearizable read.
     pub requests: Requests,
+    /// Counts the statements that have failed in an outage of the cluster.
     pub(super) outages: Outages,
     /// The task that compares the file of the last import call with the imported one.
     pub source_watch: Mutex<Option<AbortHandle>>,
+    /// The private runtime of this database.
     pub background: Background,
+    /// The migration lock.
     pub migrations: Migrations,
+    /// Predicts which transactions will write.
     pub predictor: WritePredictor,
+    /// The rate limit that the live feeds share.
     pub feeds: Feeds,
+    /// The latest schema, for `PRAGMA slimcluster_same_schema`.
     pub schemas: Schemas,
     /// A connection has asked for WAL mode. In SQLite, that holds for all connections to a file.
     pub wants_wal: AtomicBool,
+    /// The commits that a `Database` submits itself, to add data or a fencing token.
     pub marked: MarkedCommits,
     pub gauges: Gauges,
     /// The `Database` around this replica, if there is one.
     pub wrapper: OnceLock<Weak<dyn Wrapper>>,
     /// The handle for submitting commands and for reads. It does not keep the node running.
     pub(super) machine: Box<dyn AnyOnDisk>,
+    /// The clock, and the wake-ups of the background tasks.
     pub(super) signals: Arc<Signals>,
     /// The name of the database in its address, unique in this process.
     id: String,
+    /// The folder in the addresses for drivers.
     folder: OnceLock<Folder>,
     /// The files had data when they were opened, so local reads need no other node.
     has_found_state: Arc<AtomicBool>,
     /// The wait for the cluster at the start is over.
     has_started: AtomicBool,
-    /// Each commit that must not be given up early has a clone.
+    /// Each commit that must not be given up early has a clone, so the reference count counts them.
     long_retries: Arc<()>,
     has_warned_of_ignored_errors: AtomicBool,
-    /// With the time at which its cause was last logged.
+    /// The last failure of a statement, with the time at which its cause was last logged.
     last_failure: Mutex<Option<(Failure, Instant)>>,
     /// The health problem of [`Replica::report_refusal`], and the time of the last refusal.
     last_refusal: Mutex<Option<(ShownProblem, Instant)>>,
 }
 
 impl Replica {
+    /// Attaches the state machine that `machine` builds, and starts the tasks. Its flag becomes `has_found_state`.
     pub async fn start<M: DiskStateMachine<Command: From<Command>>>(
         cluster: &Cluster,
         name: &str,
@@ -157,6 +169,7 @@ impl Replica {
         *lock(&self.options) = options;
     }
 
+    /// Watches the id of the last commit that this node has applied.
     pub fn watch_head(&self) -> watch::Receiver<CommitId> {
         self.signals.head.subscribe()
     }
@@ -213,7 +226,7 @@ impl Replica {
             if std::mem::replace(&mut stage, self.cluster().status().stage) != stage {
                 since = self.now();
             }
-            // `attach_stored` may still bring that machine.
+            // The log has a command for a state machine that this node lacks. `attach_stored` may still bring it.
             let lacks_machine = matches!(stage, Stage::WaitingForMachine { .. });
             let has_lasted = self.now().since(since) > FAILURE_LASTS_FOR;
             match error {
@@ -313,10 +326,12 @@ impl Replica {
     /// Replaces a vague failure by its cause: nodes that lack the database, or a full disk. A writer itself sees only
     /// that its commands are refused or unanswered.
     pub fn explain(&self, failure: Failure) -> Failure {
-        let is_new = matches!(failure.cause(), Cause::Busy | Cause::Unavailable) && self.pages.figures().bytes == 0;
-        if is_new
+        // An empty database takes no write until all nodes have attached it.
+        let may_lack_nodes =
+            matches!(failure.cause(), Cause::Busy | Cause::Unavailable) && self.pages.figures().bytes == 0;
+        if may_lack_nodes
             && self.has_started.load(Ordering::Relaxed)
-            && let nodes = self.machine.nodes_without_pages()
+            && let nodes = self.machine.nodes_without_database()
             && !nodes.is_empty()
         {
             let remedy = format!("all nodes must run, and must attach {:?} or call attach_stored", self.name());

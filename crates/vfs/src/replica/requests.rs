@@ -2,7 +2,8 @@
 //!
 //! A linearizable read costs a *round*: a round trip in which the node catches up with the cluster. With `per_request`
 //! reads, a request makes one round at its start, and its statements share it. At the end of any request, its answer
-//! waits until the pending commits that it may have read are decided.
+//! waits until the log has decided the *pending* commits that it may have read: those of this node that were still
+//! being replicated.
 //!
 //! A driver runs a statement on any thread, so the VFS cannot tell to which request it belongs. Statements skip their
 //! own round while *any* request runs that has caught up. A program that forgets the layer is therefore slow, and not
@@ -43,6 +44,7 @@ impl Requests {
         Arc::clone(&self.caught_up)
     }
 
+    /// Notes a successful round by the time of its start.
     fn on_round(&self, began: Instant) {
         let mut latest = lock(&self.caught_up);
         *latest = began.max(*latest);
@@ -66,7 +68,8 @@ impl Replica {
     #[cfg(feature = "http")]
     pub async fn run_writing_request<T: Send>(&self, work: impl Future<Output = T> + Send) -> Result<T, Failure> {
         self.wait_for_start(Reads::PerRequest).await;
-        // Until its confirmation, the state of a leader may be half a second old.
+        // `latest_during` confirms the leader's role only after the request. Until then, its state may be half a second
+        // old, so the round is dated back by that time.
         let began = Instant::ZERO + self.now().since(Instant::ZERO + Duration::from_millis(500));
         let mut answer = None;
         let request = async {

@@ -10,8 +10,8 @@
 //! # The fast path
 //!
 //! A usual commit never wakes the thread of the replica. The connection submits the command on its own thread, and the
-//! store wakes it when the command is applied. The result of the submission matters only after a failure. So the sender
-//! task polls the submissions later, many together, on a timer.
+//! store, which applies the log to the files, wakes it when the command is applied. The result of the submission
+//! matters only after a failure. So the sender task polls the submissions later, many together, on a timer.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -31,7 +31,9 @@ use super::{Replica, lock};
 const SUBMIT_FOR: Duration = Duration::from_secs(3);
 /// The same for a commit whose driver would ignore the error. The node forgets a command's id after this time.
 const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
+/// The backoff between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A submission of this age gets a task that reads its result. The timer waits twice as long, to take many at once.
 const RESULTS_READ_EVERY: Duration = Duration::from_millis(10);
 
 /// The submissions that no task polls yet, the oldest first. `slimcluster-pages` limits the commands in flight.
@@ -88,6 +90,8 @@ impl Sender {
 
     fn send_next(&self, unpolled: &mut UnpolledSubmissions) {
         let Some(command) = self.replica.pages.poll_command() else { return };
+        // A *marked* command is one that a `Database` of `slimcluster-sqlite` submits with its own function. Its caller
+        // needs the result, so it gets a task at once.
         let is_result_awaited = command.mark.is_some();
         let mut submission = Box::pin(unconstrained(submit(Arc::clone(&self.replica), command)));
         // The first poll puts the command into the queue of the node.
@@ -120,11 +124,12 @@ async fn submit(replica: Arc<Replica>, command: Command) {
 /// Submits an ordinary command, with the retries that the head of this file describes.
 async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), PageError> {
     if replica.pages.figures().bytes == 0 {
-        wait_for_builds(replica).await?;
+        wait_until_all_nodes_attach(replica).await?;
     }
     let began = replica.now();
     let attempt = || replica.machine.submit_within(SUBMIT_FOR, command.clone());
     let mut result = attempt().await;
+    // `submit_within` has already retried for `SUBMIT_FOR`. Only a commit whose error would be ignored goes on.
     while result.is_err() && replica.needs_long_retries() && replica.now().since(began) < LONG_RETRIES_FOR {
         sleep(PAUSE).await;
         result = match result {
@@ -142,10 +147,10 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
 
 /// Holds back the commands of an empty database until all nodes can read them. Even a refused command would give the
 /// log a format that release 0.1.2 cannot open.
-async fn wait_for_builds(replica: &Replica) -> Result<(), PageError> {
+async fn wait_until_all_nodes_attach(replica: &Replica) -> Result<(), PageError> {
     let began = replica.now();
     loop {
-        let nodes = replica.machine.nodes_without_pages();
+        let nodes = replica.machine.nodes_without_database();
         if nodes.is_empty() {
             return Ok(());
         }

@@ -1,4 +1,6 @@
 //! Implements the `Host` of `slimcluster-pages`: its clock, its block cache, and the wake-ups of the replica's tasks.
+//!
+//! That crate reads no clock and starts no thread, so it asks for both through that trait.
 
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
@@ -12,6 +14,7 @@ use super::sender::Sender;
 pub(super) struct Signals {
     began: std::time::Instant,
     cache: Arc<SharedCache>,
+    /// Submits commands to the Raft log. It is set when its task starts.
     pub sender: OnceLock<Weak<Sender>>,
     /// Wakes the sender task.
     pub commands: Notify,
@@ -43,6 +46,7 @@ impl Host for Signals {
         self.commands.notify_one();
     }
 
+    /// A connection is about to wait for its commit. Sending on its thread saves a wake-up of the sender task.
     fn lend_thread_to_sender(&self) {
         if !self.sender.get().and_then(Weak::upgrade).is_some_and(|sender| sender.try_send()) {
             self.wake_sender();
@@ -66,7 +70,8 @@ impl Host for Signals {
     }
 }
 
-/// All databases share one cache, because the memory limit is that of the process.
+/// All databases share one cache, because the memory limit is that of the process. As an `ElasticCache`, it lets the
+/// node shrink it when memory is short.
 struct SharedCache(Arc<BlockCache>);
 
 impl ElasticCache for SharedCache {

@@ -13,7 +13,7 @@ use super::sender::Sender;
 use super::{Replica, metrics};
 use crate::shell;
 
-/// A refusal ends by itself when the other nodes stop writing, so no event announces that.
+/// A slow node's refusal of writes ends by itself when the other nodes stop writing, so no event announces that.
 const REFUSALS_READ_EVERY: Duration = Duration::from_millis(500);
 
 /// Registers the database's metrics, and the actions behind `slimcluster sql`.
@@ -25,7 +25,7 @@ pub(super) fn show(replica: &Arc<Replica>) -> ShownTable {
     shown.with_actions(move |action| shell::answer(Arc::clone(&shells), action))
 }
 
-/// Keeps the replica alive and shown until the node has stopped.
+/// Runs the tasks, and keeps the replica and its row in the metrics alive, until the node has stopped.
 pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     let tasks = [
         tokio::spawn(Sender::run(Arc::clone(&replica))),
@@ -45,6 +45,7 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
 async fn report_refusals(replica: Arc<Replica>) {
     loop {
         sleep(REFUSALS_READ_EVERY).await;
+        // This ends another problem: that of a write which was refused because some nodes lack the database.
         replica.forget_old_refusal();
         let text = || format!("this slow node refuses writes to {:?}, so that the others stay quick", replica.name());
         replica.report_problem(ProblemKind::SlowWriter, replica.pages.figures().is_refusing.then(text));
@@ -52,7 +53,7 @@ async fn report_refusals(replica: Arc<Replica>) {
 }
 
 /// Tells the writers which writes the node's health allows, when a leader is elected, and whether this node is the
-/// *home*: the leader to which the other nodes forward their writes.
+/// *home*: the leader to which the other nodes forward their writes. The home keeps the write token while it is idle.
 async fn follow_status(replica: Arc<Replica>) {
     let mut status = replica.cluster().watch_status();
     let mut are_forwarded = replica.requests.are_forwarded.subscribe();
@@ -71,6 +72,7 @@ async fn follow_status(replica: Arc<Replica>) {
     }
 }
 
+/// Moves committed blocks into the database file, whenever the store has begun a checkpoint.
 async fn run_checkpoints(replica: Arc<Replica>) {
     loop {
         replica.signals.checkpoint.notified().await;

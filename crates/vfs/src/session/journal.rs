@@ -1,4 +1,4 @@
-//! A private file of one connection: SQLite's rollback journal, a temporary file, or the upload of a shell.
+//! A private file of one connection: SQLite's rollback journal, a temporary file, or an upload of `slimcluster sql`.
 //!
 //! It stays in memory up to 1 MiB, and then spills to a temporary file. It is never synced or replicated. SQLite needs
 //! its journal only for savepoints and rollbacks here, because uncommitted writes never reach the database's files.
@@ -12,14 +12,14 @@ use crate::{Cause, Failure};
 
 /// A larger journal moves into a temporary file.
 const MEMORY_BYTES_MAX: u64 = 1 << 20;
-/// Enough for most transactions.
+/// The initial capacity, which is enough for most transactions.
 const FIRST_BYTES: usize = 32 << 10;
 
 pub(crate) struct Journal {
     pub replica: Arc<Replica>,
     /// The size of the file.
     pub bytes: u64,
-    /// A write beyond this size fails. Only the temporary files of a `Database` have a limit.
+    /// A write beyond this size fails. Only the temporary files of a `Database` of `slimcluster-sqlite` have a limit.
     pub bytes_max: u64,
     memory: Vec<u8>,
     file: Option<Arc<dyn File>>,

@@ -8,6 +8,9 @@
 //! | *explicit* | with `DatabaseFile::migrate` | when that call ends |
 //! | *inferred* | at a statement about the record of migrations | after 1 s without migrations, or after 10 min |
 //!
+//! The *record of migrations* is the table in which a driver lists the applied ones, or `PRAGMA user_version`. A
+//! statement is an *evident* migration if it is about that record, or may change the schema.
+//!
 //! A transaction that belongs to the migrations waits longer for the write lock, and may hold it longer. Under an
 //! explicit lock, its commit fails once the node has lost that lock.
 //!
@@ -61,7 +64,7 @@ struct State {
 enum MigrationLock {
     Explicit(Hold),
     /// It is released from `ends` on, unless a transaction keeps it. A long write may be a migration of data, or
-    /// ordinary work. So only the first one after each certain migration extends the lock.
+    /// ordinary work. So only the first one after each evident migration extends the lock.
     Inferred {
         ends: Instant,
         has_allowed_long_write: bool,
@@ -71,8 +74,11 @@ enum MigrationLock {
 /// The reasons why an inferred lock is extended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ExtensionReason {
+    /// An evident migration has begun or ended.
     Migration,
+    /// A transaction of the migrations has waited long before it could read.
     LongWait,
+    /// A long write has ended that may have been a migration of data.
     LongWrite,
 }
 
@@ -80,6 +86,7 @@ enum ExtensionReason {
 pub(crate) struct ExplicitLockGuard {
     replica: Arc<Replica>,
     _guard: Guard,
+    /// The guard of `Migrations::explicit`.
     _alone: tokio::sync::OwnedMutexGuard<()>,
 }
 
@@ -115,6 +122,7 @@ impl Migrations {
     pub(super) async fn infer_lock(replica: &Arc<Replica>, first: Statement) -> Result<(), Failure> {
         let Migrations { state, gate, .. } = &replica.migrations;
         let is_new = |state: &State| state.known.len() < TRIGGERS_MAX && !state.known.contains(&first.hash);
+        // A write to the record is the end of a migration, so a lock would come too late.
         if !first.is_about_migrations || first.kind == StatementKind::Change || !is_new(&lock(state)) {
             return Ok(());
         }
@@ -137,7 +145,7 @@ impl Migrations {
     }
 
     /// Decides whether a transaction that begins with `first` belongs to the migrations. Returns `None` for ordinary
-    /// work. `has_migrated` remembers whether this connection has run a certain migration.
+    /// work. `has_migrated` remembers whether this connection has run an evident migration.
     pub(super) fn transaction(
         replica: &Arc<Replica>,
         first: Statement,
@@ -281,7 +289,8 @@ async fn release_when_idle(replica: Arc<Replica>, guard: Guard) {
         let mut state = lock(&replica.migrations.state);
         let Some(MigrationLock::Inferred { ends, .. }) = state.held else { return };
         let now = replica.now();
-        // A paused transaction that has lost the write lock can no longer commit, so it does not keep the lock.
+        // A paused transaction that has lost the write lock can no longer commit, so it does not keep the lock. The `1`
+        // below is the reference that `Migrations` itself holds.
         let forgotten = usize::from(state.is_paused && !replica.pages.figures().is_lock_held);
         let is_idle = Arc::strong_count(&replica.migrations.open) <= 1 + forgotten && ends <= now;
         if is_idle || now.since(began) >= INFERRED_MAX || !guard.is_held() {

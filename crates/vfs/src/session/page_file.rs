@@ -1,8 +1,8 @@
 //! Presents the replicated file to SQLite as a database file, and controls when SQLite drops its page cache.
 //!
 //! At the start of each transaction, SQLite reads the change counters in the header, and keeps its cache if they are
-//! unchanged. That test is not enough here: a lost commit and the one that replaces it have the same counters. So this
-//! file answers that read itself, with counters that differ whenever the version does.
+//! unchanged. That test is not enough here: a commit that a failover has lost and the one that replaces it have the
+//! same counters. So this file answers that read itself, with counters that differ whenever the version does.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,6 +36,7 @@ pub(crate) struct PageFile {
     pub is_cache_outdated: bool,
     /// For the metric of the oldest open transaction.
     pub start: TransactionStart,
+    /// Decides which blocks SQLite borrows from the shared cache, instead of copying them.
     zero_copy: ZeroCopyPolicy,
     /// The header that SQLite has last read or written.
     header: Option<[u8; HEADER_BYTES]>,
@@ -93,13 +94,14 @@ impl PageFile {
         is_within && stored == bytes
     }
 
-    /// Remembers the header of a write that was skipped, because SQLite believes that it has made the write.
+    /// Remembers the header of a write that was skipped, because the file already had its bytes. SQLite believes that
+    /// it has made the write.
     pub fn note_header(&mut self, offset: u64, bytes: &[u8]) {
         self.header = header_in(offset, bytes).copied().or(self.header);
     }
 
-    /// Gives the file the size that its header states, for an early commit. SQLite would do this only in its own
-    /// commit.
+    /// Gives the file the size that its header states, for a commit ahead of SQLite's own, as with `RETURNING`. SQLite
+    /// would do this only in its own commit.
     pub fn resize_as_in_header(&mut self) -> Result<(), Failure> {
         let header = Header::of(&self.connection)?;
         self.connection.resize(u64::from(header.number(PAGE_COUNT)) * header.page_bytes()).map_err(Failure::of)
@@ -113,7 +115,8 @@ impl PageFile {
         self.connection.write(offset, bytes).map_err(Failure::of)?;
         let Some(new) = header_in(offset, bytes) else { return Ok(()) };
         self.header = Some(*new);
-        // The copy of a file in WAL mode has this mode, too. No connection could open it here.
+        // The copy of a file in WAL mode has this mode, too. No connection could open it here, so the header is changed
+        // to the rollback journal.
         if new[JOURNAL_MODE] != ROLLBACK_JOURNAL {
             self.is_cache_outdated = true;
             self.connection.write(JOURNAL_MODE.start as u64, &ROLLBACK_JOURNAL).map_err(Failure::of)?;
@@ -131,7 +134,7 @@ impl Header {
         connection.read(0, &mut bytes).map(|_| Header(bytes)).map_err(Failure::of)
     }
 
-    /// The header of the current version, if it is in memory.
+    /// The last commit and the header of the current version, if it is in memory.
     pub fn peek(pages: &Pages) -> Option<(CommitId, Self)> {
         let mut bytes = [0; HEADER_BYTES];
         pages.peek(&mut bytes).map(|head| (head, Header(bytes)))
@@ -161,6 +164,7 @@ impl Header {
     }
 }
 
+/// The header, if this write includes it.
 fn header_in(offset: u64, bytes: &[u8]) -> Option<&[u8; HEADER_BYTES]> {
-    bytes.first_chunk().filter(|_| offset == 0)
+    if offset == 0 { bytes.first_chunk() } else { None }
 }

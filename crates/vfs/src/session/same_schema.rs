@@ -56,10 +56,12 @@ impl SameSchema {
         }
         let present = Schema::with_cookie(replica, cookie);
         self.has_met_another = true;
+        // Makes the pools run the pragma again, which they skip while no schema changes.
         schema_watch::on_outdated_connection();
         match (&known.definitions, &present.definitions) {
             (Some(old), Some(new)) if old.is_subset(new) => *known = present,
-            // The later statements of a transaction take no lock, so they cannot be refused.
+            // A `*` may now return other columns. The later statements of a transaction take no lock, so they cannot be
+            // refused, and the first one fails for them.
             _ if first.has_star || first.is_of_transaction => return Err(changed()),
             _ => {}
         }

@@ -1,8 +1,9 @@
 //! Tells a pool whether a connection needs `PRAGMA slimcluster_same_schema` at all.
 //!
-//! With sqlx, that statement takes two changes of thread, which cost a tenth of a small request. But a schema rarely
-//! changes. So the process notes when it last saw any database with another schema, and a connection that is younger
-//! than that needs no check. A pool does not know its database, so one time stands for all of them.
+//! That pragma fails if the schema has changed since the connection was opened. With sqlx, it takes two changes of
+//! thread, which cost a tenth of a small request. But a schema rarely changes. So the process notes when it last saw
+//! any database with another schema, and a connection that is younger than that needs no check. A pool does not know
+//! its database, so one time stands for all of them.
 //!
 //! A wrong "no" is no danger for the data: `same_schema` also checks each transaction, and would fail the statement.
 
@@ -29,7 +30,9 @@ struct Database {
 
 #[derive(Clone, Copy)]
 pub(super) struct SeenSchema {
+    /// The last commit of the version that was looked at.
     pub head: CommitId,
+    /// SQLite's schema cookie, which rises with each change of the schema.
     pub cookie: u32,
 }
 
@@ -43,11 +46,12 @@ pub fn schema_may_have_changed(within: Duration) -> bool {
     let mut is_unknown = false;
     for database in databases {
         let Some(pages) = database.pages.upgrade() else { continue };
-        // A node without a version has its own errors.
+        // `head` fails while the node's files are closed. The next statement reports that, so it counts as no change.
         let has_new_commit = pages.head().is_ok_and(|head| database.seen.is_none_or(|seen| seen.head != head));
         if has_new_commit {
             match Header::peek(&pages) {
                 Some((head, header)) => database.note(SeenSchema { head, cookie: header.schema_cookie() }, changed_at),
+                // The header is not in memory.
                 None => is_unknown = true,
             }
         }

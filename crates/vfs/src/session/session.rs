@@ -4,6 +4,9 @@
 //! have outdated its version, which gives `SQLITE_BUSY`. So [`Session::begin`] predicts whether the transaction will
 //! write, and lets a probable writer queue for the write lock before it reads. `session/writing.rs` has the writes and
 //! the commit.
+//!
+//! A *pending* commit is one of this node that the log has not decided yet. A writer may read it, and fails if it is
+//! lost. A migration is *explicit* within `DatabaseFile::migrate`, and *inferred* if only its statements look like one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +34,7 @@ const SPECULATIVE_WAIT_MAX: Duration = Duration::from_secs(1);
 const HOLD_WITHOUT_WRITE: Duration = Duration::from_secs(3);
 /// A program ends if a migration fails, so these wait longer: for the write lock, and for a majority.
 const MIGRATION_WAIT: Duration = Duration::from_secs(30);
+/// The backoff between two attempts of a migration.
 const PAUSE: Duration = Duration::from_millis(50);
 /// An import may wait for that of another node, and may hold it up, for this time.
 const IMPORT_MAX: Duration = Duration::from_secs(3_600);
@@ -107,6 +111,7 @@ impl Session {
     /// SQLite takes its read lock: chooses the version to read. `may_read_pending` is false for a statement whose
     /// result could not be turned into an error if a pending commit is lost. That one reads only committed data.
     pub fn begin(&mut self, statement: Statement, may_read_pending: bool) -> Result<(), Failure> {
+        // Forgets the failure of an earlier transaction on this thread.
         Failure::take_from_thread();
         temporary::on_transaction(&self.replica);
         let retried = self.take_retry(statement);
@@ -164,7 +169,7 @@ impl Session {
 
     /// Answers `PRAGMA slimcluster_same_schema`, and switches that check on. Fails if the connection has seen another
     /// schema than the present one.
-    pub fn keep_schema(&mut self) -> Result<(), Failure> {
+    pub fn check_same_schema(&mut self) -> Result<(), Failure> {
         let same_schema = self.same_schema.get_or_insert_default();
         let pages = &self.replica.pages;
         let reader = Connection::reader(Arc::clone(pages)).ok();
@@ -218,15 +223,20 @@ impl Session {
         Some(Attempt { granted: refused.granted + sleep?, ..refused })
     }
 
-    /// Decides whether a transaction takes the write lock before it reads, and which version it reads.
+    /// Decides whether a transaction takes the write lock before it reads, and which version it reads. `WriteSettled`
+    /// reads only committed data. `WriteCaughtUp` also reads pending commits. So does `Write`, which skips the
+    /// linearizable read, because its commit proves that it was up to date.
     fn intent(&self, first: Statement, is_retry: bool) -> Intent {
         match (self.purpose, self.replica.predictor.predict(first)) {
             (Purpose::ReadOnly, _) => Intent::Read,
             (Purpose::Import, _) => Intent::WriteSettled,
             (Purpose::Operator { .. }, _) if first.kind != StatementKind::Query => Intent::WriteSettled,
+            // A running request has made the linearizable read, so catching up costs nothing.
             (_, Prediction::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
             (_, Prediction::Change) => Intent::Write,
             (_, Prediction::NewChange) => Intent::WriteCaughtUp,
+            // The program sees the rows of a query. `confirm` holds back the answer of a request until they are
+            // committed.
             (_, Prediction::QueryOfWriter) if self.replica.requests.are_running() => Intent::WriteCaughtUp,
             (_, Prediction::QueryOfWriter) => Intent::WriteSettled,
             // Only a writer gets `BUSY`.
@@ -288,10 +298,11 @@ impl Session {
     /// Whether this error of the write lock still allows reads: a disk error, a slow node, or local reads without a
     /// majority.
     fn can_only_read(&self, error: &PageError) -> bool {
-        let is_own = matches!(error, PageError::Disk(_)) || *error == PageError::slow_copy();
-        is_own || self.reads == Reads::Local && matches!(error, PageError::Unavailable(_))
+        let concerns_only_writes = matches!(error, PageError::Disk(_)) || *error == PageError::slow_copy();
+        concerns_only_writes || self.reads == Reads::Local && matches!(error, PageError::Unavailable(_))
     }
 
+    /// After `PRAGMA slimcluster_same_schema`, fails a transaction whose columns the driver may have cached wrongly.
     fn check_schema(&mut self, first: Statement) -> Result<(), Failure> {
         let Some(same_schema) = &mut self.same_schema else { return Ok(()) };
         same_schema.admit(&self.replica, first, Header::of(&self.file.connection)?.schema_cookie())
@@ -337,9 +348,9 @@ async fn may_wait(replica: &Replica, attempt: Attempt) -> bool {
 }
 
 /// Fails if the transaction has read a pending commit that was then lost.
-pub(super) fn check_reads(do_reads_count: bool) -> Result<(), Failure> {
+pub(super) fn check_reads(are_reads_committed: bool) -> Result<(), Failure> {
     let reason = "the statement has read a commit of this node that has then failed: run it again";
-    if do_reads_count { Ok(()) } else { Err(Failure::new(Cause::Interrupted, reason)) }
+    if are_reads_committed { Ok(()) } else { Err(Failure::new(Cause::Interrupted, reason)) }
 }
 
 pub(super) fn without_lock() -> Failure {

@@ -1,6 +1,7 @@
 //! Classifies the SQL statement that asks for a lock, by its first words and SQLite's read-only flag.
 //!
-//! The session uses the result to predict writes, to recognize migrations, and to protect cached columns.
+//! The session uses the result to predict writes, to recognize migrations, and to notice when the columns that a driver
+//! has cached may be outdated.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -15,7 +16,7 @@ pub(crate) struct Statement {
     /// Identifies the statement: a hash of its text, and of whether a transaction was open.
     pub hash: u64,
     pub kind: StatementKind,
-    /// It prepares, reads or writes the record of migrations.
+    /// It creates or writes a table in which a driver records migrations, or reads or sets `PRAGMA user_version`.
     pub is_about_migrations: bool,
     /// It begins a transaction, or belongs to one.
     pub is_of_transaction: bool,
@@ -38,6 +39,7 @@ pub(crate) enum StatementKind {
 impl Statement {
     pub fn new(sql: &[u8], is_read_only: bool, is_in_transaction: bool) -> Self {
         let text = without_comments(sql);
+        // The head ends at the first string literal, so that a value cannot look like the name of a table.
         let head = text[..text.len().min(HEAD_BYTES)].split(|byte| *byte == b'\'').next().unwrap_or_default();
         let begins = |word: &&str| head.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
         let names = |word: &&str| head.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
@@ -69,7 +71,7 @@ impl Statement {
     }
 }
 
-/// Skips everything at the beginning that SQLite skips.
+/// Skips everything at the beginning that SQLite skips: spaces, comments, semicolons and a byte order mark.
 pub(crate) fn without_comments(mut sql: &[u8]) -> &[u8] {
     loop {
         let (rest, end): (_, &[u8]) = match sql.trim_ascii_start() {

@@ -19,7 +19,7 @@ const STATEMENTS_MAX: usize = 1_024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Prediction {
     Reader,
-    /// It waits for other writers only briefly.
+    /// The history is mixed or missing. The transaction waits for other writers only briefly.
     MayWrite,
     /// An unknown `INSERT`, `UPDATE` or `DELETE`. It may write a temporary table instead.
     NewChange,
@@ -29,7 +29,8 @@ pub(super) enum Prediction {
     QueryOfWriter,
 }
 
-/// Whether writes have ever followed the early commit of a statement, before its end. See `session/writing.rs`.
+/// Whether writes have ever followed the *early commit* of a statement, before its end. A write with `RETURNING` makes
+/// that commit before its first row. See `session/writing.rs`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FollowUp {
     Nothing,
@@ -44,7 +45,8 @@ pub(crate) struct WritePredictor(Mutex<Tables>);
 /// The tables are separate, so that a flood of plain queries cannot evict the writers. The keys are statement hashes.
 #[derive(Default)]
 struct Tables {
-    /// One bit for each of the last eight transactions that the query has begun: whether it has written.
+    /// One bit for each of the last eight transactions that the query has begun: whether it has written. The lowest bit
+    /// is the latest.
     queries_with_writes: RecentMap<u8>,
     /// The queries that have begun a transaction without a write. The value is always 0.
     other_queries: RecentMap<u8>,

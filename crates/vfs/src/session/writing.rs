@@ -59,7 +59,8 @@ impl Session {
         !matches!(self.write_state, WriteState::Reading | WriteState::Writing(_))
     }
 
-    /// Whether a failure can no longer lose a write of the program.
+    /// Whether a failure can no longer lose a write of the program: the early commit has succeeded, and none has
+    /// followed.
     pub fn has_committed_all(&mut self) -> bool {
         self.early().is_some_and(|early| early.follow_up == FollowUp::Nothing)
     }
@@ -84,7 +85,7 @@ impl Session {
         let Some(&mut before) = self.early() else { return Ok(()) };
         self.replica.predictor.learn_follow_up(before.statement, FollowUp::Writes);
         // SQLite asks for no lock, because it believes that it has one. So the write lock is taken here.
-        let admitted = self.needs_change(|_| false).map(drop);
+        let admitted = self.prepare_change(|_| false).map(drop);
         if let Some(early) = self.early() {
             // The program sees a refusal, so that write cannot be lost.
             early.follow_up = if admitted.is_ok() { FollowUp::Writes } else { before.follow_up };
@@ -93,7 +94,7 @@ impl Session {
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
-        if !self.needs_change(|session| session.file.has(offset, bytes))? {
+        if !self.prepare_change(|session| session.file.has(offset, bytes))? {
             self.file.note_header(offset, bytes);
             return Ok(());
         }
@@ -103,6 +104,7 @@ impl Session {
             if let WriteState::Writing(kind @ Kind::Ordinary) = &mut self.write_state {
                 *kind = Kind::Hidden;
             }
+            // A change of the schema extends the migration lock, and makes a pool replace this connection.
             self.migration.iter_mut().for_each(|migration| migration.is_progress = true);
             self.same_schema.iter_mut().for_each(SameSchema::on_own_change);
         }
@@ -110,7 +112,7 @@ impl Session {
     }
 
     pub fn truncate(&mut self, bytes: u64) -> Result<(), Failure> {
-        if !self.needs_change(|session| session.bytes() == bytes)? {
+        if !self.prepare_change(|session| session.bytes() == bytes)? {
             return Ok(());
         }
         self.file.connection.resize(bytes).map_err(Failure::of)
@@ -119,6 +121,7 @@ impl Session {
     /// SQLite commits. This blocks until the log has decided. A connection with an open query keeps the write lock,
     /// because it cannot move to a newer version. `is_error_ignored` says that the driver would miss an error.
     pub fn commit(&mut self, is_error_ignored: bool, has_open_query: bool) -> Result<(), Failure> {
+        // Forgets the failure of an earlier transaction on this thread.
         Failure::take_from_thread();
         // Such a failure could only be reported by hanging, so the command is retried for minutes instead of seconds.
         let _long_retries = (is_error_ignored && !self.has_committed_all()).then(|| self.replica.retry_for_long());
@@ -129,6 +132,7 @@ impl Session {
             WriteState::Committed(_) => {}
             WriteState::Continuing(_) => self.commit_pages(Kind::Hidden, has_open_query)?,
         }
+        // If the write lock was kept, the program may never write again. So other writers now wait only briefly.
         self.file.connection.shorten_hold();
         self.leave_write_state();
         Ok(())
@@ -141,6 +145,7 @@ impl Session {
         let is_allowed =
             matches!(self.write_state, WriteState::Writing(_)) && statement.kind == StatementKind::Change && is_alone;
         let header = Header::of(&self.file.connection).ok()?;
+        // `is_plain` is false for an encrypted file.
         if is_allowed && header.is_plain() { Some(header.page_bytes()) } else { None }
     }
 
@@ -186,7 +191,7 @@ impl Session {
 
     /// Prepares a change of the file. Returns false if `is_made` finds that the early commit has made it already. The
     /// first real change after an early commit takes the write lock again, for the second commit.
-    fn needs_change(&mut self, is_made: impl FnOnce(&Self) -> bool) -> Result<bool, Failure> {
+    fn prepare_change(&mut self, is_made: impl FnOnce(&Self) -> bool) -> Result<bool, Failure> {
         if let WriteState::Committed(early) = self.write_state {
             if is_made(self) {
                 return Ok(false);
@@ -213,6 +218,7 @@ impl Session {
         std::mem::replace(&mut self.write_state, WriteState::Reading)
     }
 
+    /// The early commit of this transaction, if it has succeeded.
     fn early(&mut self) -> Option<&mut CommittedEarly> {
         match &mut self.write_state {
             WriteState::Committed(early) | WriteState::Continuing(early) | WriteState::Failed(Some(early), _) => {

@@ -4,14 +4,15 @@
 //! Borrowing once is cheaper than copying. But SQLite asks again at each visit of a borrowed block, while a copy stays
 //! in its cache. So it gets a copy of a block that it visits often, such as the root of an index in a join.
 
-/// SQLite's default cache holds about as many pages.
+/// The number of blocks whose visits are counted. SQLite's default cache holds about as many pages.
 const SLOTS: usize = 512;
-/// This many loans cost about as much as one copy.
+/// Borrowing a block this many times costs about as much as one copy.
 const LOANS_MAX: u8 = 3;
 
 /// The numbers of recently visited blocks, and their visits since SQLite has dropped its cache.
 ///
-/// The slots are filled at the first visit. Most writers borrow nothing, and so touch no slot while they hold the lock.
+/// The slots are filled at the first visit. Most writers borrow nothing, and so touch no slot while they hold the write
+/// lock.
 pub(super) struct ZeroCopyPolicy(Vec<VisitedBlock>);
 
 #[derive(Clone, Copy, Default)]
@@ -21,6 +22,7 @@ struct VisitedBlock {
 }
 
 impl ZeroCopyPolicy {
+    /// No block was visited yet.
     pub const NONE: ZeroCopyPolicy = ZeroCopyPolicy(Vec::new());
 
     /// SQLite has dropped its cache.

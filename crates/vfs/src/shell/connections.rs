@@ -18,12 +18,13 @@ use crate::replica::{Replica, lock};
 pub(super) const RUNNING_MAX: usize = 8;
 /// A killed shell leaves its connection behind. So a new one pushes out the oldest.
 const KEPT_MAX: usize = 32;
-/// Temporary tables take room on the disk.
+/// An idle connection is closed after this time, because its temporary tables take room on the disk.
 const KEPT_FOR: Duration = Duration::from_secs(12 * 3_600);
 
 /// The shells of one database.
 pub(crate) struct Shells {
     pub(super) replica: Arc<Replica>,
+    /// One permit for each running request.
     pub(super) running: Arc<Semaphore>,
     kept: Mutex<VecDeque<IdleConnection>>,
 }
@@ -52,7 +53,7 @@ impl Shells {
     /// Rolls back, and keeps the connection for the next request of its shell.
     pub(super) fn keep(self: &Arc<Self>, number: u64, mode: Mode, handle: Handle) {
         let _ = handle.run(c"ROLLBACK");
-        // `BEGIN` shows that no transaction is left.
+        // `BEGIN` shows that no transaction is left. The pragmas end any editing of the schema, and free the cache.
         if handle.run(c"BEGIN; ROLLBACK; PRAGMA writable_schema = RESET; PRAGMA shrink_memory").is_err() {
             return;
         }
@@ -60,6 +61,7 @@ impl Shells {
         let shells = Arc::downgrade(self);
         self.replica.background.runtime.spawn(async move {
             if tokio::time::timeout(KEPT_FOR, ended).await.is_err() {
+                // Taking the connection out of the list and dropping it closes it.
                 tokio::task::spawn_blocking(move || drop(shells.upgrade().map(|it| it.resume(number, mode))));
             }
         });
@@ -73,6 +75,7 @@ pub(super) fn open(replica: &Replica, mode: Mode) -> Result<Handle, SqliteError>
     let access = if mode == Mode::Read { SQLITE_OPEN_READONLY } else { SQLITE_OPEN_READWRITE };
     let handle =
         Handle::open(format!("file:{}", replica.address(Reads::Linearizable)).as_ref(), access | SQLITE_OPEN_URI)?;
+    // A `Database` of `slimcluster-sqlite` has SQL functions of its own, which its schema may need.
     replica.wrapper().inspect(|wrapper| wrapper.equip(handle.raw()));
     Ok(handle)
 }

@@ -10,7 +10,7 @@ pub(super) const REFUSED: &str =
     "this is refused: the shell may not use other files, load extensions, or set pragmas that affect the process";
 pub(super) const LET_WRITERS_WAIT: &str =
     "split it, or give --hold-writers to run it although other writers may time out";
-const TOO_MUCH: &str = "the SQL has run for an hour, or takes too much memory: add an index, or do the work in parts";
+const CANCELLED: &str = "the SQL has run for an hour, or takes too much memory: add an index, or do the work in parts";
 const TOO_LARGE: &str = "the SQL needs more memory than this node can spare, or a value has more than 64 MiB: \
                          select length() or fewer columns, or work on a file from `slimcluster extract`";
 
@@ -29,9 +29,10 @@ impl ShellError {
 
     /// The request has exceeded its time or its memory, or its client has left.
     pub fn cancelled() -> ShellError {
-        ShellError::new(TOO_MUCH)
+        ShellError::new(CANCELLED)
     }
 
+    /// The transaction has lost the write lock, because other writers have waited for `Options::hold_max`.
     pub fn too_slow() -> ShellError {
         ShellError::new(format!("this has held up other writers for longer than their hold_max: {LET_WRITERS_WAIT}"))
     }
@@ -51,6 +52,7 @@ impl ShellError {
 
 impl From<SqliteError> for ShellError {
     fn from(error: SqliteError) -> ShellError {
+        // SQLite's code hides a failure of the cluster. The VFS leaves its details in a thread-local value.
         match (Failure::take_from_thread(), error.code) {
             (Some(failure), _) if failure.cause() == Cause::TooSlow => ShellError::too_slow(),
             (Some(failure), _) => {

@@ -37,6 +37,7 @@ impl MemoryBudget {
         let mut granted = lock(&GRANTED);
         let bytes = (free.saturating_sub(*granted) / 3).clamp(BYTES_MIN, BYTES_MAX);
         *granted += bytes;
+        // `set_room` gives this thread its budget, and `count_memory` tells whether that is enforced.
         set_room(Some(bytes.cast_signed()));
         MemoryBudget { bytes, before: (!count_memory()).then(memory_used) }
     }
@@ -46,10 +47,12 @@ impl MemoryBudget {
         VALUE_BYTES_MAX.min(self.bytes / 4)
     }
 
+    /// The largest string or blob. Without a count for each allocation, one value could overshoot the budget unseen.
     pub fn value_bytes_max(&self) -> u64 {
         VALUE_BYTES_MAX.min(self.before.map_or(u64::MAX, |_| self.bytes / 8))
     }
 
+    /// Always false if each allocation is counted, because SQLite then fails by itself.
     pub fn is_exceeded(&self) -> bool {
         self.before.is_some_and(|before| memory_used() - before > self.bytes.cast_signed())
     }

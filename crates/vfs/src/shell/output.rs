@@ -12,12 +12,12 @@ use crate::ffi::{Cell, Prepared, SqliteError};
 use crate::replica::Replica;
 
 const PIECE_BYTES: usize = 32 << 10;
-/// An empty line keeps a proxy waiting, and lets the shell notice Ctrl-C.
+/// An empty line keeps a proxy from timing out, and lets the shell notice Ctrl-C.
 const EMPTY_LINE_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) struct Output<'a> {
     replica: &'a Replica,
-    /// The rows of an import are dropped.
+    /// The channel to the client. `None` for an import, whose rows are dropped.
     pieces: Option<&'a Sender<Vec<u8>>>,
     unsent: Vec<u8>,
     /// How much longer a slow client may hold the request up.
@@ -30,7 +30,8 @@ pub(super) struct Output<'a> {
 
 /// A channel that fills each pause between two lines with empty ones.
 pub(super) fn channel(replica: &Replica) -> (Sender<Vec<u8>>, Receiver<Vec<u8>>) {
-    let [(pieces, mut unsent), (client, answer)] = [1, 1].map(mpsc::channel::<Vec<u8>>);
+    let (pieces, mut unsent) = mpsc::channel::<Vec<u8>>(1);
+    let (client, answer) = mpsc::channel::<Vec<u8>>(1);
     replica.background.runtime.spawn(async move {
         let mut is_between_lines = true;
         loop {
@@ -95,7 +96,8 @@ impl<'a> Output<'a> {
             }
         }
         self.unsent.extend(b"]\n");
-        // A pause must not fall within a line. A row that was sent in parts has left at least this much.
+        // The empty lines of `channel` fit only between lines, so no half row may wait for the next one. A row that was
+        // sent in parts has left at least `PIECE_BYTES`, so its rest goes out now.
         if self.unsent.len() >= PIECE_BYTES { self.flush() } else { Ok(()) }
     }
 
@@ -106,9 +108,13 @@ impl<'a> Output<'a> {
         self.write_all(br#""}"#)
     }
 
+    /// Sends the first `bytes` of `unsent`, and blocks while the client is slow.
     fn send(&mut self, bytes: usize) -> io::Result<()> {
         let piece = self.unsent.drain(..bytes).as_slice().to_vec();
-        let pieces = self.pieces.filter(|_| !self.has_lost_client).ok_or(io::ErrorKind::BrokenPipe)?;
+        let pieces = match self.pieces {
+            Some(pieces) if !self.has_lost_client => pieces,
+            _ => return Err(io::ErrorKind::BrokenPipe.into()),
+        };
         let began = Instant::now();
         self.has_lost_client =
             bytes > 0 && self.replica.background.block_on(pieces.send_timeout(piece, self.wait)).is_err();

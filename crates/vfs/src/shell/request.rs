@@ -29,6 +29,7 @@ use crate::{Cause, Error, transfer};
 const VERSION: u32 = 2;
 /// SQLite compiles nested SQL recursively. Only the used part of a stack takes memory.
 const STACK_BYTES: usize = 256 << 20;
+/// The limit for the first line of a `table` request.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 const UPLOAD: &str = "upload";
 
@@ -51,13 +52,17 @@ impl UploadedFile {
     }
 }
 
+/// The stored body of a request.
 enum Upload {
+    /// Statements, in a buffer that spills to a temporary file.
     Script(Mode, Journal),
+    /// A SQLite file that fills the empty database.
     File(UploadedFile),
-    /// The first line of the body, and the file after it.
+    /// The first line of the body, which names tables to restore, and the SQLite file that has them.
     Table(Vec<u8>, UploadedFile),
 }
 
+/// Handles one request. `action` is the HTTP call, with its name and its body.
 pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
     let replica = Arc::clone(&shells.replica);
     let refused = |status, reason: String| ExtensionError::not_applied(status, reason);
@@ -66,6 +71,7 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
         "write" => Some(Mode::Write),
         "import" => Some(Mode::Import),
         "fill" | "table" => None,
+        // `slimcluster convert` moves a `Database` of release 0.1.2 to the present engine. Its wrapper does that.
         "convert" => {
             let other = || refused(409, format!("{:?} is no database of slimcluster-sqlite", replica.name()));
             return replica.wrapper().ok_or_else(other)?.convert().await;
@@ -85,7 +91,7 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
             Ok(upload) => upload,
             Err(error) => return drop(report.send(Err(error))),
         };
-        // The body also ends if the client leaves.
+        // The body also ends if the client leaves. It may be incomplete then, so it must not run.
         if report.send(Ok(())).is_err() {
             return;
         }
@@ -135,6 +141,7 @@ fn run(
             let (wanted, handle, body) = table::plan(replica, head, &file.path)?;
             let request = request(Mode::Write, wanted.shell.clone(), &body);
             request.run(&handle, tally).map_err(|error| wanted.with_remedy(error))?;
+            // The counters of `AUTOINCREMENT` were changed too, but they are no restored rows.
             tally.kept.direct = tally.kept.direct.saturating_sub(wanted.sequences);
         }
         Upload::File(file) => fill(replica, &file.path)?,
@@ -147,6 +154,7 @@ fn last_line(outcome: Result<bool, ShellError>, tally: &Tally) -> Value {
     line["version"] = VERSION.into();
     match outcome {
         Ok(true) => line["changes"] = tally.changes().into(),
+        // This node no longer has the connection that the shell wanted to resume.
         Ok(false) => line["lost"] = true.into(),
         Err(ShellError { reason, is_unknown }) => [line["error"], line["unknown"]] = [reason.into(), is_unknown.into()],
     }
@@ -160,9 +168,9 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
         None if action.name == "table" => Upload::Table(Vec::new(), UploadedFile::new(replica)?),
         None => Upload::File(UploadedFile::new(replica)?),
     };
-    // The file of a table is an earlier version of the whole database.
-    let beside = if let Upload::Table(..) = upload { replica.snapshot(Reads::Local)?.bytes() } else { 0 };
-    let bytes_max = replica.pages.transaction_bytes_max() + beside;
+    // The file of a `table` request is an earlier version of the whole database, so it may be larger by that size.
+    let extra_bytes = if let Upload::Table(..) = upload { replica.snapshot(Reads::Local)?.bytes() } else { 0 };
+    let bytes_max = replica.pages.transaction_bytes_max() + extra_bytes;
     let mut bytes = 0;
     while let Some(piece) = action.body.blocking_recv().transpose()? {
         match &mut upload {
@@ -192,6 +200,7 @@ fn fill(replica: &Replica, file: &Path) -> Result<(), ShellError> {
             Err(error) => Err((error.to_string(), matches!(error, Error::Failed(it) if it.cause() == Cause::Unknown))),
         },
     };
+    // The path of the temporary file means nothing to the operator.
     let path = file.to_string_lossy();
     filled.map_err(|(reason, is_unknown)| ShellError { reason: reason.replace(&*path, "the file"), is_unknown })
 }

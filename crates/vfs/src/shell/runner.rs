@@ -11,7 +11,7 @@ use super::output::Output;
 use super::tally::{Rows, Tally};
 use crate::ffi::{Cell, OperatorConnection, Prepared};
 
-/// For each key that reacts to deletes in `{table}`, a query that names its table if a row uses it.
+/// For each foreign key that reacts to deletes in `{table}`, a query that names its table if a row uses it.
 const QUERIES_FOR_CHILDREN: &str = r#"
     SELECT printf('SELECT %Q FROM main."%w" WHERE "%w" NOT NULL', child.name, child.name, key."from")
     FROM main.sqlite_master AS child, pragma_foreign_key_list(child.name, 'main') AS key, pragma_foreign_keys
@@ -21,8 +21,10 @@ const QUERIES_FOR_CHILDREN: &str = r#"
 pub(super) struct Runner<'a> {
     pub connection: &'a OperatorConnection<'a>,
     pub output: Output<'a>,
+    /// The script has a `VACUUM`, which must wait until its transaction has committed.
     pub wants_vacuum: bool,
     tally: &'a mut Tally,
+    /// The last statement, which the next lines can repeat with other parameters.
     last: Option<Compiled<'a>>,
     /// These do no harm if the next statements drop the child tables, too.
     side_effects: Vec<DropSideEffect>,
@@ -37,6 +39,7 @@ struct DropSideEffect {
 struct Compiled<'a> {
     statement: Prepared<'a>,
     kind: Kind,
+    /// SQLite's counters of changes are valid only after such a statement.
     changes_rows: bool,
 }
 
@@ -49,6 +52,7 @@ impl<'a> Runner<'a> {
     pub fn run(&mut self, sql: Option<&str>, params: &[Cell<'_>]) -> Result<(), ShellError> {
         if let Some(sql) = sql {
             let kind = Kind::of(sql);
+            // Pragmas that tune a local file, such as `synchronous`, mean nothing in a cluster.
             if kind == Kind::Tuning {
                 return Ok(());
             }
@@ -58,12 +62,16 @@ impl<'a> Runner<'a> {
             let changes_rows = begins_with(sql, &["insert update delete replace with"]);
             self.last = Some(Compiled { statement, kind, changes_rows });
         }
-        let last = self.last.as_mut().ok_or_else(|| ShellError::new("the first line has no `sql`"))?;
+        let last = self.last.as_mut().ok_or_else(|| {
+            ShellError::new(
+                "the request repeats a statement before it has named one: give its first line the field `sql`",
+            )
+        })?;
         let was_in_transaction = self.connection.is_in_transaction();
-        let (before, _) = self.connection.changes();
+        let (total_before, _) = self.connection.changes();
         let result = last.statement.bind(params).and_then(|()| self.output.send_rows(&mut last.statement));
-        let (after, direct) = self.connection.changes();
-        let all = if last.changes_rows { after.wrapping_sub(before).cast_unsigned().into() } else { 0 };
+        let (total_after, direct) = self.connection.changes();
+        let all = if last.changes_rows { total_after.wrapping_sub(total_before).cast_unsigned().into() } else { 0 };
         let direct = u64::from(direct.cast_unsigned()).min(all);
         // `OR FAIL` commits the rows before its error.
         if result.as_ref().err().is_none_or(|it| it.code == SQLITE_CONSTRAINT && !was_in_transaction && direct > 0) {
@@ -89,6 +97,7 @@ impl<'a> Runner<'a> {
     /// drops follow, because those may remove the changed tables.
     fn guard_children(&mut self, sql: &str) -> Result<(), ShellError> {
         if let Some(table) = self.connection.take_dropped_table() {
+            // A breadth-first search over the tables that `ON DELETE CASCADE` would empty.
             let mut emptied = vec![table.clone()];
             let mut next = 0;
             while let Some(parent) = emptied.get(next).cloned() {
@@ -136,6 +145,7 @@ impl Connection for Runner<'_> {
         self.run(Some(sql), &[])
     }
 
+    /// Runs a statement of the library, without the restrictions for operators.
     fn own(&mut self, sql: &str) -> Result<Option<String>, ShellError> {
         Ok(self.connection.own(sql, 1)?.pop())
     }
@@ -143,6 +153,7 @@ impl Connection for Runner<'_> {
     fn switch(&mut self, switch: Switch) -> Result<(), ShellError> {
         match switch {
             Switch::ForeignKeys(is_on) => Ok(self.connection.enforce_foreign_keys(is_on)?),
+            // This crate never switches SQLite's defensive mode on.
             Switch::NotDefensive => Ok(()),
         }
     }

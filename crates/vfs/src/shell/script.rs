@@ -3,6 +3,9 @@
 //!
 //! A large transaction holds up the writers of the whole cluster. So its duration is projected from its first seconds,
 //! and it is refused early if other writers wait and would have to wait too long.
+//!
+//! `hold_max` is the time for which a transaction may hold up other writers. A *step* is one line of the request: a
+//! statement, or the options.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -42,7 +45,9 @@ pub(super) enum Mode {
 pub(super) struct Request<'a> {
     pub replica: &'a Replica,
     pub mode: Mode,
+    /// `None` for a shell of release 0.1.3, which sends none.
     pub options: Option<RequestOptions>,
+    /// The steps, in a buffer that spills to a temporary file.
     pub body: &'a Journal,
     pub budget: &'a MemoryBudget,
     pub answer: &'a Sender<Vec<u8>>,
@@ -50,9 +55,14 @@ pub(super) struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// Runs the request on this connection. `tally` counts the changed rows.
     pub fn run(&self, handle: &Handle, tally: &mut Tally) -> Result<(), ShellError> {
+        // With `whole`, all statements are one transaction. With `hold_writers`, other writers wait as long as it
+        // takes.
         let RequestOptions { whole, hold_writers, no_triggers, .. } = self.options.clone().unwrap_or_default();
-        let (step_began, is_stuck) = (Cell::new(None), Cell::new(false));
+        let step_began = Cell::new(None);
+        // One statement has run for longer than `hold_max`, and another writer waits.
+        let is_stuck = Cell::new(false);
         let should_cancel = || {
             // The size of a body does not foretell a slow statement.
             let is_slow = step_began.get().is_some_and(|at: Instant| at.elapsed() > self.replica.options().hold_max);
@@ -64,11 +74,14 @@ impl Request<'_> {
         connection.fire_triggers(!no_triggers)?;
         let is_large = whole && !hold_writers && self.body.bytes >= LARGE_BYTES;
         if self.mode != Mode::Read {
+            // Zero leaves the usual `hold_max`. A large transaction gets more, because its projection limits it
+            // instead.
             connection.queue_writes(if hold_writers || is_large { TIME_MAX } else { Duration::ZERO });
         }
-        let wait = if is_large { self.replica.options().hold_max } else { TIME_MAX };
-        let rows = (self.mode != Mode::Import).then_some(self.answer);
-        let mut runner = Runner::new(&connection, Output::new(self.replica, rows, wait, self.options.is_some()), tally);
+        let client_wait = if is_large { self.replica.options().hold_max } else { TIME_MAX };
+        let rows = if self.mode == Mode::Import { None } else { Some(self.answer) };
+        let mut runner =
+            Runner::new(&connection, Output::new(self.replica, rows, client_wait, self.options.is_some()), tally);
         if whole {
             let result = self.run_as_one(&mut runner, is_large.then_some(&step_began));
             result
@@ -111,10 +124,12 @@ impl Request<'_> {
             }
         })?;
         step_began.inspect(|began| began.set(None));
+        // A dry run changes nothing.
         if self.options.as_ref().is_some_and(|options| options.trial) {
             runner.wants_vacuum = false;
             return runner.run(Some("ROLLBACK"), &[]);
         }
+        // These fail if the script lacks its own `COMMIT`, or if a check that it has put off fails.
         script.check_whole::<Runner<'_>>()?;
         script.finish(runner)?;
         runner.run(Some("COMMIT"), &[])
@@ -142,11 +157,12 @@ impl Request<'_> {
             return Ok(());
         }
         let mut knows_schema = true;
-        // The script may switch them off, and then needs no parent tables.
+        // The script may switch foreign keys off, and then needs no parent tables.
         connection.enforce_foreign_keys(false)?;
         self.for_each(|step, _| {
             let Some(sql) = step.sql.as_deref() else { return Ok(()) };
             match Kind::of(sql) {
+                // Pragmas that tune a local file are never run.
                 Kind::Tuning => return Ok(()),
                 // A pragma has its effect when it is compiled.
                 Kind::Pragma(pragma) if is_harmless_pragma(&pragma.name) => return Ok(()),

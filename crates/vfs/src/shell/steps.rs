@@ -28,7 +28,9 @@ pub(super) struct RequestOptions {
 
 #[derive(Deserialize)]
 pub(super) struct Step {
+    /// Set in the line that has the options, which has no statement.
     pub shell: Option<RequestOptions>,
+    /// Without it, the step repeats the last statement with other parameters.
     pub sql: Option<String>,
     #[serde(default)]
     params: Vec<Param>,
@@ -38,7 +40,7 @@ pub(super) struct Step {
     pub file: Option<String>,
 }
 
-/// The forms are those of cells in an answer.
+/// One parameter. A real number travels as text, because parsers of JSON may round it, and a blob as hexadecimal.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Param {
@@ -56,10 +58,12 @@ struct Hex(Vec<u8>);
 /// Reads the steps one at a time, because a large body is in a temporary file.
 pub(super) struct Steps<'a> {
     body: BufReader<Body<'a>>,
+    /// The limit for one line.
     bytes_max: u64,
 }
 
 struct Body<'a> {
+    /// A buffer that spills to a temporary file.
     file: &'a Journal,
     read: u64,
 }
@@ -71,7 +75,9 @@ impl<'a> Steps<'a> {
 
     pub fn read(&mut self) -> Result<Option<Step>, ShellError> {
         let mut line = Vec::new();
-        let malformed = |error| ShellError::new(format!("a line is malformed: {error}"));
+        let malformed = |error| {
+            ShellError::new(format!("a line is malformed, so this is no request of `slimcluster sql`: {error}"))
+        };
         match (&mut self.body).take(self.bytes_max).read_until(b'\n', &mut line).map_err(ShellError::new)? as u64 {
             0 => Ok(None),
             bytes if bytes < self.bytes_max => serde_json::from_slice(&line).map(Some).map_err(malformed),

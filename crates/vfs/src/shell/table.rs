@@ -27,8 +27,10 @@ const INTO_HINT: &str = "--into NEW_TABLE copies the rows into a new table, from
 /// The first line of the request: the tables to restore.
 #[derive(Deserialize)]
 pub(super) struct Wanted {
+    /// The options of the request.
     pub shell: Option<RequestOptions>,
     table: Names,
+    /// The new table of `--into`.
     into: Option<String>,
     /// The plan changes this many rows of `sqlite_sequence`, which are no imported rows.
     #[serde(skip)]
@@ -47,12 +49,13 @@ enum Names {
 struct Plan {
     /// Creates tables and indexes.
     definitions: Vec<String>,
-    /// The rows of dropped tables. They come before any trigger of a present table can look for them.
-    whole: Vec<String>,
-    /// The triggers of dropped tables have had their effects on those rows already.
+    /// Inserts all rows of the tables that the database lacks. They come before any trigger of a present table can look
+    /// for them.
+    whole_tables: Vec<String>,
+    /// Creates the triggers of those tables. They come after the rows, on which they have had their effects already.
     triggers: Vec<String>,
     /// Inserts the missing rows of present tables.
-    lost: Vec<String>,
+    missing_rows: Vec<String>,
     /// Raises the counters of `AUTOINCREMENT`. Each pair of an `UPDATE` and an `INSERT` changes exactly one row.
     sequences: Vec<[String; 2]>,
     /// Each one counts the present rows of a table that differ from the file. A trigger may just have added one.
@@ -62,10 +65,12 @@ struct Plan {
 /// A connection to the replicated database, with the uploaded file attached as the schema `file`.
 struct SourceConnection(Handle);
 
-/// Returns a connection that has the file, and the steps for it.
+/// Parses `head`, the first line of the request. Returns it, a connection that has the file at `path` attached, and the
+/// script that restores the tables.
 pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), ShellError> {
-    let mut wanted: Wanted =
-        serde_json::from_slice(head).map_err(|it| ShellError::new(format!("the first line is malformed: {it}")))?;
+    let mut wanted: Wanted = serde_json::from_slice(head).map_err(|it| {
+        ShellError::new(format!("the first line is malformed, so this is no request of `slimcluster sql`: {it}"))
+    })?;
     let checked = transfer::checked_source(replica.cluster(), path).map(drop);
     checked.map_err(|error| ShellError::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
 
@@ -90,6 +95,7 @@ pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(
 }
 
 impl Wanted {
+    /// Adds the hint at `--into`, unless the operator has used it.
     pub fn with_remedy(&self, error: ShellError) -> ShellError {
         if self.into.is_none() { error.with_effect(INTO_HINT) } else { error }
     }
@@ -97,10 +103,11 @@ impl Wanted {
 
 impl Plan {
     fn into_statements(self) -> Vec<String> {
-        let Plan { counts, definitions, whole, triggers, lost, sequences } = self;
+        let Plan { counts, definitions, whole_tables, triggers, missing_rows, sequences } = self;
         let count = counts.iter().fold("SELECT 0".to_owned(), |sum, count| format!("{sum} + ({count})"));
         let begin = vec!["BEGIN IMMEDIATE".to_owned(), "PRAGMA defer_foreign_keys = ON".to_owned()];
-        [begin, definitions, whole, sequences.concat(), triggers, lost, vec![count, "COMMIT".to_owned()]].concat()
+        [begin, definitions, whole_tables, sequences.concat(), triggers, missing_rows, vec![count, "COMMIT".to_owned()]]
+            .concat()
     }
 }
 
@@ -121,14 +128,19 @@ impl SourceConnection {
         };
         let Some(definition) = schema("file", "'table'")?.pop() else {
             let known = self.values("SELECT name FROM file.sqlite_master WHERE type = 'table' ORDER BY name")?;
-            return Err(ShellError::new(format!("it has no table {table:?}; it has these: {}", known.join(", "))));
+            return Err(ShellError::new(format!(
+                "the file has no table {table:?}; it has these: {}",
+                known.join(", ")
+            )));
         };
-        let (all, keys) = (columns("1")?, columns("pk")?);
+        let all = columns("1")?;
+        let keys = columns("pk")?;
         let list = all.join(", ");
         // A table may say ON CONFLICT REPLACE. Only then is that overruled, because the clause also binds its triggers.
         let present_definition = schema("main", "'table'")?.pop();
-        let resolves = present_definition.as_ref().is_some_and(|sql| sql.to_uppercase().contains("CONFLICT"));
-        let verb = if resolves { "INSERT OR ABORT" } else { "INSERT" };
+        let has_conflict_clause =
+            present_definition.as_ref().is_some_and(|sql| sql.to_uppercase().contains("CONFLICT"));
+        let verb = if has_conflict_clause { "INSERT OR ABORT" } else { "INSERT" };
         let insert = |target: &str, list: &str| {
             format!("{verb} INTO main.{target} ({list}) SELECT {list} FROM file.{name} AS old")
         };
@@ -136,7 +148,7 @@ impl SourceConnection {
         let with_rowid = rowid.map_or(list.clone(), |rowid| format!("{rowid}, {list}"));
         if let Some(into) = into.map(|into| quoted(into, '"')) {
             plan.definitions.push(format!("CREATE TABLE main.{into} AS SELECT {list} FROM file.{name} WHERE 0"));
-            plan.whole.push(insert(&into, &with_rowid));
+            plan.whole_tables.push(insert(&into, &with_rowid));
             return Ok(());
         }
         if words(present_definition.as_ref().unwrap_or(&definition)).any(|word| is_among(word, "autoincrement")) {
@@ -147,7 +159,7 @@ impl SourceConnection {
         } else if present_definition.is_none() {
             // A foreign key may need a unique index of its parent.
             plan.definitions.extend([vec![definition], schema("file", "'index'")?].concat());
-            plan.whole.push(insert(&name, &with_rowid));
+            plan.whole_tables.push(insert(&name, &with_rowid));
             plan.triggers.extend(schema("file", "'trigger'")?);
         } else if keys.is_empty() {
             return Err(ShellError::new(format!(
@@ -166,9 +178,10 @@ impl SourceConnection {
                 && self.hidden_rowid("main", table)? == Some(rowid)
             {
                 let is_taken = present(&[rowid.to_owned()]);
-                plan.lost.push(format!("{} WHERE NOT {has_key} AND NOT {is_taken}", insert(&name, &with_rowid)));
+                plan.missing_rows
+                    .push(format!("{} WHERE NOT {has_key} AND NOT {is_taken}", insert(&name, &with_rowid)));
             }
-            plan.lost.push(format!("{} WHERE NOT {has_key}", insert(&name, &list)));
+            plan.missing_rows.push(format!("{} WHERE NOT {has_key}", insert(&name, &list)));
         }
         Ok(())
     }
