@@ -29,7 +29,7 @@ fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) ->
             runtime.shutdown_background();
         }
         Err(error) => {
-            log!(ERROR, "backups cannot run until this node restarts, because their runtime has not started: {error}")
+            log!(ERROR, "backups cannot run: {error}")
         }
     };
     std::thread::Builder::new().name("backup".to_owned()).spawn(run).map(drop).map_err(BackupError::local)
@@ -44,11 +44,7 @@ pub(crate) async fn run<T: Send + 'static>(work: impl AsyncFnOnce() -> Result<T>
             () = answer.closed() => {}
         }
     })?;
-    answered.await.map_err(|_| {
-        BackupError::local(
-            "the thread for backups has ended unexpectedly: see the earlier lines of this process's log output",
-        )
-    })?
+    answered.await.map_err(|_| BackupError::local("the thread for backups has ended; the log says why"))?
 }
 
 /// Lowers the CPU priority of this thread and of those that it starts. Only Linux has priorities for threads.

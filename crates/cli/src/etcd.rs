@@ -49,7 +49,7 @@ impl EtcdOptions {
     pub fn bind(self, requires_token: bool) -> Result<Option<Server>, StartError> {
         let Some(address) = self.etcd else { return Ok(None) };
         if requires_token && self.etcd_user.is_none() && self.etcd_client_ca.is_none() {
-            let problem = "--require-token does not protect the etcd port; give --etcd-user or --etcd-client-ca";
+            let problem = "--require-token does not guard the port for etcd; give --etcd-user or --etcd-client-ca";
             return Err(StartError::Address { address, problem: problem.to_owned() });
         }
         let mut builder = Server::builder(address);

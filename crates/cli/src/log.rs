@@ -137,7 +137,7 @@ fn loss(damage: &Damage, last: Option<Index>) -> String {
         (_, Some(last)) => format!("The entries after {last} are"),
         (_, None) => "All entries of the log are".to_owned(),
     };
-    format!("{lost} lost on this node. The other nodes, if there are any, have the acknowledged entries.")
+    format!("{lost} lost here. The other nodes, if there are any, have the acknowledged entries.")
 }
 
 /// Says how a node starts without the damaged snapshot of this name.
@@ -294,7 +294,7 @@ impl Printer {
         self.totals();
         if inspection.has_torn_tail {
             self.line(format_args!(
-                "torn tail:   bytes of a batch that was never acknowledged; the next start removes them"
+                "torn tail:   bytes of a batch that was never acknowledged; the next start cuts them"
             ));
         }
         if states.is_some_and(|states| is_intact(inspection, states)) {

@@ -123,11 +123,13 @@ impl Node {
             400 if text.contains("unknown field") => format!("{url} runs an older release: upgrade it first ({text})"),
             404 if path == "/cluster" => format!("{url}{path} answers 404; is this a SlimCluster node?"),
             404 if path.starts_with("/v1/queues") => {
-                format!("{url} lacks this queue route: upgrade the agent, or merge queues.api_router() into the router")
+                format!(
+                    "{url} lacks this route of queues: upgrade the agent, or merge queues.api_router() into the router"
+                )
             }
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
-                format!("{url} does not serve this request: its program must merge cluster.{router}() into its router")
+                format!("{url} does not serve this: its program must merge cluster.{router}() into its router")
             }
             // A node's own errors have exactly one line, so this one comes from a proxy.
             413 if text.lines().count() != 1 => {

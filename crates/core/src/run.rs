@@ -515,10 +515,10 @@ impl Run {
         }
         let contradiction = |what| Err(RunError::Contradiction(what));
         if count == 0 {
-            return contradiction("it has no entries");
+            return contradiction("no entries");
         }
         if header.first.0 == 0 || header.first.0.checked_add(u64::from(count)).is_none() {
-            return contradiction("its log index is out of range");
+            return contradiction("index out of range");
         }
         if kind != RunKind::Command && (count != 1 || block_count != 0) {
             return contradiction("only commands may have a session, or share a batch");

@@ -254,9 +254,7 @@ impl SnapshotStore for MemorySnapshots {
         }
         let pieces = snapshots.get_mut(&index).filter(|pieces| !*is_closed && pieces.len() as u64 >= piece);
         let Some(pieces) = pieces else {
-            return Err(StorageError::Failed(format!(
-                "the snapshot at {index} was discarded, because a newer one has replaced it or the node stops"
-            )));
+            return Err(StorageError::Failed(format!("the snapshot at {index} is no longer wanted")));
         };
         pieces.truncate(piece as usize);
         pieces.push(Bytes::copy_from_slice(bytes));
@@ -266,7 +264,7 @@ impl SnapshotStore for MemorySnapshots {
     fn open(&self, index: Index) -> Result<Arc<dyn Snapshot>, StorageError> {
         match self.lock().snapshots.get(&index) {
             Some(pieces) => Ok(Arc::new(Pieces(pieces.clone()))),
-            None => Err(StorageError::Failed(format!("there is no snapshot at log index {index}"))),
+            None => Err(StorageError::Failed(format!("there is no snapshot at {index}"))),
         }
     }
 

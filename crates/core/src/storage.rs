@@ -262,13 +262,13 @@ pub enum SpliceError {
         base: Index,
         last: Index,
     },
-    #[error("the log entry at index {first} has term {term}, which is below the term of the entry before it")]
+    #[error("term {term} at {first} is below the term of the entry before it")]
     TermDecreases {
         first: Index,
         /// The term of the run.
         term: Term,
     },
-    #[error("the list of voters and learners at log index {0} cannot be decoded")]
+    #[error("the configuration at {0} cannot be read")]
     Configuration(Index),
 }
 

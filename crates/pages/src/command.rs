@@ -55,7 +55,7 @@ impl TryFrom<EntryFields> for Entry {
             (None, Some(writer), Some(serial), Some(action)) => {
                 Ok(Entry::Bare(Command { note, ..Command::new(writer, serial, action) }))
             }
-            _ => Err("this is not a command of slimcluster-vfs"),
+            _ => Err("this is no command of slimcluster-vfs"),
         }
     }
 }

@@ -9,7 +9,7 @@ use slimcluster_core::machine::disk::DiskError;
 pub enum PageError {
     #[error("another transaction holds the write lock: try again, or raise busy_timeout")]
     Busy,
-    #[error("another transaction has committed since this one read: run it again, preferably with BEGIN IMMEDIATE")]
+    #[error("another transaction has committed since this one read: run it again, best with BEGIN IMMEDIATE")]
     Outdated,
     #[error(
         "the transaction has held up other writers for {0:?}, and has lost the write lock: make it shorter, or raise \

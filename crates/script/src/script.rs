@@ -89,7 +89,7 @@ impl Script {
             Kind::Tuning | Kind::Display => {}
             Kind::Quit => self.has_quit = true,
             Kind::Command => {
-                let reason = format!("{sql:?} is not SQL: remove it, or give the script to `slimcluster sql`");
+                let reason = format!("{sql:?} is no SQL: remove it, or give the script to `slimcluster sql`");
                 return Err(C::error(Refusal::NotAllowed, reason));
             }
             Kind::Vacuum => connection.vacuum()?,

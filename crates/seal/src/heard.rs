@@ -96,16 +96,13 @@ impl Heard {
         self.conflict_with(
             now,
             peer,
-            format!(
-                "{peer} closed the connection during the handshake, perhaps because it does not accept {}",
-                describe_own_key(ring)
-            ),
+            format!("{peer} hung up at once, perhaps because it does not accept {}", describe_own_key(ring)),
         )
     }
 
     /// Records a conflict. Returns its message for the log, unless that was logged recently or there are too many.
     fn conflict_with(&mut self, now: Duration, with: SocketAddr, problem: String) -> Option<String> {
-        let text = problem + ": give every node the same SLIMCLUSTER_KEY, and change it only by a key rotation";
+        let text = problem + ": give every node the same SLIMCLUSTER_KEY, and change it only in the documented steps";
         let is_old = |conflict: &Conflict| now.saturating_sub(conflict.logged) >= RECENT;
         if let Some(known) = self.conflicts.iter_mut().find(|known| known.with == with && known.text == text) {
             return is_old(known).then(|| {

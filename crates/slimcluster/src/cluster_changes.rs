@@ -75,8 +75,7 @@ impl Cluster {
         let is_former = |member: &Member| member.name == name && member.id != id;
         if is_alive(&view, id) && view.members.iter().any(is_former) {
             let reason = format!(
-                "the former {name} is removed already, and a new node of that name is running: give its id {id} to \
-                 remove that one"
+                "the former {name} is removed already, and another {name} works: give its id {id} to remove it"
             );
             return Err(ChangeError { reason });
         }
@@ -158,8 +157,7 @@ impl Cluster {
             }
             shared.drained.send_replace(true);
             shared.announce_change();
-            let text =
-                "an operator has drained this node, so its work moves to other nodes; restart it to use it again";
+            let text = "an operator has taken the work from this node; a restart ends this";
             log!(INFO, node = self.node_name(), "{text}");
             // Show it in the list of recent events on the dashboard, too.
             shared.note(text.to_owned(), None);

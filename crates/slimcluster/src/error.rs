@@ -286,7 +286,7 @@ pub enum ReadError {
     #[error("not read: overloaded, because too many requests are waiting; try again later")]
     Overloaded,
     /// This node did not apply the latest commands in time.
-    #[error("not read: this node has not yet applied the latest commands; try again, or use another node")]
+    #[error("not read: this node has not yet applied what the read must see; try again, or use another node")]
     Behind,
     /// This node was started without [`Raft::leases`](crate::Raft::leases).
     #[error("not read: leases are off; start the nodes with Raft::leases(0.1), --leases or SLIMCLUSTER_LEASES")]

@@ -97,8 +97,7 @@ impl fmt::Display for EventKind {
             EventKind::Flapping { member, count } => {
                 write!(
                     f,
-                    "{} is unsteady: it has often missed probes (suspicions in the last minute: {count}); check its \
-                     network and load",
+                    "{} is unsteady (suspicions in the last minute: {count}): check its network and load",
                     member.name
                 )
             }

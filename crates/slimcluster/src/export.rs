@@ -93,8 +93,7 @@ impl Cluster {
             }
             // Wait until this node has applied every acknowledged command.
             self.catch_up().await?;
-            let timed_out =
-                |_| Err("this node could not save its state within five minutes; its log output says why".to_owned());
+            let timed_out = |_| Err("this node cannot save its state now; its log says why".to_owned());
             let consistent_state = timeout(SAVED_WITHIN, self.consistent_state()).await.unwrap_or_else(timed_out);
             let ConsistentState { head, snapshot, images } = consistent_state.map_err(io::Error::other)?;
             let (index, chain) = (head.baseline.last.index, head.baseline.chain);
@@ -207,9 +206,7 @@ impl Image for ExportedImage {
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         if self.unserved_requests.load(Ordering::Relaxed) > self.unserved_max {
-            return Err(DiskError::Failed(
-                "the export was cancelled, because another node must copy this state first: try again later".to_owned(),
-            ));
+            return Err(DiskError::Failed("another node needs this state first, so try again later".to_owned()));
         }
         self.backlog.read(&self.image, offset, buffer)
     }

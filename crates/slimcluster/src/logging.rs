@@ -77,10 +77,7 @@ pub(crate) fn lost_lines() -> u64 {
 /// The health problem `log_blocked`, if one line has been stuck in the subscriber for 2 s.
 pub(crate) fn problem() -> Option<Problem> {
     queue().busy_since.filter(|since| since.elapsed() >= BLOCKED_AFTER)?;
-    Some(Problem::new(
-        ProblemKind::LogBlocked,
-        "the log output (stdout or stderr) of this process has been blocked for seconds",
-    ))
+    Some(Problem::new(ProblemKind::LogBlocked, "the log output of this process has taken no line for seconds"))
 }
 
 struct Queue {

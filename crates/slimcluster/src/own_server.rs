@@ -74,7 +74,7 @@ impl Cluster {
                     log!(
                         WARN,
                         node = self.node_name(),
-                        "the graceful shutdown has not finished within {STOP_MAX:?}, so the server is closed now"
+                        "the node has not stopped in time"
                     );
                     self.shared().request_stop();
                 }

@@ -110,7 +110,7 @@ kinds! {
     Migration = "migration_failed", false, "Correct the migration or the data, and deploy again";
     /// A database has been busy with one write for a long time, and its other writes wait.
     SlowStatement = "slow_statement", true,
-        "Wait until the statement ends. Then correct it, or split it into smaller ones";
+        "Wait for its end, and correct the statement or split it into smaller ones";
     /// Committed jobs stay in the outbox of a database.
     OutboxBlocked = "outbox_blocked", false, "Make room in the queue, or correct the row; the jobs then follow by themselves";
     /// A node runs another program, or a build that is too old for the data. It cannot work, but the others do.
@@ -124,20 +124,18 @@ kinds! {
     BackupFailed = "backup_failed", false, "The node tries again by itself, and the older backups stay as they are";
     /// This node has no data, and waits to join its cluster or to restore it from a backup.
     Restoring = "restoring", true,
-        "No action is needed, unless this lasts: then check the other nodes and the backup target";
+        "The node goes on by itself as soon as it can. If this lasts, check the other nodes and the backup target";
     /// This node is much slower than a majority of the others, because of its disk, its links or its processor.
     SlowNode = "slow_node", false,
-        "Repair the slow disk, network or processor, or move the node to another host. If the difference is \
-         intended, raise the election timeout on all nodes";
+        "Repair that part, or move the node. If the difference is intended, raise the election timeout on all nodes";
     /// A voter is much slower than a majority of the others.
     VoterSlow = "voter_slow", false,
-        "Repair the slow disk, network or processor, or move that node to another host. If the difference is \
-         intended, raise the election timeout on all nodes";
+        "Repair that part, or move that node. If the difference is intended, raise the election timeout on all nodes";
     /// The disk of this node needs more than a second for a write, and the cluster cannot do without it.
     SlowDisk = "slow_disk", false, "Check whether the volume is throttled, or whether another program keeps it busy";
     /// This node refuses writes to a database, because it is slow and would hold up those of the other nodes.
     SlowWriter = "slow_writer", true,
-        "Send the writes to another node. This one takes them again when it is no longer slow";
+        "Send the writes to another node. This one takes them again when it is quick";
     /// A variable has a place or a key for backups, but the program makes none.
     NoBackups = "no_backups", false,
         "Check SLIMCLUSTER_BACKUP, and start the node with `slimcluster_backup::start(builder).await?`";

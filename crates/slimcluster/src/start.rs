@@ -125,7 +125,7 @@ impl ClusterBuilder {
         let naming = self.naming();
         let (settings, plug_ins) = self.finish().map_err(|error| naming.reword(error))?;
         let services = Arc::<Services>::default();
-        let text = || "this program makes no backups, although a SLIMCLUSTER_BACKUP variable is set".to_owned();
+        let text = || "this program makes no backups, although it has variables for them".to_owned();
         // Report a health problem if the operator expects backups, and no extension makes them.
         services.reported.set(ProblemKind::NoBackups, settings.lacks_backups.then(text));
         let started = driver::start(settings, plug_ins, Arc::clone(&services), |shared| Cluster::new(shared, services));

@@ -136,8 +136,8 @@ pub(crate) fn announce_http(meta: &mut io::Meta, server: HttpServer) {
     if let Err(error) = meta.tags.set(SERVER_TAG, &value) {
         crate::log!(
             WARN,
-            "this node's tags leave no room to advertise its HTTP server, so other nodes forward requests to it \
-             unverified and unencrypted; use fewer or shorter tags: {error}"
+            "other nodes forward requests to this one unchecked, and in plain HTTP: {error}; use fewer or shorter \
+             tags on this node"
         );
     }
 }

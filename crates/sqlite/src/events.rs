@@ -136,9 +136,7 @@ impl Events {
                         "replaying its command on this node gives a different event: register the event type with \
                          DatabaseBuilder::event"
                     }
-                    Content::TooLarge => {
-                        "it takes more than 1 MiB: emit less, and register the event type with DatabaseBuilder::event"
-                    }
+                    Content::TooLarge => "it takes more than 1 MiB: emit less, and name it in DatabaseBuilder::event",
                 };
                 log!(WARN, "the subscribers of {name} miss an event of entry {}, because {reason}", cx.index());
                 cx.emit_lost(name);

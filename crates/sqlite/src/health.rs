@@ -36,12 +36,12 @@ pub(crate) async fn watch_catch_up(engine: Arc<Engine>) {
 fn slow_call(engine: &Engine) -> Option<String> {
     let backlog = engine.writes.backlog().filter(|backlog| backlog.age >= SLOW_AFTER)?;
     let cause = if backlog.is_running {
-        "a write is still running on this node; look for a slow statement, or for a command whose code hangs"
+        "one of them is still running on this node; look for a slow statement, or for a command whose code hangs"
     } else if engine.machine.cluster().leader().is_some() {
-        "the writes wait for another transaction, which holds the write lock, or for a large commit"
+        "they wait for another transaction, or for a large commit"
     } else {
         // A missing leader is a health problem of its own.
         return None;
     };
-    Some(format!("no write to the database {:?} has finished for {SLOW_AFTER:?}: {cause}", engine.machine.name()))
+    Some(format!("no write to {:?} has ended for {SLOW_AFTER:?}: {cause}", engine.machine.name()))
 }

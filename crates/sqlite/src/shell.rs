@@ -48,8 +48,7 @@ impl Wrapper for ShellWrapper {
                     format!("the database {name:?} is still empty: give --write to fill it")
                 }
                 _ => format!(
-                    "the shell needs the present engine, and this database still has that of release 0.1.2: upgrade \
-                     all nodes, and run `slimcluster convert {name}`"
+                    "the shell needs the present engine: upgrade all nodes, and run `slimcluster convert {name}`"
                 ),
             };
             Err(ExtensionError::not_applied(409, reason).into())

@@ -100,10 +100,7 @@ async fn all_lack_file(replica: &Replica) {
     let mut shown = None;
     while let Some(node) = first_unconfirmed_node(cluster, &topic(replica)).await {
         if replica.now().since(began) > WAIT_SHOWN_AFTER && shown.as_ref().is_none_or(|(last, _)| *last != node) {
-            let text = format!(
-                "this node waits for {node}, which may have the SQLite file to import into {:?}",
-                replica.name()
-            );
+            let text = format!("this node waits for {node}, which may have the file for {:?}", replica.name());
             let remedy = "Start that node with this build, with or without the file. Or give this node the file";
             shown = Some((node, cluster.show_problem(Problem::custom("import_waits", text, remedy))));
         }

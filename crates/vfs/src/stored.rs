@@ -113,11 +113,7 @@ async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Re
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
     if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
         let remedy = "let tenants share a database, or use several clusters";
-        log!(
-            WARN,
-            node = cluster.node_name(),
-            "more than {DATABASES_ADVISED_MAX} databases make a node slow: {remedy}"
-        );
+        log!(WARN, node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");
     }
     Ok(replica)
 }

@@ -57,7 +57,7 @@ pub enum BackupError {
     Open { path: String, source: std::io::Error },
     #[error(transparent)]
     Store(#[from] WalError),
-    #[error("cannot write the files of the database or on-disk state machine {name:?}: {reason}")]
+    #[error("cannot write the state of {name:?}: {reason}")]
     Image { name: String, reason: String },
     #[error("{path} {format}")]
     Version { path: String, format: UnknownFormat },

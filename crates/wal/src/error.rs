@@ -68,10 +68,7 @@ pub enum WalError {
     DamagedAgain(Damage),
     /// The system has no space, file descriptor or memory left for another file. The store keeps working. The batch
     /// does not count as durable, and the caller may try it again.
-    #[error(
-        "no room in {directory} for now: {reason}. Nothing was lost, and the operation can be retried once that \
-         cause is removed"
-    )]
+    #[error("no room in {directory} for now: {reason}. Nothing was lost, and the same can be tried again")]
     Full {
         directory: String,
         /// The refused operation and the error of the system.
@@ -86,10 +83,10 @@ pub enum WalError {
         source: io::Error,
     },
     /// A request that no correct caller makes. The store is poisoned.
-    #[error("the node's storage got an invalid request: {0}. Restart the node, and report this as a bug")]
+    #[error("the store got an invalid request: {0}. Restart the node, and report this as a bug")]
     Invariant(String),
     /// An earlier failure has poisoned the store permanently.
-    #[error("the node's storage has stopped after a failure, and needs a restart of the node: {reason}")]
+    #[error("the store has stopped after a failure: {reason}. Restart the node")]
     Poisoned {
         /// The first failure.
         reason: String,

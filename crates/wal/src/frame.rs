@@ -24,9 +24,7 @@ pub(crate) fn encode(magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> 
 pub(crate) fn encode_in_version(version: u32, magic: [u8; 8], body: &[u8]) -> Result<BytesMut, WalError> {
     let length = body.len();
     if HEADER_BYTES + length > FILE_BYTES_MAX {
-        return Err(WalError::Invariant(format!(
-            "a block of {length} bytes exceeds the limit of {FILE_BYTES_MAX} bytes"
-        )));
+        return Err(WalError::Invariant(format!("a file of {length} bytes, at most {FILE_BYTES_MAX} are written")));
     }
     let mut out = BytesMut::with_capacity(HEADER_BYTES + length);
     out.put_slice(&magic);

@@ -64,7 +64,7 @@ impl HardStateFile {
                 }
             }
             (Some(slot), None) | (None, Some(slot)) => slot,
-            (None, None) => return Err(file.damaged(0, "neither of its two copies of the term and vote can be read")),
+            (None, None) => return Err(file.damaged(0, "neither slot of term and vote can be read")),
         };
         if slot.store != store {
             return Err(file.damaged(0, "it belongs to another data directory"));
@@ -84,7 +84,7 @@ impl HardStateFile {
     /// synced batch of the log. If recovery finds a log that ends earlier, it reports damage.
     pub fn write(&mut self, state: HardState, log_batch: u64) -> Result<(), WalError> {
         if state.term.0 > COUNTER_MAX {
-            return Err(WalError::Invariant(format!("term {} exceeds the limit of {COUNTER_MAX}", state.term)));
+            return Err(WalError::Invariant(format!("term {}, the highest is {COUNTER_MAX}", state.term)));
         }
         let slot = Slot { number: self.slot.number + 1, log_batch, state, ..self.slot };
         let bytes = frame::encode(MAGIC, &encode(&slot))?;
@@ -97,7 +97,7 @@ impl HardStateFile {
     /// Fails unless the next open would find the current state.
     pub fn verify(&self, directory: &Directory) -> Result<(), WalError> {
         if HardStateFile::open(directory, self.slot.store)?.slot != self.slot {
-            return Err(self.file.damaged(0, "the latest term and vote can no longer be read from it"));
+            return Err(self.file.damaged(0, "the newest term and vote no longer verify"));
         }
         Ok(())
     }

@@ -38,9 +38,7 @@ impl MachineFiles {
     pub fn new(parent: &Path, name: &str) -> Result<Self, String> {
         let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_plain) {
-            return Err(format!(
-                "its name is also used as a folder name, so use 1 to {NAME_BYTES_MAX} of a-z, 0-9, '-' and '_'"
-            ));
+            return Err(format!("its name is also a folder, so use 1 to {NAME_BYTES_MAX} of a-z, 0-9, '-' and '_'"));
         }
         Ok(MachineFiles { parent: parent.to_owned(), own: parent.join(name), is_temporary: false })
     }
@@ -62,10 +60,7 @@ impl MachineFiles {
         });
         // `Full` stands for every temporary failure, so the caller tries again.
         locked.map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock => DiskError::Full(format!(
-                "{} is still locked by another node, or by one that has not finished stopping",
-                self.own.display()
-            )),
+            ErrorKind::WouldBlock => DiskError::Full(format!("{} is still in use", self.own.display())),
             _ => disk_error(&self.own, &error),
         })
     }

@@ -15,7 +15,7 @@ pub(crate) fn move_path(from: &Path, to: &Path) -> io::Result<()> {
         Ok(target) if is_folder && target.is_dir() => move_contents(from, to),
         Ok(_) => {
             let folder = to.parent().unwrap_or(to).display();
-            Err(io::Error::other(format!("{folder} already has a file of this name: move that folder elsewhere")))
+            Err(io::Error::other(format!("{folder} has such a file already: move that folder elsewhere")))
         }
         Err(_) => match fs::rename(from, to) {
             Err(error) if is_folder && error.kind() == ErrorKind::CrossesDevices => move_contents(from, to),
@@ -47,7 +47,7 @@ mod tests {
         }
         move_path(&path("from"), &path("to")).unwrap();
         assert!(!path("from").exists());
-        assert!(move_path(&path("other"), &path("to")).unwrap_err().to_string().contains("already has a file"));
+        assert!(move_path(&path("other"), &path("to")).unwrap_err().to_string().contains("such a file"));
         let texts = ["to/inner/rest", "to/inner/moved"].map(|name| fs::read_to_string(path(name)).unwrap());
         assert_eq!(texts, ["from/inner/rest", "to/inner/moved"]);
     }

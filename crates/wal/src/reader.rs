@@ -91,7 +91,7 @@ impl WalReader {
             let found = read(&mut window, offset)?
                 .filter(|(header, _)| header.store == self.store && header.use_number == extent.segment);
             let Some((header, body)) = found else {
-                return Err(file.damaged(offset, "a log record has a wrong checksum or header"));
+                return Err(file.damaged(offset, "a record of the log no longer verifies"));
             };
             // Only this kind of record holds entries.
             if header.kind == RecordKind::Splice as u8 {

@@ -51,9 +51,7 @@ pub(crate) fn open(
 ) -> Result<(Wal, Recovered), WalError> {
     if options.segment_bytes < SEGMENT_BYTES_MIN {
         let bytes = options.segment_bytes;
-        return Err(WalError::Invariant(format!(
-            "a log segment of {bytes} bytes is below the minimum of {SEGMENT_BYTES_MIN} bytes"
-        )));
+        return Err(WalError::Invariant(format!("segments of {bytes} bytes, the least is {SEGMENT_BYTES_MIN}")));
     }
     let directory = Directory::new(disk, options.planted());
     directory.lock()?;
@@ -151,7 +149,7 @@ pub(crate) fn find(
     let beginning = snapshots::read_beginning(directory, names)?;
     let is_whole = beginning.is_none();
     if is_whole && segments.first().is_some_and(|segment| segment.number != 1) {
-        return Err(directory.damaged(&segment::name(1), 0, "the first file of the log is missing"));
+        return Err(directory.damaged(&segment::name(1), 0, "the head of the log is missing"));
     }
     // A log that was never compacted starts after the cluster's first configuration. The batches up to `void_batch`
     // belong to a log that a snapshot of the leader has replaced.
@@ -183,10 +181,7 @@ pub(crate) fn find(
     let log_batch = if ignored { 0 } else { hard_state.log_batch().max(identity.log_batch) };
     if end.link.complete_batch() < log_batch {
         let name = segments.get(end.at).map_or("", |segment| segment.file.name());
-        let what = format!(
-            "the log has lost data: it ends with write batch {}, but batch {log_batch} was synced",
-            end.link.complete_batch()
-        );
+        let what = format!("the log ends with batch {}, but batch {log_batch} was synced", end.link.complete_batch());
         return Err(directory.damaged(name, end.offset, what));
     }
     let number = replay.hard_state_number.max(identity.hard_state_number);
@@ -223,8 +218,7 @@ pub(crate) fn find(
         });
     }
     if !replay.continues_baseline {
-        let what =
-            format!("the log should begin after entry {}, but its entries do not follow that one", replay.log.base());
+        let what = format!("the log does not continue {}, where it should begin", replay.log.base());
         return Err(directory.damaged(segments.first().map_or("", |segment| segment.file.name()), 0, what));
     }
     let last = snapshots.last().map(|newest| newest.baseline.last);
@@ -246,10 +240,7 @@ pub(crate) fn find(
     // A snapshot is complete only after the log was synced up to its last entry.
     if let Some(last) = last.filter(|last| replay.log.term_at(last.index) != Some(last.term)) {
         let name = segments.get(end.at).map_or("", |segment| segment.file.name());
-        let what = format!(
-            "the log has lost data: it ends with entry {}, but a snapshot covers it up to entry {last}",
-            replay.log.last()
-        );
+        let what = format!("the log ends with {}, but a snapshot covers it up to {last}", replay.log.last());
         return Err(directory.damaged(name, end.offset, what));
     }
     // After a snapshot of another node, the log does not reach back to the snapshot before.
@@ -405,7 +396,7 @@ fn create(
 /// lost its identity. In that case, returns an error and removes nothing.
 fn remove_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalError> {
     let lost = |name: &str| {
-        directory.damaged(identity::NAME, 0, format!("this file is missing, although {name} holds data of a node"))
+        directory.damaged(identity::NAME, 0, format!("the identity is missing, but {name} holds data of a store"))
     };
     for segment in scan::segments(directory, names)? {
         let mut is_data = |header: &crate::record::Header| {

@@ -84,7 +84,7 @@ impl Replay {
         match found.kind {
             RecordKind::Checkpoint => {
                 let Some(checkpoint) = Checkpoint::decode(found.body) else {
-                    return damaged("the checkpoint record at the start of this log file cannot be read".to_owned());
+                    return damaged("the checkpoint cannot be read".to_owned());
                 };
                 let log = &self.log;
                 if !self.continues_baseline {

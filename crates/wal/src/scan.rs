@@ -83,7 +83,7 @@ pub(crate) fn log(
             return Err(segment.file.damaged(0, format!("it is {} under a wrong name", segment::name(header.number))));
         }
         if segment.length < header.length {
-            let what = format!("the file was truncated: it has {} of its {} bytes", segment.length, header.length);
+            let what = format!("it has {} of its {} bytes", segment.length, header.length);
             return Err(segment.file.damaged(segment.length, what));
         }
         if segment.number != expected {
@@ -102,11 +102,7 @@ pub(crate) fn log(
     }
     let Some(mut end) = end else {
         // The first segment was durable before the identity existed, so no crash explains this.
-        return Err(directory.damaged(
-            &segment::name(first),
-            0,
-            "the first file of the log is missing or cannot be read",
-        ));
+        return Err(directory.damaged(&segment::name(first), 0, "the head of the log is missing or cannot be read"));
     };
     // Search everything after the end. A record of a later batch proves damage. Any other bytes are a torn write or old
     // contents, which recovery zeroes.
@@ -119,8 +115,7 @@ pub(crate) fn log(
         if let Some(later) = rest.found {
             let ending = &segments.get(end.at).map_or(segment, |segment| segment).file;
             let what = format!(
-                "write batch {torn} is corrupt here, and no crash explains that: {} holds the later batch {} at \
-                 offset {}",
+                "batch {torn} does not verify here, but {} holds the later batch {} at offset {}",
                 segment.file.name(),
                 later.batch,
                 later.offset

@@ -208,7 +208,7 @@ impl Wal {
             let is_right =
                 |header: segment::Header| (header.store, header.number) == (store, number) && header.length <= length;
             if !segment::Header::read(&file, &mut window)?.is_some_and(is_right) {
-                return Err(file.damaged(0, "its header is corrupt, or does not match the file"));
+                return Err(file.damaged(0, "its header does not verify"));
             }
             offset = segment::HEADER_BYTES as u64;
         }
@@ -216,7 +216,7 @@ impl Wal {
             let header = record::read(&mut window, offset)?.map(|(header, _)| header).filter(|header| {
                 (header.store, header.use_number) == (store, number) && link.is_none_or(|it| it.crc == header.previous)
             });
-            let header = header.ok_or_else(|| file.damaged(offset, "a log record has a wrong checksum or header"))?;
+            let header = header.ok_or_else(|| file.damaged(offset, "a record of the log no longer verifies"))?;
             link = Some(ChainLink::after(&header));
             offset = header.end();
         }

@@ -153,7 +153,7 @@ pub(crate) fn verify_piece(directory: &Directory, store: StoreId, index: Index, 
         return Err(file.damaged(0, "the header of the snapshot is corrupt"));
     }
     let bytes =
-        snapshot.piece(piece)?.ok_or_else(|| file.damaged(offset, "a piece of the snapshot is corrupt or missing"))?;
+        snapshot.piece(piece)?.ok_or_else(|| file.damaged(offset, "a piece of the snapshot does not verify"))?;
     Ok(bytes.len() == PIECE_BYTES)
 }
 
@@ -419,7 +419,7 @@ impl StoredSnapshot {
 
 impl Snapshot for StoredSnapshot {
     fn read(&self, piece: u64) -> Result<Bytes, StorageError> {
-        let damaged = || self.file.damaged(0, format!("piece {piece} of the snapshot is corrupt or missing"));
+        let damaged = || self.file.damaged(0, format!("piece {piece} of the snapshot does not verify"));
         Ok(self.piece(piece)?.ok_or_else(damaged)?)
     }
 

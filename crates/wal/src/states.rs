@@ -55,7 +55,7 @@ pub enum Flaw {
     Behind { last: Index, needed: Index },
     #[error("is ahead of the log, which lacks its entry {0}")]
     Ahead(Index),
-    #[error("was being replaced by a copy from another node when this node stopped")]
+    #[error("was being replaced by that of another node")]
     InTransfer,
 }
 

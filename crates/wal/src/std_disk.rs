@@ -59,7 +59,10 @@ impl StdDisk {
     fn open_file(&self, name: &str, more: OFlags) -> io::Result<Arc<dyn DiskFile>> {
         let file = match self.open_at(name, self.access | more) {
             Err(rustix::io::Errno::LOOP) => {
-                return Err(io::Error::other("it is a symbolic link: replace it by the file that it leads to"));
+                return Err(io::Error::other(
+                    "it is a symbolic link, which a data directory must not hold: replace it by the file that it \
+                     leads to",
+                ));
             }
             file => file?,
         };
@@ -72,7 +75,7 @@ impl StdDisk {
         }
         // A pipe or a device would block, or would not store anything.
         if !metadata.is_file() {
-            return Err(io::Error::other("it is not a regular file: move it out of the data directory"));
+            return Err(io::Error::other("it is no regular file: move it out of the data directory"));
         }
         Ok(Arc::new(StdFile(file)))
     }

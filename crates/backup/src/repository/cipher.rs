@@ -56,7 +56,7 @@ pub(super) fn decrypt(keys: &[Key], path: &str, mut bytes: Vec<u8>) -> Result<(V
     let Some(key) = keys.iter().find(|key| key.name == name) else {
         let known: Vec<String> = keys.iter().map(|key| key.name.to_string()).collect();
         return Err(BackupError::Key(format!(
-            "{path} needs the backup key {name}, not {}: correct SLIMCLUSTER_BACKUP_KEY, or list both as NEW,OLD",
+            "{path} needs the key {name}, not {}: correct SLIMCLUSTER_BACKUP_KEY, or list both as NEW,OLD",
             known.join(" or ")
         )));
     };

@@ -22,8 +22,7 @@ impl Repository {
     pub(super) async fn read_heartbeat(&self) -> Result<Option<Vec<u8>>> {
         let Some((bytes, _)) = self.store.get(PATH).await? else { return Ok(None) };
         let Some((_, path)) = self.fallbacks(&fallback_folder(&bytes)).await?.pop() else { return Ok(Some(bytes)) };
-        let vanished =
-            || BackupError::Place(format!("{}/{path} has vanished while it was read: try again", self.address));
+        let vanished = || BackupError::Place(format!("{}/{path} has vanished: try again", self.address));
         Ok(Some(self.store.get(&path).await?.ok_or_else(vanished)?.0))
     }
 

@@ -228,8 +228,7 @@ impl Repository {
             for run in &runs {
                 if run.first() != next || chain.replace(run.chain_end()).is_some_and(|it| it != run.header().chain) {
                     return Err(BackupError::Damaged(format!(
-                        "the log object {} belongs to another history: it does not continue the entries before it, \
-                         as if the cluster's disks were copied or rolled back",
+                        "{} belongs to another history, as if the cluster's disks were copied or rolled back",
                         part.path(uuid)
                     )));
                 }
@@ -242,8 +241,8 @@ impl Repository {
     /// The error for a shipped log that is not a prefix of this cluster's log.
     pub fn diverged_log_error(&self) -> BackupError {
         BackupError::Refused(format!(
-            "{} has log entries that this cluster lacks, as if the cluster's disks were copied or rolled back: name \
-             another backup target, or stop any cloned cluster and move the folder log/ aside",
+            "{} has entries that this cluster lacks, as if its disks were copied or rolled back: name another \
+             target, or stop the copy and move the folder log/ aside",
             self.address
         ))
     }
@@ -281,11 +280,7 @@ impl Repository {
     /// Downloads and decodes the entries of one part.
     pub async fn download_part(&self, uuid: u128, part: &LogPart) -> Result<Vec<Run>> {
         let path = part.path(uuid);
-        let damaged = || {
-            BackupError::Damaged(format!(
-                "the log object {path} is damaged, or belongs to another history (another cluster's log)"
-            ))
-        };
+        let damaged = || BackupError::Damaged(format!("{path} is damaged, or belongs to another history"));
         let mut bytes = match self.get(&path).await {
             Err(BackupError::Damaged(_)) => return Err(damaged()),
             opened => Bytes::from(opened?.bytes),

@@ -69,7 +69,7 @@ impl Repository {
                 Some(name) => {
                     format!("{} has no backup {name:?}: `slimcluster backup --list` names them", self.address)
                 }
-                None => format!("{} has no backup: name the backup target that the nodes used", self.address),
+                None => format!("{} has no backup: name the target that the nodes had", self.address),
             })
         })
     }

@@ -178,8 +178,7 @@ impl Repository {
         match OwnershipCheck::default().poll(self, uuid, None).await?.ownership {
             Ownership::Owner | Ownership::Unrecorded | Ownership::Claimed => Ok(()),
             _ => Err(BackupError::Refused(format!(
-                "this cluster does not own the backup target {}, which lacks its heartbeat: check that no other \
-                 cluster uses that target",
+                "{} lacks the heartbeat of this cluster: check that no other cluster uses that backup target",
                 self.address
             ))),
         }

@@ -205,10 +205,7 @@ fn loss_before(next: &LogPart, line: &RecoveryLine, starts: &[StartPoint]) -> Op
         return None;
     }
     let (first, last) = (line.end().0 + 1, next.first - 1);
-    Some(BackupError::Damaged(format!(
-        "the entries {first} to {last} are missing from the shipped log, before {}",
-        next.path(own.uuid)
-    )))
+    Some(BackupError::Damaged(format!("the entries {first} to {last} are missing, before {}", next.path(own.uuid))))
 }
 
 /// Separates a *flaw*, the damage of one object, which is returned as a value, from a failure of the target (`Place`)

@@ -149,8 +149,8 @@ impl Repository {
                 }
                 log!(
                     WARN,
-                    "the chunk {}/{} of older backups is damaged, so it is sent again: run `slimcluster backup \
-                     --verify` to see which backups are affected",
+                    "{}/{} of older backups is damaged, so it is sent again: run `slimcluster backup --verify` to \
+                     see which backups are affected",
                     self.address,
                     chunk.path
                 );
@@ -212,11 +212,7 @@ impl Repository {
             let gone: Vec<BackupFacts> = outdated.iter().filter_map(|entry| entry.facts).collect();
             self.trim_log(all, &gone, reach_seconds).await
         };
-        removed.await.map_err(|error| {
-            BackupError::Place(format!(
-                "the new backup is good, but expired old ones stay, because their deletion has failed: {error}"
-            ))
-        })
+        removed.await.map_err(|error| BackupError::Place(format!("the new one is good, but old ones stay: {error}")))
     }
 
     /// The next value of [`Lineage::sequence`], which counts the manifests of both series.
@@ -272,11 +268,7 @@ impl Repository {
             Ok((_, false)) => Ok(BTreeMap::new()),
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),
             Err(_) => {
-                log!(
-                    WARN,
-                    "{} has no readable copy of the previous backup {parent}, so this backup uploads the whole state",
-                    self.address
-                );
+                log!(WARN, "{} lacks {parent}, so the whole state is sent", self.address);
                 Ok(BTreeMap::new())
             }
         }

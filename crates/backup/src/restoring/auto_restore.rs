@@ -104,11 +104,7 @@ impl AutoRestore {
         sleep(pause).await;
         self.check_conditions(&manifest, &claim).await?;
         let (name, date) = (reached.name, Date::from(reached.time));
-        log!(
-            WARN,
-            node,
-            "the cluster is restored from the backup {name}, to its state of {date}; later writes are lost"
-        );
+        log!(WARN, node, "the cluster comes back from the backup {name}, to {date}; later writes are lost");
         Ok(Some(staged))
     }
 
@@ -166,7 +162,7 @@ impl AutoRestore {
 pub(super) async fn has_no_backup(repository: &Repository) -> Result<bool> {
     let is_empty = repository.backup_or_base_names().await?.is_empty();
     if is_empty {
-        log!(WARN, "{} has no backup, so this node may bootstrap an empty cluster", repository.address);
+        log!(WARN, "{} has no backup, so this node may found an empty cluster", repository.address);
     }
     Ok(is_empty)
 }

@@ -22,7 +22,7 @@ pub(super) fn reason_to_wait(own: &str, backup: &str, others: &[PresentMember<'_
     if let Some(PresentMember { name, .. }) = others.iter().find(|member| member.tag.is_none()) {
         return Some(format!(
             "{name} does not wait for a restore. If it has data but no majority, use `slimcluster recover`, which \
-             loses less. Otherwise give it the same settings and the same backup target, or stop it"
+             loses less. Otherwise give it the same settings and the same target, or stop it"
         ));
     }
     let candidates = || others.iter().filter(|member| member.tag != Some(ONLY_JOINS));

@@ -53,8 +53,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let cluster = joining.tag(TAG, if founders.is_some() { UNKNOWN } else { ONLY_JOINS }).start().await?;
     let restored = async {
         let Some(founders) = founders else {
-            let text = "this node only joins a running cluster, and never restores one. If its cluster is lost, start \
-                        the nodes without SLIMCLUSTER_JOIN";
+            let text = "this node only joins. If its cluster is lost, start the nodes without SLIMCLUSTER_JOIN";
             let _shown = cluster.show_problem(Problem::new(ProblemKind::Restoring, text.to_owned()));
             return pending().await;
         };

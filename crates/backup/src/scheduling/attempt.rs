@@ -92,8 +92,7 @@ pub(super) fn check_downgrade_stays_possible(cluster: &Cluster) -> Result<()> {
     };
     match cluster.status().machines.iter().find(is_ahead) {
         Some(MachineVersions { name, .. }) => Err(BackupError::Refused(format!(
-            "a backup now would rule out a downgrade to the old version of the state machine {name:?}: finish the \
-             deployment, or roll it back"
+            "it would rule out a downgrade to the old version of {name:?}: finish the deployment, or take it back"
         ))),
         None => Ok(()),
     }
@@ -103,7 +102,7 @@ impl BackupSource for Attempt<'_> {
     async fn confirm(&self) -> Result<()> {
         if !self.context.has_access(Access::Claimed) {
             return Err(BackupError::Refused(
-                "this cluster no longer owns the backup target: check that no other cluster uses it".to_owned(),
+                "this cluster has lost the target: check that no other cluster uses it".to_owned(),
             ));
         }
         // Rewrite the unchanged record. The write is fenced, so its success proves that this node still has the lock.

@@ -46,7 +46,7 @@ impl Context {
     }
 
     pub fn uuid(&self) -> Result<u128> {
-        Ok(self.cluster.status().uuid.ok_or_else(|| BackupError::local("this node has not joined a cluster yet"))?.0)
+        Ok(self.cluster.status().uuid.ok_or_else(|| BackupError::local("this node has no cluster"))?.0)
     }
 
     /// The last recorded backup of a series, by a local read.
@@ -91,8 +91,8 @@ impl Context {
 
     pub fn lost_backup_error(&self, last: &CompletedBackup) -> BackupError {
         BackupError::Refused(format!(
-            "{} lacks the last backup, {}: mount it, and check that all nodes share it. To go on without that backup, \
-             run `slimcluster run {NAME}`",
+            "{} lacks the last backup, {}: mount it, and check that all nodes share it. To go on without that \
+             backup, give `slimcluster run {NAME}`",
             self.settings.address, last.name
         ))
     }

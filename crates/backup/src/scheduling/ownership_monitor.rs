@@ -121,8 +121,8 @@ fn frozen_heartbeat_problem(refusal: &BackupError) -> Problem {
         "the backup target no longer replaces the object `heartbeat`. Backups go on, but releases before 0.1.5 cannot \
          see that this cluster lives. {refusal}"
     );
-    let remedy = "Let old versions of that object expire, or lift its lock. Until then, do not restore with a CLI or \
-                  node older than 0.1.5";
+    let remedy =
+        "Let old versions of that object expire, or lift its lock. Until then, restore with no older tool or node";
     Problem::custom("backup_heartbeat_frozen", text, remedy)
 }
 
@@ -216,8 +216,8 @@ impl OwnershipMonitor<'_> {
 
     fn taken_by(&self, node: &str) -> BackupError {
         BackupError::Refused(format!(
-            "{} has had heartbeats from the node {node:?} of another cluster, so this cluster writes nothing there: \
-             name another backup target. If that cluster is gone for good, run `slimcluster run {NAME}`",
+            "{} has had heartbeats from the node {node:?} of another cluster, so this one writes nothing there: name \
+             another target. If that cluster is gone for good, give `slimcluster run {NAME}`",
             self.repository.address
         ))
     }

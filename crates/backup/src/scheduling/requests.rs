@@ -53,11 +53,7 @@ pub(super) async fn after_growth(context: &Context) {
 /// `{"backup": NAME}` or `{"error": REASON}`.
 pub(super) async fn answer(context: Context, action: Action) -> slimcluster::Result<ActionAnswer> {
     if action.name != "now" {
-        return Err(ExtensionError::not_applied(
-            400,
-            format!("the backup action {:?} is unknown: use \"now\"", action.name),
-        )
-        .into());
+        return Err(ExtensionError::not_applied(400, format!("{:?} is unknown: give now", action.name)).into());
     }
     let request = context.request(&context.cluster.kv(), Cause::Unscheduled).await?;
     let (lines, answer) = mpsc::channel(1);

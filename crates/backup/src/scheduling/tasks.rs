@@ -138,11 +138,7 @@ impl Tasks {
             return Ok(());
         }
         let attempt = attempt::run(&self.context, guard.kv(), progress, &self.repository, retention);
-        guard.run(attempt).await.map_err(|_| {
-            BackupError::local(
-                "this node has lost touch with the majority, and with it the backup lock; the backup is tried again",
-            )
-        })?
+        guard.run(attempt).await.map_err(|_| BackupError::local("this node has lost touch with the cluster"))?
     }
 
     fn report(&self, change: impl FnOnce(&mut Failures)) {

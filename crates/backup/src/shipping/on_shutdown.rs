@@ -20,7 +20,7 @@ use crate::scheduling::{Access, Context};
 
 pub(super) async fn run(context: &Context, repository: &Repository, deadline: Instant) {
     let shipped = Cell::new(None);
-    let timed_out = |_| Err(BackupError::local("the upload has not finished within the time for the shutdown"));
+    let timed_out = |_| Err(BackupError::local("the time for a stop is over"));
     let Err(reason) = timeout_at(deadline, ship_rest(context, repository, &shipped)).await.unwrap_or_else(timed_out)
     else {
         return;
@@ -70,7 +70,7 @@ async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Op
             log.ok_or_else(|| BackupError::local("this node has already discarded those entries (log compaction)"))?;
         if log.runs.is_empty() && !log.has_more {
             if tail.last < context.cluster.status().commit_index.0 {
-                return Err(BackupError::local("those entries have not reached the disk of this node"));
+                return Err(BackupError::local("they have not reached the disk of this node"));
             }
             // All entries are shipped. If the next check fails, it is unknown which ones the target lacks.
             shipped.set(None);

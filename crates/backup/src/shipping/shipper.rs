@@ -130,8 +130,7 @@ impl<'a> Shipper<'a> {
             // applied.
             if log.has_more && log.runs.is_empty() {
                 return Err(BackupError::local(
-                    "an on-disk state machine, such as a database, has not applied the next log entry: see the health \
-                     problems of this node",
+                    "a state machine on disk has not applied the next entry: see the health problems of this node",
                 )
                 .into());
             }
@@ -205,8 +204,7 @@ impl<'a> Shipper<'a> {
                 }
                 if end < last {
                     return Err(BackupError::Place(format!(
-                        "the backup target {} has lost the newest entries of the shipped log: check its mount, and \
-                         that nothing else deletes objects there",
+                        "{} has lost the newest entries: check its mount, and that nothing else deletes objects there",
                         self.repository.address
                     )));
                 }

@@ -63,7 +63,7 @@ impl Folder {
                 let previous = identity.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
                 if previous.is_some_and(|previous| previous != now) {
                     return Err(BackupError::Place(format!(
-                        "the backup folder {} was replaced or remounted: check that the right volume is mounted",
+                        "{} was replaced, or its mount was: check that the right volume is mounted",
                         root.display()
                     )));
                 }

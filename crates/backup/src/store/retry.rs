@@ -43,7 +43,7 @@ impl RetryPolicy {
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         if reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
             *reported = Some(Instant::now());
-            log!(WARN, "waiting up to {seconds_left} s for the backup target: {error}");
+            log!(WARN, "waiting up to {seconds_left} s for the target: {error}");
         }
     }
 }

@@ -187,7 +187,7 @@ fn by_name(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> {
         // Only a first column of row numbers may have no name.
         let lacks_name = name.is_empty() && (at > 0 || count == 1);
         if lacks_name || columns.iter().any(|it| is_meant(&it)) {
-            return Err(format!("column {} needs a unique, non-empty name in the first line", at + 1));
+            return Err(format!("column {} needs a name of its own in the first line", at + 1));
         }
         let role = if name.is_empty() { Role::RowNumber } else { Role::Plain };
         let found = known.iter().find(is_meant).cloned();

@@ -94,10 +94,8 @@ impl ClusterView {
         }
         let unresponsive: Vec<&str> = self.unresponsive(all).iter().map(|member| &*member.name).collect();
         if !unresponsive.is_empty() {
-            text += &format!(
-                "no answer from {}: replication lag and tasks are unknown there\n",
-                printable(&unresponsive.join(", "))
-            );
+            text +=
+                &format!("no answer from {}: lag and tasks are unknown there\n", printable(&unresponsive.join(", ")));
         }
         if let Some(ReceivingView { bytes, of }) = &self.receiving {
             text += &format!("receiving a snapshot: {} of {}\n", mebibytes(*bytes), mebibytes(*of));

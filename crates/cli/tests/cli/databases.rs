@@ -161,7 +161,7 @@ async fn a_killed_node_is_recovered_unless_its_files_have_a_flaw() {
     refuses(flip_a_bit, "database.sqlite has wrong bytes");
     refuses(|state| cut_journal(state, |_| 0), "but the snapshot needs entry");
     refuses(|state| fs::remove_file(journal(state)).unwrap(), "is missing");
-    refuses(|state| fs::write(state.join("manifest"), "torn").unwrap(), "manifest has a damaged or missing record");
+    refuses(|state| fs::write(state.join("manifest"), "torn").unwrap(), "manifest has no sound record");
 
     killed.put(&shop.path("0"));
     cut_journal(&shop.state("0"), |bytes| bytes - 1);

@@ -39,8 +39,8 @@ impl Bootstrap {
         }
         if let Some(uuid) = self.formed_peers().into_keys().next() {
             return format!(
-                "cluster {uuid} has contacted this node, but the node waits for the cluster that its seeds belong to. \
-                 If that lasts, check the seeds"
+                "cluster {uuid} has found this node, which first waits for the cluster of its seeds. If that lasts, \
+                 check the seeds"
             );
         }
         let node_count = self.options.node_count;
@@ -81,8 +81,8 @@ impl Bootstrap {
         if let Some(promise) = self.unresolved_promise() {
             let more = promise.set.len().div_ceil(2) - self.given_up(&promise.set);
             return format!(
-                "an earlier attempt to form the cluster was given up; waiting for {more} more of its {} nodes to \
-                 give it up too. If their data is lost, delete this node's data directory",
+                "an earlier attempt was given up; waiting for {more} more of its {} nodes to give it up too. If \
+                 their data is lost, delete this node's data directory",
                 promise.set.len()
             );
         }

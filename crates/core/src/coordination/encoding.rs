@@ -51,7 +51,7 @@ fn encode_reply(_: u8, reply: &Reply) -> Result<storage::Reply, CodecError> {
 }
 
 fn decode_reply(bytes: &[u8]) -> Result<Reply, CodecError> {
-    let (codec, bytes) = bytes.split_first().ok_or_else(|| CodecError("the reply is empty".to_owned()))?;
+    let (codec, bytes) = bytes.split_first().ok_or_else(|| CodecError("an empty reply".to_owned()))?;
     check(*codec)?;
     read_plain_message_pack(rmp_serde::Deserializer::from_read_ref(bytes))
 }
@@ -65,9 +65,5 @@ fn read_state(state: &dyn EncodedState) -> Result<Coordination, CodecError> {
 }
 
 fn check(codec: u8) -> Result<(), CodecError> {
-    if codec == CODEC_MESSAGE_PACK {
-        Ok(())
-    } else {
-        Err(CodecError(format!("the built-in state machine reads only MessagePack, not codec {codec}")))
-    }
+    if codec == CODEC_MESSAGE_PACK { Ok(()) } else { Err(CodecError(format!("codec {codec} is not MessagePack"))) }
 }

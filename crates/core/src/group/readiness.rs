@@ -72,10 +72,8 @@ pub(super) fn stage(cx: &Context, state: &State) -> Stage {
     }
     match &state.waiting {
         Some(Waiting::Unregistered(name)) => {
-            let waiting = format!(
-                "waiting for replicate({name:?}): the cluster uses this state machine, but this node has not \
-                 attached it. If this build does not have it, deploy the current one"
-            );
+            let waiting =
+                format!("waiting for replicate({name:?}); if this build does not have it, deploy the current one");
             Stage::WaitingForMachine { waiting }
         }
         Some(Waiting::Halted(reason)) => Stage::WaitingForMachine { waiting: reason.clone() },
@@ -103,7 +101,7 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
     let absent = configuration.nodes().iter().filter(|node| node.id != own && !cx.is_in_contact(node.id));
     let absent = absent.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
     if !configuration.contains(own) && !has_lost_the_majority(cx, state) {
-        let waiting = "waiting for the leader to add this node to the cluster";
+        let waiting = "waiting for the leader, which lets this node join";
         if absent.is_empty() {
             return waiting.to_owned();
         }

@@ -216,7 +216,7 @@ fn check_end<'de, R: ReadSlice<'de>>(deserializer: &mut rmp_serde::Deserializer<
     // Only the end of the bytes makes it impossible to read the marker of another value.
     match <()>::deserialize(deserializer) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(()),
-        _ => Err(CodecError("the value is followed by unexpected bytes".to_owned())),
+        _ => Err(CodecError("bytes are left over".to_owned())),
     }
 }
 
@@ -269,7 +269,7 @@ pub(super) fn decode_release_0_1_0<C: DeserializeOwned>(codec: u8, bytes: &[u8])
     }
     match postcard::take_from_bytes(bytes).map_err(codec_error)? {
         (command, []) => Ok(command),
-        _ => Err(CodecError("the value is followed by unexpected bytes".to_owned())),
+        _ => Err(CodecError("bytes are left over".to_owned())),
     }
 }
 
@@ -314,12 +314,12 @@ mod tests {
         #[derive(Debug, Serialize, Deserialize)]
         enum Nested<T> {
             Pair(u8, T),
-            MachineInfo { inner: T },
+            Named { inner: T },
         }
         type Deep<T> = Vec<Option<Wrapped<Result<std::collections::BTreeMap<u8, Nested<Nested<T>>>, ()>>>>;
         let decode = |by: Option<&str>| {
             let inner = New::Set { by: by.map(str::to_owned), flag: String::new() };
-            let deep: Deep<New> = vec![Some(Wrapped(Ok([(1, Nested::Pair(2, Nested::MachineInfo { inner }))].into())))];
+            let deep: Deep<New> = vec![Some(Wrapped(Ok([(1, Nested::Pair(2, Nested::Named { inner }))].into())))];
             Codec::<Deep<Old>>::decode(&MessagePack, &MessagePack.encode(&deep).unwrap())
         };
         assert!(decode(None).is_ok());

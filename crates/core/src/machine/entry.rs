@@ -43,8 +43,7 @@ pub struct MachineEntry {
 /// An unreadable payload. In a committed entry, it halts apply, because skipping the entry would make replicas differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "its contents cannot be decoded ({0}): if a newer release wrote it, upgrade this node; otherwise report this as a \
-     bug"
+    "the payload cannot be read: {0}. If a newer release wrote it, upgrade this node; otherwise report this as a bug"
 )]
 pub struct EntryError(&'static str);
 
@@ -63,13 +62,12 @@ impl SessionEntry {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let record = SessionRecord::decode(bytes)
-            .map_err(|_| EntryError("it is not a session entry, although its header says so"))?;
+        let record = SessionRecord::decode(bytes).map_err(|_| EntryError("not a session entry"))?;
         match (record.open, record.close) {
             (Some(open), None) => {
-                let node = open.node.try_into().map_err(|_| EntryError("its node id does not have 16 bytes"))?;
+                let node = open.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
                 if open.generation > COUNTER_MAX {
-                    return Err(EntryError("its generation (the node's start counter) is out of range"));
+                    return Err(EntryError("a generation out of range"));
                 }
                 Ok(SessionEntry::Open { node: NodeId::from_bytes(node), generation: Generation(open.generation) })
             }
@@ -92,12 +90,11 @@ impl MachineEntry {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let record = MachineRecord::decode(bytes)
-            .map_err(|_| EntryError("it is not the announcement of a state machine, although its header says so"))?;
+        let record = MachineRecord::decode(bytes).map_err(|_| EntryError("not a machine entry"))?;
         if record.name.is_empty() {
-            return Err(EntryError("it announces a state machine without a name"));
+            return Err(EntryError("a machine without a name"));
         }
-        let node = record.node.try_into().map_err(|_| EntryError("its node id does not have 16 bytes"))?;
+        let node = record.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
         let node = NodeId::from_bytes(node);
         let readable = record.readable.map(ReadableCommands::from);
         Ok(MachineEntry { name: record.name, node, readable, format: record.format })

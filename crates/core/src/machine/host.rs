@@ -197,7 +197,7 @@ impl Host {
         let mut readable = match catch_panic(|| Ok(machine.readable())) {
             Ok(readable) => readable,
             Err(error) => {
-                self.halted = Some(format!("the variants of the `Command` type of {name:?} cannot be listed: {error}"));
+                self.halted = Some(format!("the commands of {name:?} cannot be described: {error}"));
                 return Err(error);
             }
         };
@@ -219,8 +219,7 @@ impl Host {
         for run in runs {
             if run.first() > self.queued_through.next() {
                 let reason = format!(
-                    "the committed entries between {} and {} never reached the state machines: restart the node, and \
-                     report this as a bug",
+                    "entries are missing between {} and {}: restart the node, and report this as a bug",
                     self.queued_through,
                     run.first()
                 );
@@ -464,8 +463,9 @@ impl Host {
         // deadlines count as run for that entry, too.
         self.deadlines_run_through = if result.is_ok() { last } else { last.next() };
         match result {
-            Ok(()) if last < first.index => Err(self
-                .halt(first.index, "its state machine returned without applying it: report this as a bug".to_owned())),
+            Ok(()) if last < first.index => {
+                Err(self.halt(first.index, "its machine has ignored it: report this as a bug".to_owned()))
+            }
             Ok(()) => Ok(()),
             Err(Some(error)) => Err(self.halt_for(id, last.next(), &error)),
             Err(None) => Err(Waiting::Unregistered(self.name_of(id).to_owned())),

@@ -86,8 +86,7 @@ fn lock_gate_for_read<'a>(gate: &'a RwLock<()>, waiting: &RwLock<()>) -> RwLockR
 
 fn poisoned_error() -> MachineError {
     MachineError::Panicked(
-        "an earlier command panicked and may have left the state half changed: correct `apply`, and restart the node"
-            .to_owned(),
+        "an earlier command left the state half changed: correct the panic in `apply`, and restart the node".to_owned(),
     )
 }
 

@@ -59,10 +59,9 @@ pub fn decode_reply<R: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<R, 
         [codec @ (CODEC_MESSAGE_PACK | CODEC_JSON | CODEC_HUMAN_READABLE), ref rest @ ..] => {
             decode_unchanged(codec, rest)
         }
-        [codec, ..] => Err(failure_of_reply(bytes).unwrap_or_else(|| {
-            CodecError(format!("the reply uses codec {codec}, which this build does not know: upgrade this node"))
-        })),
-        [] => Err(CodecError("the reply is empty".to_owned())),
+        [codec, ..] => Err(failure_of_reply(bytes)
+            .unwrap_or_else(|| CodecError(format!("reply codec {codec} is not known: upgrade this node")))),
+        [] => Err(CodecError("an empty reply".to_owned())),
     }
 }
 

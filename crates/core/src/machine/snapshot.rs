@@ -147,7 +147,7 @@ fn read_record<M: Message + Default>(snapshot: &mut PieceReader) -> Result<M, Ma
     if bytes.len() < length {
         return Err(unreadable(io::ErrorKind::UnexpectedEof.into()));
     }
-    M::decode(&bytes[..]).map_err(|_| MachineError::Malformed("one of its records cannot be decoded"))
+    M::decode(&bytes[..]).map_err(|_| MachineError::Malformed("a record that cannot be read"))
 }
 
 /// The error for a snapshot that cannot be written.
@@ -375,7 +375,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     let mut with_state = Vec::new();
     for MachineRecord { id, name, has_state, readable_by, deadline, deadline_version, last_on_disk } in head.machines {
         if machines.values().any(|info: &MachineInfo| info.name == name) {
-            return Err(MachineError::Malformed("it lists the name of a state machine twice"));
+            return Err(MachineError::Malformed("a machine name that stands there twice"));
         }
         let readable_by = readable_by.into_iter().map(|BuildRecord { node, readable }| {
             Ok((decode_node(node)?, ReadableCommands::from(readable.unwrap_or_default())))
@@ -394,7 +394,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
             is_on_all_nodes: Default::default(),
         };
         if machines.insert(MachineId(id), info).is_some() {
-            return Err(MachineError::Malformed("it lists the id of a state machine twice"));
+            return Err(MachineError::Malformed("a machine id that stands there twice"));
         }
         if has_state {
             with_state.push(MachineId(id));
@@ -405,7 +405,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
         let record: SessionRecord = read_record(&mut snapshot)?;
         let id = SessionId(record.id);
         if !sessions.restore(id, decode_session(record)?) {
-            return Err(MachineError::Malformed("it lists a client session twice"));
+            return Err(MachineError::Malformed("a session that stands there twice"));
         }
     }
     // Skip over the chunks of each state, and note only where it begins. A machine reads its state when it is restored.
@@ -435,9 +435,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
 }
 
 fn decode_node(node: Vec<u8>) -> Result<NodeId, MachineError> {
-    node.try_into()
-        .map(NodeId::from_bytes)
-        .map_err(|_| MachineError::Malformed("a node id in it does not have 16 bytes"))
+    node.try_into().map(NodeId::from_bytes).map_err(|_| MachineError::Malformed("a node id of another length"))
 }
 
 fn decode_session(record: SessionRecord) -> Result<Session, MachineError> {

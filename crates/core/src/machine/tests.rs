@@ -494,7 +494,7 @@ fn a_snapshot_is_given_up_silently_for_a_newer_one_of_another_node() {
     let snapshot = begin_snapshot(&mut host);
     store.close();
     let reason = host.end_snapshot(snapshot.write()).unwrap().unwrap_err();
-    assert!(reason.contains("the snapshot at entry 5 was discarded"), "{reason}");
+    assert!(reason.contains("the snapshot at 5 is given up"), "{reason}");
 
     let snapshot = begin_snapshot(&mut host);
     host.receive(Index(9), None).unwrap();

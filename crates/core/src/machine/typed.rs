@@ -41,7 +41,7 @@ pub enum MachineError {
         known: u32,
     },
     #[error(
-        "the command is written with codec {0}, which this node does not have: attach the state machine with that \
+        "the command is written with codec {0}, which this node was not given: attach the state machine with that \
          codec, or upgrade this node"
     )]
     UnknownCodec(u8),

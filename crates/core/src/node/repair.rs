@@ -57,9 +57,7 @@ impl StoreRepair {
         let report = match damaged {
             Damaged::File { reason } => format!("{reason}. This node does not need the file"),
             Damaged::Store { reason, node, kept_in } => {
-                let report = format!(
-                    "{reason}. This node keeps the damaged files, starts with empty data, and joins as a new member"
-                );
+                let report = format!("{reason}. This node has begun a new store, and joins as a new member");
                 let former = self.under_way.take().into_iter().flat_map(|older| older.former).chain(node);
                 self.under_way = Some(DamagedStore { reason, kept_in, former: former.collect(), is_ending: false });
                 report

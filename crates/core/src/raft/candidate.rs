@@ -51,9 +51,7 @@ impl Candidate {
     /// With `released`, the voters may vote although they have just heard from the old leader.
     pub(super) fn campaign(state: &mut State, released: bool) -> Result<(Self, Transition), Fatal> {
         if state.term().0 >= COUNTER_MAX {
-            return Err(Fatal::new(
-                "the Raft term has reached its limit, so no election can start. Report this as a bug",
-            ));
+            return Err(Fatal::new("the term has reached its limit, so no election can start. Report this as a bug"));
         }
         state.open_term();
         state.restart_election_timer();

@@ -52,7 +52,7 @@ pub const NODES_MAX: usize = 64;
 pub enum ConfigurationError {
     #[error("the list of voters and learners cannot be decoded")]
     Malformed,
-    #[error("node {0} appears twice in the list of voters and learners")]
+    #[error("node {0} stands in the configuration twice")]
     DuplicateId(NodeId),
     #[error("two voters of the configuration are named {0:?}")]
     DuplicateName(String),
@@ -60,7 +60,7 @@ pub enum ConfigurationError {
     NoVoter,
     #[error("the configuration has more than {NODES_MAX} nodes")]
     TooManyNodes,
-    #[error("some voters store their data on disk and others in memory; give all the same storage (SLIMCLUSTER_DATA)")]
+    #[error("the voters differ in durability: give all the same storage, on disk or in memory (SLIMCLUSTER_DATA)")]
     MixedDurability,
 }
 

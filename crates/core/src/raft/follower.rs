@@ -19,7 +19,7 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
     if let Some(leader) = state.leader()
         && leader != from
     {
-        return Err(Fatal::bug(format!("the nodes {leader} and {from} both lead in term {}", state.term())));
+        return Err(Fatal::bug(format!("{leader} and {from} both lead in term {}", state.term())));
     }
     state.follow(from, message.leader_commit);
     state.note_contact();
@@ -104,8 +104,8 @@ fn append_new_entries(state: &mut State, run: Run) -> Result<(), Fatal> {
 /// Two logs have different hashes at the same index and term, which Raft's Log Matching property rules out.
 fn logs_diverge(at: LogId) -> Fatal {
     Fatal::new(format!(
-        "log entry {at} differs between the leader and this node: there were two leaders in one term, or data is \
-         corrupt. Keep the data directories of both nodes, and report this"
+        "the leader holds another entry {at} than this node: two leaders in one term, or corruption. Keep the data \
+         directories of both nodes, and report this"
     ))
 }
 

@@ -161,7 +161,7 @@ pub enum ProposeError {
         bytes_max: usize,
     },
     /// Only Raft itself creates entries of this kind.
-    #[error("log entries of the kind {0:?} cannot be proposed, because only Raft itself creates them")]
+    #[error("entries of the kind {0:?} are not proposed")]
     Kind(RunKind),
     /// The group has stopped, or this node is stopping.
     #[error("this group has stopped")]

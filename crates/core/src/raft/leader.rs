@@ -475,9 +475,7 @@ impl Leader {
     pub(super) fn check(&self, state: &State) -> Result<(), Fatal> {
         let last = state.log.last().index;
         match self.peers.iter().find(|(_, progress)| !progress.is_consistent(last)) {
-            Some((id, progress)) => {
-                Err(Fatal::bug(format!("the replication state of node {id} is inconsistent: {progress:?}")))
-            }
+            Some((id, progress)) => Err(Fatal::bug(format!("the progress of {id} contradicts itself: {progress:?}"))),
             None if state.leader() != Some(state.id) => {
                 Err(Fatal::bug("this node leads, but records another node as the leader"))
             }

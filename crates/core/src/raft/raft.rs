@@ -589,7 +589,7 @@ impl Raft {
         let state = &mut self.state;
         match (message, &mut self.role) {
             (Message::AppendEntries(_), RoleState::Leader(_)) => {
-                return Err(Fatal::bug(format!("node {from} and this node both lead in term {}", state.term())));
+                return Err(Fatal::bug(format!("{from} and this node both lead in term {}", state.term())));
             }
             (Message::AppendEntries(message), role) => {
                 sometimes_if(role.is_campaigning(), Situation::CandidateFollowed);

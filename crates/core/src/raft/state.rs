@@ -141,8 +141,8 @@ impl State {
         }
         if hard_state.term < log.last().term {
             return Err(Fatal::new(format!(
-                "the stored log ends at entry {}, but the stored term is only {}: the data is inconsistent. If the \
-                 other voters work, move the data directory aside, so that this node joins as a new member",
+                "the log ends at {}, beyond the durable term {}: the data is inconsistent. If the other voters work, \
+                 move the data directory aside, so that this node joins as a new member",
                 log.last(),
                 hard_state.term
             )));
@@ -366,10 +366,7 @@ impl State {
         let kept = run.first().prev();
         if kept < self.log.last().index {
             if kept < self.commit {
-                return Err(Fatal::bug(format!(
-                    "the entries {run:?} would replace entries committed up to {}",
-                    self.commit
-                )));
+                return Err(Fatal::bug(format!("{run:?} would replace entries committed up to {}", self.commit)));
             }
             let is_durable = self.watermark.durable() >= self.log.last().index;
             sometimes(if is_durable { Situation::TailCutOff } else { Situation::UnwrittenTailCutOff });
@@ -612,8 +609,8 @@ impl State {
                 self.unreadable = Some((self.unreadable().unwrap_or(self.delivered), self.now));
             } else if is_current {
                 return Err(Fatal::new(format!(
-                    "the log entries from {first} on cannot be read from storage, which returned {runs:?}. Check the \
-                     disk, and restart this node"
+                    "storage could not read back the entries from {first}, it gave {runs:?}. Check the disk, and \
+                     restart this node"
                 )));
             }
             return Ok(Vec::new());

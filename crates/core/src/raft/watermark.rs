@@ -80,10 +80,7 @@ impl Watermark {
 
     pub(super) fn complete(&mut self, seq: WriteSeq) -> Result<(), Fatal> {
         if seq > self.issued {
-            return Err(Fatal::bug(format!(
-                "the storage acknowledged write {seq}, but only {} were requested",
-                self.issued
-            )));
+            return Err(Fatal::bug(format!("write {seq} was acknowledged, but only {} were asked for", self.issued)));
         }
         while let Some(pending) = self.pending.front()
             && pending.seq <= seq

@@ -105,6 +105,6 @@ impl<'a> RecordReader<'a> {
     }
 
     fn damage(&self) -> DiskError {
-        DiskError::Damaged(format!("{} has a damaged or missing record at offset {}", self.file.name(), self.offset))
+        DiskError::Damaged(format!("{} has no sound record at offset {}", self.file.name(), self.offset))
     }
 }

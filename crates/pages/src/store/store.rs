@@ -136,7 +136,7 @@ impl Store {
         move_in: impl FnOnce() -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
         self.give_up();
-        let foreign = || DiskError::Damaged(format!("{} is not a database of slimcluster-vfs", image.name()));
+        let foreign = || DiskError::Damaged(format!("{} is no database of slimcluster-vfs", image.name()));
         Summary::read(image)?.ok_or_else(foreign)?.unpack(image, folder, &self.pages.limits)?;
         move_in()?;
         folder.sync()
@@ -144,7 +144,7 @@ impl Store {
 
     /// Closes the files, because a snapshot will replace them.
     pub fn give_up(&mut self) {
-        let reason = "this node is replacing its copy of the database by a snapshot: try again, or use another node";
+        let reason = "this node takes the database from another one: try again, or use another node";
         self.close_with_error(PageError::Unavailable(reason.to_owned()));
     }
 
@@ -169,7 +169,7 @@ impl Store {
         })?;
         // The store still has the deleted file open, so it must open the restored one.
         let Some(folder) = to_reopen else { return Ok(()) };
-        let reason = "this node is restoring a deleted file of the database: try again, or use another node";
+        let reason = "this node replaces a deleted file of the database: try again, or use another node";
         self.close_with_error(PageError::Unavailable(reason.to_owned()));
         self.open(&folder).map(drop)
     }

@@ -125,17 +125,12 @@ impl Version {
 
     /// Applies a patch, the binary diff of a commit, to a file that had `count` blocks.
     pub(super) fn patch(&mut self, count: u32, bytes: &[u8]) -> Result<(), DiskError> {
-        for patch in patch::parse(bytes)
-            .ok_or_else(|| DiskError::Damaged("the stored changes of a commit are malformed".to_owned()))?
-        {
+        for patch in patch::parse(bytes).ok_or_else(|| DiskError::Damaged("a patch is malformed".to_owned()))? {
             let mut block = Arc::new(ZEROS);
             let content = Arc::make_mut(&mut block);
             self.read_within(ReadSource::Disk, count, patch.number, content)?;
             if !patch.apply(content) {
-                return Err(DiskError::Damaged(format!(
-                    "block {} of this node's database differs from that of the node that wrote the commit",
-                    patch.number
-                )));
+                return Err(DiskError::Damaged(format!("block {} differs from that of the writer", patch.number)));
             }
             self.recent.insert_mut(patch.number, block);
         }

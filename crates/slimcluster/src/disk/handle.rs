@@ -143,7 +143,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         match answer {
             Some(Some(Some(reply))) => decode_reply(&reply).map_err(|error| SubmitError::Reply(error.to_string())),
             Some(Some(None)) => {
-                Err(SubmitError::Reply("this node no longer has the reply; read the state instead".to_owned()))
+                Err(SubmitError::Reply("this node does not have it any more; read the state instead".to_owned()))
             }
             Some(None) => Err(match self.failure() {
                 Some(reason) => SubmitError::Halted { id, reason },

@@ -123,9 +123,7 @@ impl ImageFetcher {
             let result = self.fetch().await;
             self.set_status(
                 None,
-                result.as_ref().err().map(|error| {
-                    format!("This node cannot store the copy from another node, and tries again: {error}")
-                }),
+                result.as_ref().err().map(|error| format!("The state of another node is not stored: {error}")),
             );
             if result.is_err() {
                 sleep(PAUSE_AFTER_ERROR).await;
@@ -159,7 +157,7 @@ impl ImageFetcher {
                 Fetched::Whole => {
                     let name = &self.name;
                     let took = began.elapsed();
-                    log!(INFO, node, "the state of {name:?} has arrived from another node: {sent} bytes in {took:.1?}");
+                    log!(INFO, node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
                 }
                 Fetched::Nothing if request.is_some() => sleep(RETRY_INTERVAL * rotation.backoff_factor).await,
                 Fetched::Nothing => {}
@@ -167,10 +165,7 @@ impl ImageFetcher {
             let Some(request) = request else { return Ok(()) };
             let peer = rotation.choose(|| sources(&self.cluster));
             if rotation.has_asked_all {
-                self.set_status(
-                    None,
-                    Some("No other node has sent a copy so far, and this node keeps asking".to_owned()),
-                );
+                self.set_status(None, Some("No other node has given it so far".to_owned()));
             }
             let answer = match peer {
                 Some(peer) => {

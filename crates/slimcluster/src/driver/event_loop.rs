@@ -81,11 +81,7 @@ impl<O: ApplyObserver> EventLoop<O> {
             }
             let now = self.clock.now();
             if stop_by.is_some_and(|at| at <= now) {
-                log!(
-                    WARN,
-                    node = self.shared.settings.node_name,
-                    "the graceful shutdown did not finish within {STOP_MAX:?}, so the node stops without waiting for it"
-                );
+                log!(WARN, node = self.shared.settings.node_name, "the node did not stop in order within {STOP_MAX:?}");
                 break TurnOutcome::Stopped;
             }
             let deadline = self.node.poll_timeout().into_iter().chain(stop_by).min();

@@ -123,16 +123,11 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
     };
     let mut pause = watch.poll();
     if let Some(usage) = shared.memory.usage() {
-        log!(INFO, node, "this node has a {}", limit_text(&usage));
+        log!(INFO, node, "it has a {}", limit_text(&usage));
     } else if shared.settings.memory_limit.is_some() {
         log!(WARN, node, "the memory limit has no effect, because this system has no /proc/self/status");
     } else {
-        log!(
-            INFO,
-            node,
-            "this node finds no memory limit, so it will not refuse data when memory runs low: \
-             SLIMCLUSTER_MEMORY_LIMIT sets a limit"
-        );
+        log!(INFO, node, "it finds no memory limit, so it refuses no data: SLIMCLUSTER_MEMORY_LIMIT sets one");
     }
     let (running, ended) = mpsc::channel::<Infallible>();
     std::thread::Builder::new().name(format!("memory-{node}")).spawn(move || {
@@ -247,8 +242,8 @@ impl MemoryWatch {
             log!(
                 WARN,
                 node,
-                "this node cannot tell the others that its memory is full, so they may accept more data; use fewer \
-                 or shorter tags on this node: {error}"
+                "the other nodes do not learn that the memory of this one is full: {error}; use fewer or shorter \
+                 tags on this node"
             );
         }
     }

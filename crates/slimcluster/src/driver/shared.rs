@@ -308,7 +308,7 @@ impl Shared {
         let halted = self.applied.borrow().halted.as_deref().map(str::to_owned);
         halted
             .or_else(|| self.status().waiting().map(str::to_owned))
-            .unwrap_or_else(|| "`slimcluster status` shows the reason".to_owned())
+            .unwrap_or_else(|| "its status says why".to_owned())
     }
 
     /// The names of these nodes. A node that is not a member any more is named by its id.

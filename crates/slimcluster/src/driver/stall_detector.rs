@@ -43,7 +43,7 @@ impl StallDetector {
 
     pub fn problems(&self, now: Instant) -> Vec<Problem> {
         let stages = [
-            (STALLED_AFTER, ProblemKind::Stalled, "the event loop of this node has stood still for seconds"),
+            (STALLED_AFTER, ProblemKind::Stalled, "this node has stood still for seconds"),
             (HUNG_AFTER, ProblemKind::NeedsRestart, "the event loop of this node has stood still for 30 s"),
         ];
         let overdue = self.overdue(now);

@@ -65,7 +65,7 @@ pub(crate) async fn start<T: Send + 'static>(
     match started.await {
         Ok(result) => result,
         Err(_) => Err(StartError::State(
-            "the node's thread panicked during the start; the panic message has the cause".to_owned(),
+            "the node's thread ended while it started; the panic message has the cause".to_owned(),
         )),
     }
 }
@@ -383,7 +383,7 @@ fn log_startup_settings(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endp
             log!(
                 WARN,
                 node,
-                "other hosts can reach {bound} without encryption or authentication, because of allow_insecure(): set \
+                "other hosts reach {bound} without encryption or proof of identity, as allow_insecure() accepts: set \
                  SLIMCLUSTER_KEY unless you trust this network"
             );
         }
@@ -392,7 +392,7 @@ fn log_startup_settings(settings: &Settings, plug_ins: &PlugIns, endpoint: &Endp
     let cluster = &settings.cluster_id;
     log!(INFO, node, "node of cluster {cluster:?}: bound to {bound}, advertised as {address}");
     if let (Some(_), Some(storage)) = (&settings.consensus, &plug_ins.storage) {
-        log!(INFO, node, "this node's state is kept in {}", storage.describe());
+        log!(INFO, node, "its state is kept in {}", storage.describe());
     }
     for source in sources(settings, plug_ins) {
         log!(INFO, node, "looking for members by {}", source.describe());

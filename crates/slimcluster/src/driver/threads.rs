@@ -21,7 +21,7 @@ pub(super) fn spawn_for_storage(
         if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message");
-            shared.inbox.report(Input::StorageFailed(format!("the thread that calls the storage panicked: {text}")));
+            shared.inbox.report(Input::StorageFailed(format!("it panicked: {text}")));
         }
     })
 }

@@ -57,10 +57,7 @@ pub(super) fn from_wrong_server(reason: String) -> Response {
 
 /// 421: the request names another cluster, node or term, or a shard that is not held here. No handler has seen it.
 pub(super) fn misdirected(role: &str) -> Response {
-    refused(
-        StatusCode::MISDIRECTED_REQUEST,
-        format_args!("not applied: this node is not the {role} to which the request was forwarded"),
-    )
+    refused(StatusCode::MISDIRECTED_REQUEST, format_args!("not applied: this node is not the {role} that was asked"))
 }
 
 /// 501: this kind of request cannot be forwarded. `role` is `leader` or `owner`.

@@ -240,7 +240,7 @@ impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Route::Plain(authority) => f.write_str(authority),
-            Route::Sealed { address, .. } => write!(f, "the HTTP server behind the node port {address}"),
+            Route::Sealed { address, .. } => write!(f, "the server behind {address}"),
         }
     }
 }

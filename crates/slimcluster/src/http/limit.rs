@@ -118,7 +118,7 @@ impl LimitRequests {
         let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
         if last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             *last_warning = Some(Instant::now());
-            log!(WARN, node = self.cluster.node_name(), "limit_requests cannot enforce its rate limit: {error}");
+            log!(WARN, node = self.cluster.node_name(), "limit_requests cannot count the requests: {error}");
         }
     }
 }

@@ -376,7 +376,7 @@ impl ClusterBuilder {
             return Err(StartError::option(
                 "discovery",
                 plug_ins.discovery.len(),
-                format!("give at most {DISCOVERY_MAX} sources"),
+                format!("at most {DISCOVERY_MAX} sources"),
             ));
         }
         if let Some(advertise) = &settings.advertise {

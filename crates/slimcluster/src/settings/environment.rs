@@ -158,7 +158,11 @@ fn build_from_variables(
 pub(super) fn warn_of_template_leftovers(cluster_id: &str, node_name: &str) {
     for (variable, value) in [("SLIMCLUSTER_CLUSTER", cluster_id), ("SLIMCLUSTER_NAME", node_name)] {
         if let Some(problem) = values::template_leftover(value) {
-            log!(WARN, node = node_name, "{variable} {value:?} is used literally, although {problem}: check its value");
+            log!(
+                WARN,
+                node = node_name,
+                "{variable} {value:?} counts as it stands, although {problem}: check its value"
+            );
         }
     }
 }

@@ -182,7 +182,7 @@ pub(super) fn template_leftover(text: &str) -> Option<&'static str> {
     let is_variable =
         |part: &str| part.starts_with('$') || part.len() > 2 && part.starts_with('%') && part.ends_with('%');
     if text.split('/').any(is_variable) || ["${", "$(", "{{"].iter().any(|start| text.contains(start)) {
-        return Some("it contains a variable that was not expanded");
+        return Some("it contains a variable that nothing has replaced");
     }
     (text.contains(" #") || text.contains("\t#")).then_some("it contains a comment")
 }

@@ -97,7 +97,7 @@ async fn a_write_that_can_never_succeed_is_refused_with_a_sentence() {
     for (write, problem) in [
         (kv.put("", "v"), "the key \"\" is refused; give it 1 to 512 bytes"),
         (kv.put("k", vec![0; (1 << 20) + 1]), "1048577 bytes are too many; write at most 1048576 at once"),
-        (kv.put("k", "v").delete("k"), "the key \"k\" occurs twice in one write; write it once"),
+        (kv.put("k", "v").delete("k"), "the key \"k\" stands there twice; write it once"),
         (kv.put("k", "v").expires_in(Duration::ZERO), "a key cannot expire in 0ns; give it from a second to 30 days"),
         (
             (0..129).fold(kv.delete("k"), |write, number| write.delete(&number.to_string())),

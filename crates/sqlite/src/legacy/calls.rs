@@ -99,7 +99,7 @@ pub(crate) fn slow_entry(engine: &Engine, slow_after: Duration) -> Option<String
     let (index, _) = lock(&engine.local.legacy.running_entry).filter(|(_, since)| since.elapsed() >= slow_after)?;
     let name = engine.machine.name();
     Some(format!(
-        "the database {name:?} has not finished the write of entry {index}. If it never finishes on any node, skip it: \
-         restart each node with {SKIP_VARIABLE}={name}:{index}, and set that on nodes that join later too"
+        "{name:?} has not finished the write of entry {index}. If no node ever does, each one needs \
+         {SKIP_VARIABLE}={name}:{index}, also one that joins later"
     ))
 }

@@ -70,16 +70,14 @@ impl OldEngine {
         } else if files::exists(folder, MANIFEST)? {
             // The converted file is gone in the middle of a conversion. Without this error, the page store would open
             // the old file and overwrite it.
-            return synced.map_or(Ok(None), |_| {
-                Err(DiskError::Damaged(format!("{CONVERTED_FILE} is missing from the data directory")))
-            });
+            return synced.map_or(Ok(None), |_| Err(DiskError::Damaged(format!("{CONVERTED_FILE} is lost"))));
         }
         let bookmark = self.replica.insert(Replica::open(&self.local.main_file(), &self.local.legacy.pool)?).bookmark;
         let [old_synced, store_synced] = synced.unwrap_or_default();
         check_includes(MAIN_FILE, bookmark, old_synced)?;
         check_includes(CONVERTED_FILE, store.bookmark, store_synced)?;
         let stage = match (bookmark == Bookmark::default(), is_converting) {
-            (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is missing from the data directory"))),
+            (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is lost"))),
             (true, false) => EngineStage::Blank,
             (false, false) => EngineStage::Statements,
             (false, true) => EngineStage::Converting,
@@ -203,7 +201,7 @@ impl OldEngine {
                 is_pause = matches!(note, Note::Pause);
                 match *note {
                     Note::Converted { after } if last.0 < after => {
-                        Err(DiskError::Damaged(format!("{MAIN_FILE} lacks the changes of log entry {after}")))
+                        Err(DiskError::Damaged(format!("{MAIN_FILE} lacks entry {after}")))
                     }
                     // Accept the copy only if no write has followed the entry at which it was taken.
                     Note::Converted { after } => Ok(last.0 == after),
@@ -242,7 +240,7 @@ impl OldEngine {
 /// Fails if a file has lost entries that it had synced.
 fn check_includes(file: &str, found: Bookmark, synced: Bookmark) -> Result<(), DiskError> {
     if found.last() < synced.last() {
-        return Err(DiskError::Damaged(format!("{file} lacks the changes of log entry {}", synced.index())));
+        return Err(DiskError::Damaged(format!("{file} lacks entry {}", synced.index())));
     }
     Ok(())
 }

@@ -133,11 +133,7 @@ impl Drop for Machine {
             Ok(()) if self.local.is_current() => folder::write_shutdown_marker(self.local.folder(), self.bookmark),
             Ok(()) => {}
             Err(error) => {
-                log!(
-                    WARN,
-                    "{MAIN_FILE} is not up to date, so do not open it with another program, and read it only through \
-                     `slimcluster extract`: {error}"
-                )
+                log!(WARN, "{MAIN_FILE} is not up to date, so open it with no other program: {error}")
             }
         }
     }

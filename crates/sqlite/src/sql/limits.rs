@@ -76,8 +76,7 @@ pub(crate) fn restart() -> Result<(), Fault> {
 pub(crate) fn check() -> Result<(), Fault> {
     RUNNING.with_borrow(|running| match running {
         Some(Running { caller: Some(caller), .. }) if caller.has_stopped_waiting() => Err(Fault::transient(
-            "the SQL was cancelled, because it held up writes, a transfer of the database between nodes, or the \
-             shutdown of this node: try again",
+            "the SQL was ended, because it held up writes, a transfer, or the stop of this node: try again",
         )),
         Some(Running { began, time_max, .. }) if began.elapsed() > *time_max => Err(too_slow(*time_max).into()),
         Some(Running { memory_before: Some(before), .. }) if memory_used() - before > MEMORY_BYTES_MAX => {

@@ -43,11 +43,7 @@ pub(super) fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>
         return Ok(());
     };
     for (number, sql) in migrations.iter().filter(|(it, _)| applied.contains(it) && !recorded.contains_key(it)) {
-        log!(
-            INFO,
-            "migration {number} counts as applied, because the database's schema or another tool's migration table \
-             shows that it has already run"
-        );
+        log!(INFO, "migration {number} counts as applied, because the database has had it before");
         file.internal(|it| schema::record_migration(it, *number, sql))?;
     }
     Ok(())
@@ -104,10 +100,7 @@ fn applied_by_schema(
         .min_by_key(|(count, (columns, others))| (columns.len(), others.len(), usize::try_from(counted) != Ok(*count)));
     let (count, (columns, _)) = closest.unwrap_or_default();
     if let Some(column) = columns.first() {
-        let reason = format!(
-            "its schema is not that after any migration of this build: compare the {column} with the migrations, and \
-             correct the file"
-        );
+        let reason = format!("its schema is not that after any migration: compare the {column}, and correct the file");
         return Err(SqlError::invalid(reason).into());
     }
     Ok(migrations.keys().copied().take(count).collect())

@@ -64,13 +64,8 @@ impl Import {
         let migrations = &session.local.build.migrations;
         let rows = adopt(&session.connect().map_err(of_file)?, migrations).map_err(of_file)?;
         for number in required_migrations.keys() {
-            let unknown = || {
-                SqlError::invalid(
-                    "the database has applied it, but this build does not have it: import on a node with the newest \
-                     build",
-                )
-                .into()
-            };
+            let unknown =
+                || SqlError::invalid("this build does not have it: import on a node with the newest build").into();
             let sql = migrations.get(number).ok_or_else(unknown);
             sql.and_then(|sql| schema::migrate(&session.connect()?, *number, sql)).map_err(|fault| match fault {
                 Fault::Sql(error) => Error::of_migration(*number, error),

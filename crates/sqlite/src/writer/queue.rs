@@ -162,10 +162,7 @@ impl WriteQueue {
             state.dismiss_thread();
             if state.threads >= THREADS_MAX {
                 let name = self.machine.name();
-                self.machine.report_stuck(format!(
-                    "{THREADS_MAX} writes to the database {name:?} hang in a typed command's code or in SQLite, and \
-                     block all writer threads"
-                ));
+                self.machine.report_stuck(format!("{THREADS_MAX} writes to {name:?} hang in their code"));
             }
         }
         self.end_late_waits(&mut state, now);

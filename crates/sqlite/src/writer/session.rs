@@ -129,9 +129,7 @@ impl Session {
             Task::Import(import) => import.run(self, connection)?,
             // A step of an import for the engine of release 0.1.2, which the conversion has overtaken.
             Task::Write(_) => {
-                return Err(Error::Unavailable(
-                    "it was converted to the current engine during the import: import again".to_owned(),
-                ));
+                return Err(Error::Unavailable("it was just converted: import again".to_owned()));
             }
         }
         Ok(Done::Nothing)

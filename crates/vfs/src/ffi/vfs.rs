@@ -46,7 +46,7 @@ pub(crate) fn register() -> Result<(), Error> {
         if has_all && register_one(direct::vfs) {
             Ok(())
         } else {
-            Err("this SQLite lacks the VFS \"unix\", or is not thread-safe: use a bundled SQLite")
+            Err("SQLite lacks its VFS \"unix\", or threads: use a bundled SQLite")
         }
     });
     registered.map_err(|reason| Error::System(reason.to_owned()))

@@ -59,8 +59,7 @@ impl Hooks {
         }
         // SAFETY: see above.
         if !(HAS_PASSED_PROBE.load(Ordering::Relaxed) && unsafe { wal_pragma.answer(statement) }) {
-            let text =
-                "pragmas cannot report WAL mode, because the database uses UTF-16, or this SQLite version is unknown";
+            let text = "pragmas show no WAL mode, because the database uses UTF-16, or this SQLite is unknown";
             WARNING.call_once(|| log!(WARN, "{text}. Readers and writers still do not block each other"));
         }
     }

@@ -45,7 +45,7 @@ const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(8);
 
 const IGNORED_ERROR: &str =
     "the driver reads only the first row of a write with RETURNING, and ignores errors of its commit";
-const IGNORED_ERROR_REMEDY: &str = "This statement cannot commit before that row, so put it into a transaction";
+const IGNORED_ERROR_REMEDY: &str = "This one cannot commit before that row, so put it into a transaction";
 
 pub(crate) struct Replica {
     /// The replicated file: its versions, its write lock and its commits.
@@ -231,8 +231,7 @@ impl Replica {
             let has_lasted = self.now().since(since) > FAILURE_LASTS_FOR;
             match error {
                 ReadError::Failed { .. } if has_lasted && lacks_machine => {
-                    let remedy =
-                        "If the program attaches it later, attach all queues, databases and state machines first";
+                    let remedy = "If it is only late: attach all queues, databases and state machines first";
                     return Err(Failure::new(Cause::Unavailable, format!("{error}. {remedy}")));
                 }
                 ReadError::Failed { .. } if !has_lasted => {}

@@ -119,7 +119,7 @@ impl Replica {
         let _running = Arc::clone(&self.requests.running);
         let lost_before = self.pages.lost_reads();
         let answer = work.await;
-        let reason = "the outcome is unknown: the request may have read data from a commit that then failed";
+        let reason = "the outcome is unknown: the answer may rest on a commit that this node has lost";
         if self.pages.confirm_reads(lost_before).await { Ok(answer) } else { Err(Failure::new(Cause::Unknown, reason)) }
     }
 }

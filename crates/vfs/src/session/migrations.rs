@@ -130,7 +130,7 @@ impl Migrations {
         let is_held =
             lock(state).held.as_mut().map(|held| held.extend(replica.now(), ExtensionReason::Migration)).is_some();
         if !is_held {
-            let late = |_| Err(cannot_begin("there is no majority, or another node still holds the migration lock"));
+            let late = |_| Err(cannot_begin("there is no majority, or other nodes still run theirs"));
             let guard = timeout(2 * INFERRED_MAX, acquire(replica)).await.unwrap_or_else(late)?;
             lock(state).held =
                 Some(MigrationLock::Inferred { ends: replica.now() + IDLE_AFTER, has_allowed_long_write: false });
@@ -216,8 +216,7 @@ impl MigrationTransaction {
 
     /// Fails if this node has lost the explicit lock, because another node may run the same migrations by now.
     pub fn check_lock(&self) -> Result<(), Failure> {
-        let lost =
-            || Failure::new(Cause::Interrupted, "this node has lost the migration lock: run the migrations again");
+        let lost = || Failure::new(Cause::Interrupted, "this node has lost the migration lock: run them again");
         if self.explicit.as_ref().is_none_or(Hold::is_held) { Ok(()) } else { Err(lost()) }
     }
 

@@ -141,7 +141,7 @@ impl Session {
         let first = if continues_wait { Some(transaction.first) } else { None };
         transaction.writer.get_or_insert(statement);
         if self.purpose == Purpose::Import && self.bytes() > 0 {
-            return Err(Failure::new(Cause::Busy, "another node has written to the database before this import"));
+            return Err(Failure::new(Cause::Busy, "another node has filled the database"));
         }
         self.migration.iter_mut().for_each(MigrationTransaction::on_writing);
         let attempt = first.unwrap_or_else(|| self.attempt(statement));

@@ -69,10 +69,9 @@ impl Session {
     /// committed, and the program could repeat the write.
     pub fn explain(&mut self, failure: Failure) -> Failure {
         match self.early() {
-            Some(_) => Failure::new(
-                Cause::Unknown,
-                format!("the statement has committed, but later writes failed (check before you repeat it): {failure}"),
-            ),
+            Some(_) => {
+                Failure::new(Cause::Unknown, format!("the statement has committed, but later writes fail: {failure}"))
+            }
             None => failure,
         }
     }
@@ -183,7 +182,7 @@ impl Session {
                 block_on(self.file.connection.end());
                 Err(Failure::new(
                     Cause::Unknown,
-                    "the statement has failed, but may have committed before its first row: check before you repeat it",
+                    "the statement has committed before its first row, and then failed: check before you repeat it",
                 ))
             }
         }

@@ -6,10 +6,8 @@ use super::steps::Step;
 use crate::ffi::SqliteError;
 use crate::{Cause, Failure};
 
-pub(super) const REFUSED: &str =
-    "this is refused: the shell may not use other files, load extensions, or set pragmas that affect the process";
-pub(super) const LET_WRITERS_WAIT: &str =
-    "split it, or give --hold-writers to run it although other writers may time out";
+pub(super) const REFUSED: &str = "this is refused: the shell reaches no other file, and has only harmless pragmas";
+pub(super) const LET_WRITERS_WAIT: &str = "split it, or give --hold-writers to let them wait and fail meanwhile";
 const CANCELLED: &str = "the SQL has run for an hour, or takes too much memory: add an index, or do the work in parts";
 const TOO_LARGE: &str = "the SQL needs more memory than this node can spare, or a value has more than 64 MiB: \
                          select length() or fewer columns, or work on a file from `slimcluster extract`";

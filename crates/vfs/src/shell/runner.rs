@@ -62,11 +62,7 @@ impl<'a> Runner<'a> {
             let changes_rows = begins_with(sql, &["insert update delete replace with"]);
             self.last = Some(Compiled { statement, kind, changes_rows });
         }
-        let last = self.last.as_mut().ok_or_else(|| {
-            ShellError::new(
-                "the request repeats a statement before it has named one: give its first line the field `sql`",
-            )
-        })?;
+        let last = self.last.as_mut().ok_or_else(|| ShellError::new("the first line has no `sql`"))?;
         let was_in_transaction = self.connection.is_in_transaction();
         let (total_before, _) = self.connection.changes();
         let result = last.statement.bind(params).and_then(|()| self.output.send_rows(&mut last.statement));

@@ -75,9 +75,7 @@ impl<'a> Steps<'a> {
 
     pub fn read(&mut self) -> Result<Option<Step>, ShellError> {
         let mut line = Vec::new();
-        let malformed = |error| {
-            ShellError::new(format!("a line is malformed, so this is no request of `slimcluster sql`: {error}"))
-        };
+        let malformed = |error| ShellError::new(format!("a line is malformed: {error}"));
         match (&mut self.body).take(self.bytes_max).read_until(b'\n', &mut line).map_err(ShellError::new)? as u64 {
             0 => Ok(None),
             bytes if bytes < self.bytes_max => serde_json::from_slice(&line).map(Some).map_err(malformed),

@@ -68,9 +68,8 @@ struct SourceConnection(Handle);
 /// Parses `head`, the first line of the request. Returns it, a connection that has the file at `path` attached, and the
 /// script that restores the tables.
 pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), ShellError> {
-    let mut wanted: Wanted = serde_json::from_slice(head).map_err(|it| {
-        ShellError::new(format!("the first line is malformed, so this is no request of `slimcluster sql`: {it}"))
-    })?;
+    let mut wanted: Wanted =
+        serde_json::from_slice(head).map_err(|it| ShellError::new(format!("the first line is malformed: {it}")))?;
     let checked = transfer::checked_source(replica.cluster(), path).map(drop);
     checked.map_err(|error| ShellError::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
 
@@ -128,10 +127,7 @@ impl SourceConnection {
         };
         let Some(definition) = schema("file", "'table'")?.pop() else {
             let known = self.values("SELECT name FROM file.sqlite_master WHERE type = 'table' ORDER BY name")?;
-            return Err(ShellError::new(format!(
-                "the file has no table {table:?}; it has these: {}",
-                known.join(", ")
-            )));
+            return Err(ShellError::new(format!("it has no table {table:?}; it has these: {}", known.join(", "))));
         };
         let all = columns("1")?;
         let keys = columns("pk")?;
@@ -163,7 +159,7 @@ impl SourceConnection {
             plan.triggers.extend(schema("file", "'trigger'")?);
         } else if keys.is_empty() {
             return Err(ShellError::new(format!(
-                "{table:?} has no primary key, so its missing rows cannot be identified. {INTO_HINT}"
+                "{table:?} has no primary key, so its lost rows cannot be told. {INTO_HINT}"
             )));
         } else {
             let present = |columns: &[String]| {

@@ -220,9 +220,7 @@ impl Changes {
         pending: &mut PendingChange,
     ) -> Option<Result<(), Unchanged>> {
         let Some(raft) = &state.raft else {
-            return Some(Err(pending.unanswered(
-                "this node has not joined a cluster yet, or its consensus has stopped or is off".to_owned(),
-            )));
+            return Some(Err(pending.unanswered("this node takes no part in a cluster".to_owned())));
         };
         if pending.is_fulfilled(cx, state) {
             return Some(Ok(()));

@@ -126,9 +126,7 @@ impl View<'_> {
         };
         let Some(gone) = self.configuration.nodes().iter().find(is_gone) else { return Step::Nothing };
         match self.configuration.edited(|nodes| nodes.retain(|node| node.id != gone.id)) {
-            Ok(next) => {
-                Step::Change(next, format!("the learner {} is gone, and is removed from the cluster", gone.name))
-            }
+            Ok(next) => Step::Change(next, format!("{} is gone, and had no vote", gone.name)),
             Err(_) => Step::Nothing,
         }
     }
@@ -211,7 +209,7 @@ impl View<'_> {
                 }
                 Some(learner) => {
                     let seconds = self.replacement_delay(gone.id, learner).as_secs();
-                    format!("{} takes the place of {name} if {name} does not answer for {seconds} s", learner.name)
+                    format!("{} takes the place of {name} if that does not answer for {seconds} s", learner.name)
                 }
             },
         )

@@ -100,7 +100,7 @@ fn a_voter_is_replaced_when_it_has_been_silent_for_long_enough() {
         let voters = [(1, "a", VOTER, HERE), (2, "b", VOTER, HERE), (3, "c", VOTER, liveness)];
         case(&[&voters[..], &[(4, name, LEARNER, HERE)]].concat()).next()
     };
-    assert_eq!(with("d", silent(59)), "d takes the place of c if c does not answer for 60 s");
+    assert_eq!(with("d", silent(59)), "d takes the place of c if that does not answer for 60 s");
     assert_eq!(with("d", silent(60)), "1 2 4 | ");
     assert!(with("c", silent(9)).contains("for 10 s"));
     assert_eq!(with("c", silent(10)), "1 2 4 | ");
@@ -297,7 +297,7 @@ fn every_path_prefers_the_same_heir() {
     assert_eq!(nodes().with(3, gone).next(), "1 2 6 | 4 5");
     assert_eq!(
         nodes().with(3, |c1| c1.liveness = silent(1)).next(),
-        "c2 takes the place of c1 if c1 does not answer for 60 s"
+        "c2 takes the place of c1 if that does not answer for 60 s"
     );
     assert_eq!(nodes().after(Change::Remove(NodeId(3))), "1 2 6 | 4 5");
     assert_eq!(nodes().after(Change::Replace(NodeId(3))), "1 2 6 | 4 5");
@@ -339,7 +339,7 @@ fn the_votes_return_only_while_all_is_calm() {
     assert_eq!(nodes().with(4, |c1| c1.stability = Stability::Unstable).next(), "nothing");
     assert_eq!(nodes().with(4, |c1| c1.fitness = Fitness::Unfit).next(), "nothing");
     let away = |seconds| in_zones("a1 a2 b1 c1").with(3, |b1| b1.liveness = silent(seconds)).next();
-    assert_eq!([away(2), away(3)], ["c1 takes the place of b1 if b1 does not answer for 60 s", "1 3 4 | 2"]);
+    assert_eq!([away(2), away(3)], ["c1 takes the place of b1 if that does not answer for 60 s", "1 3 4 | 2"]);
     for id in 1..=4 {
         let text = nodes().with(id, |known| known.stability = Stability::OnProbation).next();
         assert_eq!(text, "c1 takes the vote of a2 once the nodes have been stable for a while");

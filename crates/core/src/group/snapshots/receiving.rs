@@ -126,9 +126,7 @@ impl SnapshotReceiver {
             Err(reason) => {
                 // An offer after a pause tries again.
                 transfer.stage = ReceiveStage::Paused { since: cx.now() };
-                let text = format!(
-                    "the snapshot at {index} from the leader cannot be stored: {reason}. This node tries again"
-                );
+                let text = format!("the snapshot at {index} from another node is not stored: {reason}");
                 cx.warn_of(Subject::Snapshot, text);
             }
         }

@@ -165,9 +165,7 @@ impl DiskBacklogs {
     pub fn have_fetched(&self, needs: &RequiredCommands) -> Result<bool, String> {
         needs.iter().try_fold(true, |all, (name, last)| match self.0.get(name) {
             Some(backlog) => Ok(all & backlog.has_synced(SnapshotOrigin::Leader, *last)),
-            None => Err(format!(
-                "it needs the on-disk state machine {name:?}: attach that machine, or deploy a build that attaches it"
-            )),
+            None => Err(format!("it needs the state machine {name:?} on disk: attach it, or deploy a build that does")),
         })
     }
 }

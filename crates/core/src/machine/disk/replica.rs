@@ -295,7 +295,7 @@ impl Replica {
             count = batch.results.len();
             if count == 0 {
                 return Err(DiskError::Failed(
-                    "its `apply` returned without applying a command: it must apply at least one command of the batch"
+                    "its apply has returned without applying a command: it must apply at least one command of the batch"
                         .to_owned(),
                 ));
             }
@@ -361,7 +361,8 @@ impl Replica {
 
 fn state_too_old(last: LogId, needed: LogId) -> DiskError {
     DiskError::Damaged(format!(
-        "its files end with entry {}, but must include entry {}: they may have been deleted, or replaced by older ones",
+        "its files end with entry {}, and the log continues after {}: they may have been deleted, or replaced by \
+         older ones",
         last.index, needed.index
     ))
 }

@@ -30,7 +30,7 @@ impl Host {
         let announced =
             MachineEntry::decode(entry.payload).map_err(|error| self.halt(entry.index, error.to_string()))?;
         if let Some(Err(unknown)) = announced.format.map(format::check) {
-            return Err(self.halt(entry.index, format!("from this entry on, the log {unknown}")));
+            return Err(self.halt(entry.index, format!("the log after it {unknown}")));
         }
         // From version 6 on, the replicated state records the format version. It can change how states are encoded, and
         // so all their digests.

@@ -146,7 +146,7 @@ impl Host {
                 Some(Ok(baseline))
             }
             Err(_) if self.receiving.as_ref().is_some_and(|(newer, _)| *newer > index) => None,
-            Err(error) => Some(Err(format!("the snapshot at entry {index} was discarded: {error}"))),
+            Err(error) => Some(Err(format!("the snapshot at {index} is given up: {error}"))),
         }
     }
 
@@ -179,9 +179,7 @@ impl Host {
     pub fn receive(&mut self, index: Index, piece: Option<(u64, Bytes)>) -> Result<Received, String> {
         if index <= self.replicated.applied {
             // From here on, this host may write a snapshot of its own at the same index.
-            return Err(format!(
-                "the snapshot at entry {index} is no longer needed, because this node has applied that entry"
-            ));
+            return Err(format!("the snapshot at {index} is no longer needed"));
         }
         // Continue the transfer of the same snapshot. But if a complete snapshot is offered again, the storage has lost
         // it, so ask the storage what it still has.

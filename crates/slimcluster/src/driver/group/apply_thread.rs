@@ -128,8 +128,8 @@ impl<O: ApplyObserver> ApplyThread<O> {
         if !ends_within(END_WAIT_MAX, &self.thread) {
             log!(
                 WARN,
-                "the node stops without waiting for a state machine that still applies a command or writes a \
-                 snapshot. If this repeats, look for a call that blocks in that state machine"
+                "a state machine still applies a command or writes its state; its thread is left to itself. The node \
+                 stops without it. If this repeats, look for a call that blocks in that state machine"
             );
         } else if self.thread.join().is_err() {
             log!(ERROR, "the apply thread panicked: the panic message above has the cause; please report it as a bug");
@@ -338,11 +338,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             && (Index(1)..at).contains(&published)
         {
             let node = &self.shared.settings.node_name;
-            log!(
-                INFO,
-                node,
-                "log entry {at} has converted the data of release 0.1.0 to a newer format; older builds cannot open it"
-            );
+            log!(INFO, node, "entry {at} has converted the data of release 0.1.0; older builds cannot open it");
         }
         applier.observer.before_publish(&self.shared);
         // A halted state machine, as after a panic in `apply`, applies nothing more. Its callers must not wait for it.
@@ -375,13 +371,13 @@ impl<O: ApplyObserver> SharedApplier<O> {
 impl<O> Applier<O> {
     fn restore(&mut self, baseline: Baseline) {
         if let Err(error) = self.host.restore(baseline) {
-            log!(ERROR, "the state cannot be restored from this node's snapshot: {error}");
+            log!(ERROR, "the state cannot be restored: {error}");
         }
     }
 
     fn register(&mut self, name: String, machine: Box<dyn Machine>) {
         if let Err(error) = self.host.register(name.clone(), machine) {
-            log!(ERROR, "the state machine {name:?} was not attached: {error}");
+            log!(ERROR, "the machine {name:?} was not attached: {error}");
         }
     }
 

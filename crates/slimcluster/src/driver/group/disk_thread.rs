@@ -160,10 +160,7 @@ impl DiskThread {
         if let Some(Trouble::Unusable(reason)) =
             trouble.filter(|new| self.availability.borrow().trouble.as_ref() != Some(new))
         {
-            let text = format!(
-                "the state of {:?} is not usable, so this node fetches it again from a peer: {reason}",
-                self.name
-            );
+            let text = format!("the state of {:?} is not usable, so this node fetches it again: {reason}", self.name);
             log!(WARN, node = shared.settings.node_name, "{text}");
             // Show it in the list of recent events on the dashboard, too.
             shared.note(text, None);
@@ -193,9 +190,7 @@ impl DiskThread {
         let health = self.health();
         let transfer_obstacle = health.transfer_obstacle.as_deref();
         let text = match (&self.availability.borrow().trouble, transfer_obstacle) {
-            (Some(Trouble::Full(reason)), _) => {
-                Some(format!("the state machine {name:?} cannot write its state to disk: {reason}"))
-            }
+            (Some(Trouble::Full(reason)), _) => Some(format!("{name:?} cannot write its state: {reason}")),
             (Some(Trouble::Unusable(reason)), _) => {
                 let transfer = transfer_obstacle.unwrap_or("This node fetches it from another one");
                 Some(format!("the state of {name:?} is not usable: {reason}. {transfer}"))
@@ -216,7 +211,7 @@ impl DiskThread {
         health.busy_since.filter(|since| since.elapsed() >= SLOW_STEP)?;
         let applied = self.availability.borrow().readable?.index();
         let is_explained = health.reported.iter().any(|problem| problem.kind.stops_writes());
-        let text = format!("the state machine {:?} has applied none of its waiting commands for seconds", self.name);
+        let text = format!("{:?} has applied none of its waiting commands for seconds", self.name);
         (applied < self.backlog.last().index && !is_explained).then(|| Problem::new(ProblemKind::SlowApply, text))
     }
 
@@ -234,8 +229,8 @@ impl DiskThread {
         if !thread.is_none_or(ends) {
             log!(
                 WARN,
-                "the node stops without waiting for an on-disk state machine that is still busy. Its folder stays \
-                 locked until it finishes or the process ends"
+                "a state machine on disk still works; its thread is left to itself. Its folder stays locked until it \
+                 finishes or the process ends"
             );
         }
     }

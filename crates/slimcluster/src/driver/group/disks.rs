@@ -77,8 +77,9 @@ impl Disks {
             Some(NodeContext { durability: Durability::Ephemeral, .. }) => {
                 MachineFiles::temporary(&std::env::temp_dir().join(format!("slimcluster-{:032x}-{name}", own.0)), name)
             }
-            _ => Err("this node's storage has no folder for its files: use Wal, or implement SnapshotStore::folder"
-                .to_owned()),
+            _ => {
+                Err("the storage of this node names no folder: use Wal, or implement SnapshotStore::folder".to_owned())
+            }
         }
     }
 

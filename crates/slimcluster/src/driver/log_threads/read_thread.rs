@@ -49,7 +49,7 @@ impl ReadThread {
                             log!(
                                 ERROR,
                                 node,
-                                "log entries {first} to {last} cannot be read back: {error}; check this node's disk"
+                                "entries {first} to {last} cannot be read back: {error}; check this node's disk"
                             );
                             // An empty answer tells the core that nothing could be read.
                             Fetched { group, first, runs: Vec::new() }

@@ -53,8 +53,8 @@ pub(super) async fn advertised_within(
         if guess.is_ambiguous {
             log!(
                 WARN,
-                "this node is bound to every interface, and its seeds do not show which address other nodes can reach: \
-                 advertising {}; set the advertised address (SLIMCLUSTER_ADVERTISE) if that is wrong",
+                "bound to every interface, and no seed tells which address others reach: advertising {}; set the \
+                 advertised address if that is wrong",
                 guess.ip
             );
         }

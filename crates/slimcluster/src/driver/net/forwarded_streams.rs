@@ -101,15 +101,11 @@ impl ForwardedStreams {
         EstablishedStream { stream, session, .. }: EstablishedStream,
         peer: SocketAddr,
     ) -> io::Result<ForwardedStream> {
-        let session =
-            session.ok_or_else(|| io::Error::other("this node has no cluster key, so it cannot encrypt the stream"))?;
+        let session = session.ok_or_else(|| io::Error::other("this node has no key"))?;
         if !(&*stream as &dyn Any).is::<tokio::net::TcpStream>() {
             let permit = Arc::clone(&self.non_tcp_permits).try_acquire_owned();
-            let permit = permit.map_err(|_| {
-                io::Error::other(format!(
-                    "this node has reached its limit of {NON_TCP_STREAMS_MAX} connections for forwarded requests"
-                ))
-            })?;
+            let permit = permit
+                .map_err(|_| io::Error::other(format!("{NON_TCP_STREAMS_MAX} connections forward requests already")))?;
             return Ok(ForwardedStream { carrier: Carrier::Other(Mutex::new(stream), permit), session, peer });
         }
         let tcp =

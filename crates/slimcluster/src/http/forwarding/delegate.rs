@@ -152,7 +152,7 @@ impl Delegate {
         let mut last_logged = self.shared.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
         if last_logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             *last_logged = Some(Instant::now());
-            log!(WARN, "a request could not be forwarded to another node, and its client got an error: {reason}");
+            log!(WARN, "a forwarded request fails: {reason}");
         }
         public_text.to_owned()
     }

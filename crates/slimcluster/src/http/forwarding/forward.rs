@@ -109,7 +109,7 @@ impl<'a> Forward<'a> {
             return Err(answers::not_forwardable(role));
         }
         if wants_web_socket && shared.locator.stopping().now_or_never().is_some() {
-            return Err(answers::not_applied("not applied: this node is shutting down; connect to another node"));
+            return Err(answers::not_applied("not applied: this node stops; connect to another node"));
         }
         let protocol = match parts.version {
             _ if grpc::is_call(parts.version, &parts.headers) => Protocol::Http2,
@@ -147,9 +147,8 @@ impl<'a> Forward<'a> {
                     Err(Failure::NotRetryable(reason)) => break reason,
                     Err(Failure::WrongServer(status)) => {
                         let reason = format!(
-                            "the answer from {} is not from the {} that was asked; the outcome is unknown. Its status is \
-                             {status}. On that node, the route may lack the forwarding layer, or other middleware \
-                             has answered first",
+                            "the answer from {} is not from the {} that was asked; the outcome is unknown. Its \
+                             status is {status}. That route may lack the layer there, or an outer layer has answered",
                             target.authority,
                             locator.role()
                         );
@@ -251,11 +250,7 @@ impl<'a> Forward<'a> {
             };
         };
         let Err(failure) = health.check().await else { return Ok(Some(health)) };
-        let reason = format!(
-            "the {} has not passed its HTTP health check: {}",
-            self.layer.shared.locator.role(),
-            failure.reason
-        );
+        let reason = format!("the {} takes no requests: {}", self.layer.shared.locator.role(), failure.reason);
         Err(if failure.will_outlast(self.layer.wait, cluster, target.node) {
             Failure::NotRetryable(reason)
         } else {
@@ -269,7 +264,7 @@ impl<'a> Forward<'a> {
         let is_web_socket = self.upgrade.is_some();
         let is_stream = is_web_socket || self.protocol != Protocol::Http1;
         let permit = is_stream.then(|| Arc::clone(&shared.streams).try_acquire_owned()).transpose();
-        let permit = permit.map_err(|_| too_many("WebSockets and HTTP/2 requests", shared.locator.role()))?;
+        let permit = permit.map_err(|_| too_many("WebSockets and requests of HTTP/2", shared.locator.role()))?;
         Ok(StreamPermits { stream: permit, _web_socket: is_web_socket.then(WebSocketSlot::take).transpose()? })
     }
 
@@ -381,7 +376,7 @@ fn silence_error(target: &Target) -> String {
 }
 
 fn too_many(things: &str, role: &str) -> String {
-    format!("this node is already forwarding too many {things} to the {role}")
+    format!("too many {things} are on their way to the {role}")
 }
 
 /// Keeps only status and headers. The version and the extensions belong to the connection to the target.

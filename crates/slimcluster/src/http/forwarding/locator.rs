@@ -93,7 +93,7 @@ pub(super) async fn end_of_stream(
     };
     tokio::select! {
         () = outdated => format!("{} is no longer the {}", target.authority, locator.role()),
-        () = stopped => "the node that forwards the stream is shutting down".to_owned(),
+        () = stopped => "the node that forwards the stream stops".to_owned(),
     }
 }
 

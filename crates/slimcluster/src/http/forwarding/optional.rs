@@ -29,7 +29,7 @@ impl LocalFallback {
 
     pub fn on_refusal(&self, target: &Target, reason: &str) {
         if !self.avoids(target) {
-            log!(INFO, "forwarding to the leader failed, so this node handles requests itself for now: {reason}");
+            log!(INFO, "requests stay on this node for a while, which may be slower: {reason}");
             let refusal = (target.addressee.clone(), Instant::now());
             *self.avoided.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal);
         }

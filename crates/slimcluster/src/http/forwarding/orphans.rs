@@ -62,8 +62,8 @@ fn finish_in_background(handler: BoxFuture<'static, ()>, layer: Delegate, reques
     let Ok(slot) = Arc::clone(&layer.shared.orphans).try_acquire_owned() else {
         return log!(
             WARN,
-            "the handler of a forwarded request was cancelled midway: its connection closed, and too many handlers \
-             are already finishing without one. Check whether a node has crashed"
+            "a forwarded handler is cancelled, because too many others have lost their connections. Check whether a \
+             node has crashed"
         );
     };
     runtime.spawn(boxed(async move {

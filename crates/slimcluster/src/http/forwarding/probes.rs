@@ -253,10 +253,7 @@ impl Prober {
             && self.target.server != HttpServer::Sealed
             && has_cluster_key(&self.cluster)
         {
-            return Err(ProbeFailure::new(
-                FailureKind::Unreachable,
-                "its HTTP server has just started, and is not yet known to accept encrypted requests".to_owned(),
-            ));
+            return Err(ProbeFailure::new(FailureKind::Unreachable, "its server has just started".to_owned()));
         }
         Ok(())
     }

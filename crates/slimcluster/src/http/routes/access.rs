@@ -66,8 +66,8 @@ impl Cluster {
                 log!(
                     WARN,
                     node = settings.node_name,
-                    "HTTP clients on this host need no token, and remote clients behind a proxy on this host may \
-                     look local: set SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"
+                    "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
+                     SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"
                 );
             });
         }
@@ -171,8 +171,8 @@ impl IntoResponse for Denial {
     fn into_response(self) -> Response {
         let (challenge, problem) = match self {
             Denial::NotLocal => {
-                let reason = "without a cluster key, only clients on the host of this node may do this, by 127.0.0.1 \
-                              or localhost: set SLIMCLUSTER_KEY";
+                let reason = "without a key, only clients on the host of this node may do this, by 127.0.0.1 or \
+                              localhost: set SLIMCLUSTER_KEY";
                 return answers::text(StatusCode::FORBIDDEN, reason);
             }
             // RFC 6750, 3.

@@ -29,8 +29,7 @@ const CONVERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the action `name` on the object `row` of `table`.
 pub(super) async fn act(cluster: Cluster, table: String, name: String, row: String, body: Body) -> Result<Response> {
-    let unknown =
-        format!("this node has no {} {}: GET /cluster lists the names under `tables`", Excerpt(&table), Excerpt(&row));
+    let unknown = format!("this node has no {} {}: GET /cluster lists the tables", Excerpt(&table), Excerpt(&row));
     let (pieces, received) = mpsc::channel(1);
     let answering = cluster.act(&table, Action { name, row, body: received });
     let answering = answering.ok_or_else(|| answers::refused(StatusCode::NOT_FOUND, unknown))?;

@@ -157,9 +157,9 @@ async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -
         Err(SendError::NotSent { reason }) => {
             answers::not_applied(format_args!("nothing was done, because {name} cannot be reached: {reason}"))
         }
-        Err(SendError::Unknown { reason }) => answers::unknown(format_args!(
-            "the outcome is unknown: {name} may have got the request, but did not respond: {reason}"
-        )),
+        Err(SendError::Unknown { reason }) => {
+            answers::unknown(format_args!("{name} may have done it, or not: {reason}"))
+        }
     }
 }
 
@@ -221,13 +221,10 @@ async fn take_snapshot(cluster: &Cluster) -> Response {
     match timeout(cluster.shared().settings.request_timeout.now(), saved).await {
         Ok(saved) => Json(json!({ "index": saved.index.0, "bytes": saved.bytes })).into_response(),
         Err(_) => match cluster.status().problems.iter().find(|problem| problem.kind == ProblemKind::SnapshotFailed) {
-            Some(problem) => answers::text(
-                StatusCode::ACCEPTED,
-                format_args!("the last attempt to write a snapshot has failed: {problem}"),
-            ),
-            None => {
-                answers::text(StatusCode::ACCEPTED, "the node is still writing the snapshot; /cluster shows the result")
+            Some(problem) => {
+                answers::text(StatusCode::ACCEPTED, format_args!("the last attempt has failed: {problem}"))
             }
+            None => answers::text(StatusCode::ACCEPTED, "the node still saves its state; /cluster shows the result"),
         },
     }
 }

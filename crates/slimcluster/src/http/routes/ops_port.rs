@@ -96,11 +96,7 @@ impl Cluster {
             match bind(&address, async {}).await {
                 Ok(listener) => serve_until(listener, self.starting_router(None), async { drop(done.await) }).await,
                 Err(error) => {
-                    log!(
-                        INFO,
-                        node = self.node_name(),
-                        "health checks are not served during the startup, because {address} cannot be bound: {error}"
-                    )
+                    log!(INFO, node = self.node_name(), "{address} answers no health checks now: {error}")
                 }
             }
         })

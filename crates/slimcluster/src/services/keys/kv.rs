@@ -98,7 +98,7 @@ pub enum WriteError {
         revision: Option<u64>,
     },
     /// The hold that this write depends on is lost. Nothing was written.
-    #[error("nothing was written: the hold is lost, so another process may continue this work")]
+    #[error("nothing was written: another process may continue this work")]
     Lost,
     /// All keys and values together would take more than 256 MiB. Nothing was written.
     #[error("nothing was written: all keys and values together have at most 256 MiB; delete some first")]
@@ -336,7 +336,7 @@ impl Write {
         }
         let mut keys = BTreeSet::new();
         if let Some(twice) = self.writes.iter().find(|write| !keys.insert(&write.key)) {
-            return invalid(format!("the key {:?} occurs twice in one write; write it once", twice.key));
+            return invalid(format!("the key {:?} stands there twice; write it once", twice.key));
         }
         let bytes: usize = self.writes.iter().filter_map(|write| write.value.as_ref()).map(Bytes::len).sum();
         if bytes > VALUES_BYTES_MAX {
@@ -410,4 +410,4 @@ const WRITES_MAX: usize = 128;
 pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
-const NO_CONSENSUS: &str = "it has no consensus, so it has no key-value store; call .consensus(..) on the builder";
+const NO_CONSENSUS: &str = "it has no consensus, so it has no keys; call .consensus(..) on the builder";

@@ -24,8 +24,7 @@ impl KeysOnLoop {
             self.full_until = Some(now + FULL_FOR);
         }
         if self.full_until.is_some_and(|until| now < until) {
-            problems
-                .push(Problem::new(ProblemKind::KeysFull, "new keys are refused, because the key-value store is full"));
+            problems.push(Problem::new(ProblemKind::KeysFull, "new keys are refused, because the limit is reached"));
         }
     }
 }

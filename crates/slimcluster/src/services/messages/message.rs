@@ -67,7 +67,7 @@ pub enum MessageError {
         files: usize,
     },
     /// The application sends faster than the node works.
-    #[error("this node is overloaded with pending messages and commands: try again")]
+    #[error("too many messages and commands wait in this node: try again")]
     Overloaded,
     /// The node has stopped.
     #[error("the node is stopping")]

@@ -48,10 +48,10 @@ pub enum RateError {
     #[error("more than 65,536 rate limits are in use: use fewer names, or a shorter period")]
     TooMany,
     /// No leader answered in time, or this node is stopping.
-    #[error("the rate limit could not be checked: {0}")]
+    #[error("the rate limit could not be asked: {0}")]
     Refused(Refused),
     /// The answer did not come in time.
-    #[error("the rate limit could not be checked, because the leader did not answer in time")]
+    #[error("the rate limit did not answer in time")]
     TimedOut,
 }
 

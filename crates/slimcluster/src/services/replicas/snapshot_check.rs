@@ -16,9 +16,7 @@ pub(in crate::services) fn on_checked(
     machine: &str,
     check: Result<(), MachineError>,
 ) {
-    let text = check
-        .err()
-        .map(|error| format!("snapshots of {machine:?} are unusable, so the log cannot be compacted: {error}"));
+    let text = check.err().map(|error| format!("no snapshot of {machine:?} can replace the log: {error}"));
     let was_known = services.reported.set_for(ProblemKind::SnapshotFailed, machine, text.clone());
     if !was_known && let Some(text) = text {
         log!(ERROR, node = shared.settings.node_name, "{text}");

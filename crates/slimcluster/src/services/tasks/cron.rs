@@ -39,7 +39,7 @@ impl CronTimes {
             log!(WARN, "the schedule {:?} {advice}", words.join(" "));
         }
         let times = CronTimes { text: words.join(" "), cron, zone, known_since: now };
-        if times.next(now).is_some() { Ok(times) } else { Err("no future date matches it".to_owned()) }
+        if times.next(now).is_some() { Ok(times) } else { Err("this date never comes".to_owned()) }
     }
 
     #[cfg(feature = "http")]
@@ -114,7 +114,7 @@ fn unlike_vixie_cron(fields: &[&str]) -> Option<String> {
     (has_step && !is_wildcard(day) && !is_wildcard(weekday) && !weekday.starts_with('+')).then(|| {
         format!(
             "runs if either day field matches, but Vixie cron requires both: write +{weekday} to require both, or a \
-             range instead of the * to silence this warning"
+             range instead of the * to keep it so"
         )
     })
 }
@@ -227,7 +227,7 @@ mod tests {
             ("0 22-2 * * *", "\"22-2\" is no valid hour"),
             ("0~30 * * * *", "\"0~30\" is no valid minute"),
             ("@reboot", "Invalid pattern: @reboot"),
-            ("0 0 31 2 *", "no future date matches it"),
+            ("0 0 31 2 *", "this date never comes"),
         ] {
             let found = CronTimes::read(expression, at("2027-01-01T00:00:00Z")).unwrap_err();
             assert!(found.starts_with(problem), "{found}");

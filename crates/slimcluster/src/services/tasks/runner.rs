@@ -117,7 +117,7 @@ impl Runner {
             let work = async { CatchPanics::begin(task)?.await };
             // The task is cancelled when the lease expires. In a graceful handover, it first gets a few seconds to end.
             let Ok(result) = hold.run_to_the_end(work).await else {
-                return log_event("was cancelled on this node: its hold is lost, so another node may run it");
+                return log_event("ends here, because another node may run it");
             };
             drop(running);
             // A run that lasted longer than the backoff resets it.
@@ -125,7 +125,7 @@ impl Runner {
                 pause = BACKOFF_MIN;
             }
             match result {
-                _ if !hold.is_held() => return log_event("has ended on this node, which is giving it up"),
+                _ if !hold.is_held() => return log_event("has ended here"),
                 Ok(()) => {
                     shown.enter(TaskStage::Done);
                     return log_event("is done");

@@ -41,17 +41,13 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
         conversion: Arc::clone(conversion),
     };
     match tokio::task::spawn_blocking(move || copier.run()).await.unwrap_or_else(|panic| Err(panic.into())) {
-        Ok(()) => log!(
-            INFO,
-            database = machine.name(),
-            "the conversion of this database from release 0.1.2 to the current engine is done"
-        ),
+        Ok(()) => log!(INFO, database = machine.name(), "the conversion to pages is done"),
         Err(_) if conversion.engine.local.stage() == EngineStage::Pages => {}
         Err(error) => {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
                 machine.report_damage(reason);
             }
-            let progress = format!("the conversion to the current engine was interrupted, and tries again: {error}");
+            let progress = format!("the conversion tries again: {error}");
             if lock(&conversion.progress).replace(progress.clone()).as_ref() != Some(&progress) {
                 log!(WARN, database = machine.name(), "{progress}");
             }
@@ -98,7 +94,7 @@ impl Copier {
                 result => return Ok(result?),
             }
         }
-        Err("new writes kept arriving during the last step, which needs a short pause of all writes".into())
+        Err("the writes do not pause".into())
     }
 
     /// Asks the state machine for a snapshot of the old file. It answers when it applies the next command, so this
@@ -144,11 +140,7 @@ impl Copier {
     /// it.
     fn continue_at(&self, version: Option<CommitId>) -> Result<(), BoxError> {
         self.begin()?;
-        if version == self.file.with(|it| it.version()) {
-            Ok(())
-        } else {
-            Err("another node is converting the same database".into())
-        }
+        if version == self.file.with(|it| it.version()) { Ok(()) } else { Err("another node converts, too".into()) }
     }
 
     fn begin(&self) -> Result<(), BoxError> {

@@ -143,11 +143,7 @@ impl Conversion {
             }
         }
         machine.submit(Write::Convert).await??;
-        log!(
-            INFO,
-            database = machine.name(),
-            "the conversion of this database from release 0.1.2 to the current engine has begun"
-        );
+        log!(INFO, database = machine.name(), "the conversion to pages has begun");
         Ok(())
     }
 
@@ -160,11 +156,7 @@ impl Conversion {
 
     /// Answers `slimcluster convert`.
     pub async fn answer_operator(&self) -> slimcluster::Result<ActionAnswer> {
-        let progress = || {
-            lock(&self.progress)
-                .clone()
-                .unwrap_or_else(|| "another node is sending its database file, or is about to".to_owned())
-        };
+        let progress = || lock(&self.progress).clone().unwrap_or_else(|| "a node sends its file".to_owned());
         match self.ensure_started().await {
             Ok(true) => Ok(ActionAnswer::Whole(Vec::new())),
             Ok(false) => Ok(ActionAnswer::Running(progress())),

@@ -57,7 +57,7 @@ pub(super) fn apply(writer: &mut Writer, local: &LocalState, batch: &mut Batch<'
             BatchStop::Node(error) => return Err(error),
             BatchStop::End => {
                 return Err(DiskError::Failed(
-                    "internal error: a batch has ended before its first command; please report this bug".to_owned(),
+                    "a batch has ended before its first command: report this as a bug".to_owned(),
                 ));
             }
         }
@@ -84,10 +84,7 @@ fn try_batch(
         (broken, Some(last)) if plan.failure.is_none() || plan.succeeded != Some(last) => {
             BatchStop::Again(RetryPlan { succeeded: Some(last), failure: Some(broken.reply()), ..RetryPlan::default() })
         }
-        (broken, _) => BatchStop::Node(DiskError::Failed(format!(
-            "SQLite cannot commit the changes of several log entries: {}",
-            broken.reply()
-        ))),
+        (broken, _) => BatchStop::Node(DiskError::Failed(format!("SQLite cannot end a batch: {}", broken.reply()))),
     };
     // A retry covers the commands that have succeeded, and the failed one after them.
     let commands_max = plan.succeeded.map(|succeeded| succeeded + usize::from(plan.failure.is_some()));

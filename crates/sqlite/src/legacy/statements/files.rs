@@ -156,9 +156,7 @@ impl Files {
     pub(super) fn close(&mut self, writer: &Writer) -> Result<(), DiskError> {
         self.end_image();
         // `DiskError::Full` stands for any failure that may pass, here and below.
-        let held = || {
-            DiskError::Full("another program reads the database file, which prevents the last checkpoint".to_owned())
-        };
+        let held = || DiskError::Full("another program reads it".to_owned());
         if self.checkpoint(writer, "TRUNCATE")? { Ok(()) } else { Err(held()) }
     }
 
