@@ -28,7 +28,7 @@ pub enum PageError {
     Unavailable(String),
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error("the commit may have happened, or may still happen: {0}")]
+    #[error("the commit may have happened, or may still happen: {0}; check before you repeat the transaction")]
     Unknown(String),
 }
 

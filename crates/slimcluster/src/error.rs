@@ -259,7 +259,7 @@ pub enum Refused {
     SlowWriter,
     /// This node's copy of a database, or of another state on disk, is damaged or missing. It takes the state from
     /// another node. Use another node meanwhile.
-    #[error("this node cannot use its state on disk: {reason}")]
+    #[error("this node cannot use its state on disk: {reason}; use another node, or try again later")]
     StateUnusable {
         /// The reason, in plain words.
         reason: String,

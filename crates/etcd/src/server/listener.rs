@@ -109,7 +109,12 @@ impl Server {
                     // logged.
                     Ok(_) if std::mem::replace(&mut is_full, true) => {}
                     Ok(_) => {
-                        log!(WARN, "the port for etcd is full at {} clients: raise `ulimit -n`", connections.len())
+                        let remedy = if connections.len() < CONNECTIONS_MAX {
+                            "raise `ulimit -n`"
+                        } else {
+                            "this limit is fixed, so spread the clients over more nodes"
+                        };
+                        log!(WARN, "the port for etcd is full at {} clients: {remedy}", connections.len())
                     }
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 }
