@@ -225,12 +225,15 @@ impl Changes {
         if pending.is_fulfilled(cx, state) {
             return Some(Ok(()));
         }
+        // The log shows the change, but may be outdated. The leader would write a needless entry for the request.
+        let awaits_read = is_fulfilled(cx, state, &pending.change);
         let is_stop = pending.purpose == Purpose::Stop;
         // If the whole cluster stops, its last nodes need not wait for a leader.
         let is_in_vain = is_stop && state.leader.is_none() && !raft.configuration().is_quorum(|id| cx.can_send_to(id));
         if cx.now() >= pending.until || is_in_vain {
             let late = || match state.leader {
                 None => format!("there is no leader: {}", missing_voters(cx, state, raft)),
+                Some(_) if awaits_read => "this node has not caught up with the leader: ask another node".to_owned(),
                 Some(_) => "the leader has not made the change yet, and may still make it".to_owned(),
             };
             return Some(Err(pending.reason.take().map_or_else(|| pending.unanswered(late()), Unchanged::Refused)));
@@ -240,7 +243,7 @@ impl Changes {
         let has_just_asked = pending.asked.is_some_and(|at| cx.now().since(at) < ASK_AGAIN_AFTER);
         // The answer to a last request might come too late, and turn a refusal into an unknown outcome.
         let keeps_refusal = pending.reason.is_some() && cx.now() + ASK_AGAIN_AFTER > pending.until;
-        if !is_stop && (has_just_asked || keeps_refusal) {
+        if awaits_read || !is_stop && (has_just_asked || keeps_refusal) {
             return None;
         }
         let leader = state.leader?.id;

@@ -127,3 +127,14 @@ fn an_outdated_log_fulfils_no_request() {
         }
     }
 }
+
+/// A program may ask for its number of voters at each start.
+#[test]
+fn a_request_that_is_already_fulfilled_writes_no_configuration() {
+    let mut host = settled();
+    let before = host.node.raft().unwrap().configured_at();
+    host.turn([Input::Change { request: RequestId(1), change: Change::KeepVoters(3) }]);
+    host.wait(SECOND);
+    assert_eq!(host.changed, [true]);
+    assert_eq!(host.node.raft().unwrap().configured_at(), before);
+}
