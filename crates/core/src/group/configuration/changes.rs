@@ -100,6 +100,8 @@ enum Purpose {
 impl PendingChange {
     fn is_fulfilled(&self, cx: &Context, state: &State) -> bool {
         let is_up_to_date = match (self.purpose, self.read) {
+            // The answer itself proves who leads, so a node that lags need not catch up.
+            (Purpose::Answer(_), ReadIndex::Known(_)) if matches!(self.change, Change::Lead(_)) => true,
             (Purpose::Answer(_), ReadIndex::Known(index)) => {
                 state.raft.as_ref().is_some_and(|raft| raft.commit_index() >= index)
             }

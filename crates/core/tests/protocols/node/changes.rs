@@ -3,7 +3,8 @@
 use slimcluster_core::bootstrap::{self, Claim};
 use slimcluster_core::io::{Input, RequestId};
 use slimcluster_core::peers::message::{Change, Hello, PeerMessage};
-use slimcluster_core::{Durability, GroupId, NodeId, Nonce};
+use slimcluster_core::raft::{AppendEntries, Message};
+use slimcluster_core::{Durability, GroupId, Index, NodeId, Nonce, Term};
 
 use super::support::{Host, SECOND, hello, ping};
 use crate::samples::{UUID, address, alive, formed_by};
@@ -137,4 +138,24 @@ fn a_request_that_is_already_fulfilled_writes_no_configuration() {
     host.wait(SECOND);
     assert_eq!(host.changed, [true]);
     assert_eq!(host.node.raft().unwrap().configured_at(), before);
+}
+
+#[test]
+fn a_node_that_lags_confirms_the_leader_by_its_read() {
+    let (mut host, group) = (Host::formed(), GroupId::DEFAULT);
+    host.accepts = Some(hello());
+    let link = host.greet(hello());
+    host.wait(SECOND / 10);
+    let (prev, leader_commit) = (host.node.raft().unwrap().last(), Index(1_000));
+    let append = AppendEntries { term: Term(2), prev, prev_chain: 0, leader_commit, round: 1, runs: Vec::new() };
+    host.say(link, &PeerMessage::Raft { group, message: Message::AppendEntries(append) });
+    host.turn([Input::Change { request: RequestId(1), change: Change::Lead(NodeId(2)) }]);
+    host.wait(SECOND / 100);
+    let id = host.told.iter().rev().find_map(|(_, told)| match told {
+        PeerMessage::ReadIndex { question, .. } => Some(question.id),
+        _ => None,
+    });
+    host.say(link, &PeerMessage::ReadIndexResponse { group, id: id.unwrap(), index: Some(leader_commit) });
+    host.wait(SECOND / 100);
+    assert_eq!(host.changed, [true]);
 }
