@@ -47,6 +47,12 @@ impl MemoryState {
         self.usage.load()
     }
 
+    /// The usage as it would be without the caches, which shrink when anything else needs their memory.
+    pub fn usage_without_caches(&self) -> Option<Usage> {
+        let held: u64 = self.living_caches().iter().map(|cache| cache.bytes()).sum();
+        self.usage().map(|usage| Usage { used: usage.used.saturating_sub(held), ..usage })
+    }
+
     /// Fails while this node or another voter is full.
     pub fn check(&self) -> Result<(), Refused> {
         match self.problem() {
@@ -61,11 +67,14 @@ impl MemoryState {
         caches.push(new);
     }
 
+    fn living_caches(&self) -> Vec<Arc<dyn ElasticCache>> {
+        self.caches.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
+    }
+
     /// Gives each cache its budget, and returns whether that has freed memory. `usage` is `None` without a limit.
     fn fit_caches(&self, usage: Option<&Usage>) -> bool {
-        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut has_freed = false;
-        for cache in caches.iter().filter_map(Weak::upgrade) {
+        for cache in self.living_caches() {
             let held = cache.bytes();
             let budget = usage.map_or(u64::MAX, |usage| cache_budget(usage, held));
             cache.set_bytes_max(budget);
@@ -282,3 +291,31 @@ const TRIM_PAUSE_MIN: Duration = Duration::from_millis(100);
 const TRIM_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The snapshots of a full node write 10 MB/s on average, because they may hold up commands.
 const SAVED_PER_MICROSECOND: u64 = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::has_room_for_state;
+
+    struct FullCache(u64);
+
+    impl ElasticCache for FullCache {
+        fn bytes(&self) -> u64 {
+            self.0
+        }
+
+        fn set_bytes_max(&self, _: u64) {}
+    }
+
+    #[test]
+    fn a_full_cache_does_not_prevent_the_check_of_a_snapshot() {
+        let [limit, used, cached, state] = [1_000, 460, 300, 45].map(|mib: u64| mib << 20);
+        let usage =
+            Usage { origin: "", limit, unusable: 0, used, retained: 0, snapshot_reserve: state, is_setting: true };
+        let (memory, cache) = (MemoryState::default(), Arc::new(FullCache(cached)) as Arc<dyn ElasticCache>);
+        memory.usage.store(Some(usage));
+        memory.add_cache(&cache);
+        let has_room = |usage| has_room_for_state(state, usage, || None);
+        assert_eq!([memory.usage(), memory.usage_without_caches()].map(has_room), [false, true]);
+    }
+}

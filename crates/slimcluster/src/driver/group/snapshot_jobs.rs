@@ -81,7 +81,7 @@ fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> 
     let mut loaded_bytes = 0;
     // The closure gets the encoded size of each state, and decides whether it is loaded.
     let results = written.read_back(&mut |bytes| {
-        let has_room = has_room_for_state(bytes, shared.memory.usage(), available_on_host);
+        let has_room = has_room_for_state(bytes, shared.memory.usage_without_caches(), available_on_host);
         loaded_bytes += if has_room { bytes } else { 0 };
         has_room
     });
