@@ -16,6 +16,8 @@ const BASIC_SHARE_OF_LIMIT: u64 = 16;
 /// The default size is the limit divided by this. The program, the kernel's cache of the same files, and the caches of
 /// the connections need the rest.
 const SHARE_OF_LIMIT: u64 = 8;
+/// Only Linux tells its memory. Elsewhere the size still needs a bound, because the cache allocates its table at once.
+const UNKNOWN_SYSTEM_BYTES: u64 = 1 << 40;
 
 /// A cache whose size follows the free memory of the process. See [`Cluster::add_cache`](crate::Cluster::add_cache).
 pub trait ElasticCache: Send + Sync {
@@ -30,7 +32,7 @@ pub trait ElasticCache: Send + Sync {
 ///
 /// `of_system` is the memory that really exists. An operator may set a huge `limit` to switch the refusal of data off.
 pub(crate) fn cache_size(setting: Option<u64>, limit: Option<u64>, of_system: Option<u64>) -> u64 {
-    let of_system = of_system.unwrap_or(u64::MAX);
+    let of_system = of_system.unwrap_or(UNKNOWN_SYSTEM_BYTES);
     match (setting, limit) {
         (Some(setting), _) => setting.min(of_system),
         (None, Some(limit)) => limit.min(of_system) / SHARE_OF_LIMIT,
@@ -68,6 +70,7 @@ mod tests {
             ([None, Some(1_000_000), Some(512)], 64),
             ([Some(2_000), None, Some(64_000)], 2_000),
             ([Some(1_000_000), None, Some(64_000)], 64_000),
+            ([Some(u64::MAX >> 20), None, None], 1 << 20),
         ] {
             let [setting, limit, of_system] = numbers.map(|mib: Option<u64>| mib.map(|mib| mib << 20));
             assert_eq!(cache_size(setting, limit, of_system) >> 20, expected, "{numbers:?}");
