@@ -63,13 +63,11 @@ pub fn schema_may_have_changed(within: Duration) -> bool {
 pub(super) fn on_pragma(pages: &Arc<Pages>, seen: Option<SeenSchema>) {
     let SchemaWatch { databases, changed_at } = &mut *lock(&WATCH);
     databases.retain(|database| database.pages.strong_count() > 0);
-    let known = databases.iter().position(|database| database.pages.as_ptr() == Arc::as_ptr(pages));
-    let place = known.unwrap_or_else(|| {
-        databases.push(Database { pages: Arc::downgrade(pages), seen: None });
-        databases.len() - 1
-    });
-    if let Some(seen) = seen {
-        databases[place].note(seen, changed_at);
+    match (databases.iter_mut().find(|database| database.pages.as_ptr() == Arc::as_ptr(pages)), seen) {
+        (Some(database), Some(seen)) => database.note(seen, changed_at),
+        (Some(_), None) => {}
+        // No connection has been checked on this database yet, so none is outdated.
+        (None, _) => databases.push(Database { pages: Arc::downgrade(pages), seen }),
     }
 }
 

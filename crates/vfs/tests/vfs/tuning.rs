@@ -35,6 +35,10 @@ async fn only_a_new_schema_makes_a_pool_check_its_connections() {
     assert_eq!(catch_up(), 101);
     assert!(!schema_may_have_changed(opened.elapsed() / 2));
 
+    // The first connection of another pool, on another node's copy.
+    run(&connect(&copies[1]), "PRAGMA slimcluster_same_schema");
+    assert!(!schema_may_have_changed(opened.elapsed()));
+
     run(&remote, "ALTER TABLE t ADD b");
     catch_up();
     assert!(schema_may_have_changed(opened.elapsed()));
