@@ -15,6 +15,9 @@ use slimcluster_pages::{CommitId, Pages};
 use super::page_file::Header;
 use crate::replica::lock;
 
+/// Each acquisition visits all databases under one lock. With more than these, the pragma is cheaper.
+const WATCHED_MAX: usize = 64;
+
 static WATCH: Mutex<SchemaWatch> = Mutex::new(SchemaWatch { databases: Vec::new(), changed_at: None });
 
 struct SchemaWatch {
@@ -42,21 +45,7 @@ pub(super) struct SeenSchema {
 /// `PRAGMA slimcluster_same_schema` only if the answer is true. That pragma must also have run when the connection was
 /// opened.
 pub fn schema_may_have_changed(within: Duration) -> bool {
-    let SchemaWatch { databases, changed_at } = &mut *lock(&WATCH);
-    let mut is_unknown = false;
-    for database in databases {
-        let Some(pages) = database.pages.upgrade() else { continue };
-        // `head` fails while the node's files are closed. The next statement reports that, so it counts as no change.
-        let has_new_commit = pages.head().is_ok_and(|head| database.seen.is_none_or(|seen| seen.head != head));
-        if has_new_commit {
-            match Header::peek(&pages) {
-                Some((head, header)) => database.note(SeenSchema { head, cookie: header.schema_cookie() }, changed_at),
-                // The header is not in memory.
-                None => is_unknown = true,
-            }
-        }
-    }
-    is_unknown || changed_at.is_some_and(|at| at.elapsed() <= within)
+    lock(&WATCH).may_have_changed(within)
 }
 
 /// The pragma runs on this database, and has read this schema.
@@ -76,10 +65,49 @@ pub(super) fn on_outdated_connection() {
     lock(&WATCH).changed_at = Some(Instant::now());
 }
 
+impl SchemaWatch {
+    fn may_have_changed(&mut self, within: Duration) -> bool {
+        let SchemaWatch { databases, changed_at } = self;
+        if databases.len() > WATCHED_MAX {
+            return true;
+        }
+        let mut is_unknown = false;
+        for database in databases {
+            let Some(pages) = database.pages.upgrade() else { continue };
+            // `head` fails while the node's files are closed. The next statement reports that, so it is no change.
+            let has_new_commit = pages.head().is_ok_and(|head| database.seen.is_none_or(|seen| seen.head != head));
+            if has_new_commit {
+                match Header::peek(&pages) {
+                    Some((head, header)) => {
+                        database.note(SeenSchema { head, cookie: header.schema_cookie() }, changed_at);
+                    }
+                    // The header is not in memory.
+                    None => is_unknown = true,
+                }
+            }
+        }
+        is_unknown || changed_at.is_some_and(|at| at.elapsed() <= within)
+    }
+}
+
 impl Database {
     fn note(&mut self, seen: SeenSchema, changed_at: &mut Option<Instant>) {
         if self.seen.replace(seen).is_none_or(|before| before.cookie != seen.cookie) {
             *changed_at = Some(Instant::now());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_databases_are_left_to_the_pragma() {
+        let database = || Database { pages: Weak::new(), seen: None };
+        for (count, expected) in [(WATCHED_MAX, false), (WATCHED_MAX + 1, true)] {
+            let databases = std::iter::repeat_with(database).take(count).collect();
+            assert_eq!(SchemaWatch { databases, changed_at: None }.may_have_changed(Duration::MAX), expected);
         }
     }
 }
