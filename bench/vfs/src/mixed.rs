@@ -85,7 +85,7 @@ pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
 
         let mut long_runs = Table::new(["data_mib", "system"]);
         let finalists =
-            [OURS, "defaults", "earlier release", "file, sqlx", POSTGRESQL_SQLX].map(|name| mixed.best(name));
+            [OURS, "defaults", "earlier release, sqlx", "file, sqlx", POSTGRESQL_SQLX].map(|name| mixed.best(name));
         for _ in 0..plan.rounds {
             for contestant in contestants.iter().filter(|it| finalists.contains(&Some(it.name.as_str()))) {
                 let run = |_: &mut Cluster, time| contestant.run(orders, plan.clients, 1, time);
