@@ -18,7 +18,7 @@ pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const POSTGRESQL_PORTS: [u16; 3] = [23_741, 23_742, 23_743];
 const POSTGRESQL_SETTINGS: &str = "
-max_connections = 300
+max_connections = 400
 plan_cache_mode = force_generic_plan
 ";
 

@@ -20,8 +20,9 @@ const SETTLE_FOR: Duration = Duration::from_secs(2);
 const SETTLE_POSTGRESQL: [&str; 3] =
     ["VACUUM", "CHECKPOINT", "SET synchronous_commit = remote_apply; CREATE TABLE settled ()"];
 
-/// For each of the three copies. A small pool spares two cores many changes of process.
-const POSTGRESQL_POOLS: [u32; 3] = [2, 4, 10];
+/// For each of the three copies. A small pool spares two cores many changes of process. Across zones, only the largest
+/// one lets no client wait for a connection.
+const POSTGRESQL_POOLS: [u32; 4] = [2, 4, 10, requests::CLIENTS as u32];
 /// The keys are uniformly random, so a cache is warm only after several requests for each of its blocks.
 const WARMING_REQUESTS_PER_MIB: usize = 200;
 
