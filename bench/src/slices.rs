@@ -14,8 +14,9 @@ use crate::cluster::Result;
 use crate::table::median;
 
 pub const SLICE: Duration = Duration::from_millis(300);
-/// The standard error of a median, relative to that of a mean.
-const MEDIAN_ERROR: f64 = 1.253;
+/// The standard error of the median of n normal values is this many median absolute deviations, divided by √n. The
+/// standard deviation would not do: one stall of the disk raises it, and leaves the median as it is.
+const ERROR_PER_DEVIATION: f64 = 1.253 * 1.483;
 
 #[derive(Clone, Copy)]
 pub struct Slice {
@@ -75,13 +76,11 @@ impl Slices {
         let slices = |wanted: &str| self.0.iter().find(|(name, _)| name == wanted).map(|(_, slices)| slices);
         let pairs = slices(own)?.iter().zip(slices(other)?);
         let logarithms: Vec<f64> = pairs.map(|(own, other)| (figure(own) / figure(other)).ln()).collect();
-        let count = logarithms.len() as f64;
-        let mean = logarithms.iter().sum::<f64>() / count;
-        let variance = logarithms.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0);
         // With an even count, the two middle values both count. Otherwise the order of the pair would matter.
         let upper = -median(logarithms.iter().map(|value| -value).collect());
-        let middle = median(logarithms).midpoint(upper);
-        Some(Ratio { median: middle.exp(), error: MEDIAN_ERROR * (variance / count).sqrt() })
+        let middle = median(logarithms.clone()).midpoint(upper);
+        let deviation = median(logarithms.iter().map(|value| (value - middle).abs()).collect());
+        Some(Ratio { median: middle.exp(), error: ERROR_PER_DEVIATION * deviation / (logarithms.len() as f64).sqrt() })
     }
 
     /// Prints the medians of each contestant, and the figures of `subject` divided by them.

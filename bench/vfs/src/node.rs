@@ -116,6 +116,7 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
     Ok(())
 }
 
+#[cfg_attr(feature = "earlier", expect(unused_variables, reason = "that release has nothing to tune"))]
 async fn start(number: u16, data: &Path, tuning: Tuning) -> Result<(Cluster, DatabaseFile)> {
     let port = |number| hosts::port(FIRST_PORT) + number;
     let builder = Cluster::builder("bench")
