@@ -8,7 +8,7 @@
 //! # Group commit
 //!
 //! A command costs messages and an fsync on every node. So a commit waits briefly for further commits that can share
-//! its command. The constants with `GATHER` and `RETURN` bound this batch window, and `gathered_at` computes its end.
+//! its command. `BatchWindow` and `RETURN_MAX` bound this wait, and `batch_due_at` computes its end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,12 +31,20 @@ use crate::ledger::Ledger;
 use crate::mutants::mutant;
 use crate::{Figures, Kind, PageError, WriterId};
 
-/// A commit waits this long for the transactions behind it. A round costs as much work as several transactions.
-const GATHER_MAX: Duration = Duration::from_millis(2);
+/// How long a commit waits for the transactions behind it. A command costs as much work as several transactions.
+struct BatchWindow {
+    time: Duration,
+    /// This many commits go at once, so that the next transactions run while the command is replicated.
+    commits: usize,
+}
+
+const USUAL_WINDOW: BatchWindow = BatchWindow { time: Duration::from_millis(2), commits: 24 };
+/// The window while at least `LONG_QUEUE` writers wait for the lock. They keep the lock busy in any case, so a larger
+/// batch only saves work. With fewer writers, all of them would soon wait for the batch, and the lock would be idle.
+const LONG_QUEUE_WINDOW: BatchWindow = BatchWindow { time: Duration::from_millis(4), commits: 32 };
+const LONG_QUEUE: usize = 12;
 /// Callers that were answered together often come back together, within this time.
 const RETURN_MAX: Duration = Duration::from_millis(1);
-/// This many commits go at once, so that the next transactions run during their round.
-const GATHER_COUNT: usize = 24;
 /// How often timeouts are checked, apart from the end of the batch window.
 const TICK: Duration = Duration::from_millis(25);
 /// The backoff after a failed command. A submission can fail at once, and would otherwise be repeated in a busy loop.
@@ -346,15 +354,15 @@ impl Writers {
         if self.store_error.is_some() || now < self.paused_until {
             return false;
         }
-        match self.gathered_at(now) {
-            Some(gathered) => now >= gathered,
+        match self.batch_due_at(now) {
+            Some(due) => now >= due,
             None => self.in_flight.is_empty() && self.token.next_action(now, self.demand()).is_some(),
         }
     }
 
     /// The end of the batch window: when the next group of commits should be sent. `None` if no commit is unsent, or if
     /// it must wait for the outcome of an earlier command.
-    fn gathered_at(&self, now: Instant) -> Option<Instant> {
+    fn batch_due_at(&self, now: Instant) -> Option<Instant> {
         // The ledger would refuse a further commit.
         if !self.in_flight.is_empty() && self.is_displaced() {
             return None;
@@ -363,10 +371,11 @@ impl Writers {
         let sent = self.in_flight.transactions();
         let queued = self.pending.next_queued_at(sent)?;
         let AcknowledgedGroup { at: answered, absent_callers } = self.last_group;
-        let may_grow = self.pending.count() - sent < GATHER_COUNT && !self.lock.is_kept();
-        let gathered = if may_grow && self.lock.is_held() {
+        let window = if self.lock.waiting() >= LONG_QUEUE { LONG_QUEUE_WINDOW } else { USUAL_WINDOW };
+        let may_grow = self.pending.count() - sent < window.commits && !self.lock.is_kept();
+        let due = if may_grow && self.lock.is_held() {
             // A transaction is running, and can join the group.
-            queued.max(answered) + GATHER_MAX
+            queued.max(answered) + window.time
         } else if may_grow && absent_callers > 0 && self.lock.waiting() == 0 && self.token.is_usable(now, self.demand())
         {
             // The callers of the previous group will probably return with new transactions.
@@ -377,14 +386,14 @@ impl Writers {
         // Group commit normally leaves an interval between two commands, in which the next group grows. A group that
         // is about to pass the token on skips that interval, because another node is waiting for it.
         let is_last_before_handover = self.token.is_awaited() && !self.lock.is_held();
-        Some(if is_last_before_handover { gathered } else { gathered.max(paced) })
+        Some(if is_last_before_handover { due } else { due.max(paced) })
     }
 
     fn timeout(&self, now: Instant) -> Option<Instant> {
-        let gathered = self.gathered_at(now);
+        let due = self.batch_due_at(now);
         let has_timeouts = self.is_busy() || self.token.needs_ticks() || now < self.paused_until;
         let tick = if has_timeouts { Some(now + TICK) } else { None };
-        gathered.filter(|gathered| now < *gathered).into_iter().chain(tick).min()
+        due.filter(|due| now < *due).into_iter().chain(tick).min()
     }
 
     /// Handles the commands that have an outcome, in the order of sending.
