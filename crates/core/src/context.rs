@@ -205,6 +205,7 @@ impl Context {
 /// The life of the process. Only the node calls the methods from here on.
 impl Context {
     pub(crate) fn new(options: NodeOptions, identity: Identity, rng: &mut Random, now: Instant) -> Self {
+        // The pings of the links use the election timeout, or its default if consensus is off.
         let timing = options.consensus.as_ref().map(|consensus| consensus.raft.clone()).unwrap_or_default();
         Context {
             links: Links::new(options.codec, options.strangers_max, timing.election_timeout_max, rng.fork(1)),

@@ -306,6 +306,7 @@ impl Run {
         if index == self.last() {
             return Some(self.chain_end());
         }
+        // The number of entries up to and including `index`. It is 0 for the index before the run.
         let count = (index.0 + 1 - self.first().0) as usize;
         Some(self.entries().take(count).fold(self.header.chain, |chain, entry| entry.chain(&self.header, chain)))
     }
@@ -351,6 +352,8 @@ impl Run {
         }
         let skip = (first.0 - self.first().0) as usize;
         let count = (last.0 - first.0 + 1) as usize;
+        // One pass finds the hash before the slice, its bytes `start..end` in `data`, and its blocks. The first and the
+        // last block may be cut, so all are counted anew. `usize::MAX` means that no block has begun.
         let mut chain = self.header.chain;
         let mut start = 0;
         let mut end = 0;
@@ -404,6 +407,7 @@ impl Run {
         let mut block = None;
         let mut last = self.first();
         for entry in self.entries() {
+            // Each entry takes 4 bytes for its length, and the first entry of a block also pays for that block.
             bytes += 4 + entry.payload.len() + if entry.block == block { 0 } else { BLOCK_BYTES };
             block = entry.block;
             if bytes > bytes_max && entry.index > self.first() {
@@ -584,6 +588,7 @@ impl EntryRef<'_> {
     /// Returns the hash of everything up to and including this entry. The hash does not depend on how runs are cut.
     #[inline]
     fn chain(&self, header: &RunHeader, before: u64) -> u64 {
+        // Ten fields of 8 bytes. Their hash is seeded with the chain so far, and seeds the hash of the payload.
         let mut head = [0u8; 80];
         let (session, number) = self.command.map_or((0, 0), |c| (c.session.0, c.number));
         let fields = [

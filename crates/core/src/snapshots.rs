@@ -133,6 +133,7 @@ impl<'a> PieceWriter<'a> {
     /// Begins the snapshot at `index`.
     pub fn new(store: &'a dyn SnapshotStore, index: Index) -> Self {
         let mut buffer = Vec::with_capacity(PIECE_BYTES);
+        // The first piece has no predecessor, so its link is 0.
         buffer.extend(Received::default().link.to_le_bytes());
         PieceWriter { store, index, written: Received::default(), buffer, failure: None }
     }
@@ -189,6 +190,7 @@ impl PieceReader {
 
 impl Read for PieceReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // `position` counts only data, without the link at the start of each piece.
         let piece = self.position / DATA_BYTES;
         let offset = LINK_BYTES + (self.position % DATA_BYTES) as usize;
         let bytes = match &self.current {

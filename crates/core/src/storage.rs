@@ -327,6 +327,7 @@ impl LogSummary {
     /// Forgets all entries up to `baseline`, which is in this log.
     pub fn forget(&mut self, baseline: Baseline) {
         let first = baseline.last.index.next();
+        // Keep the term that contains `first`, which is the last one that starts at or before it.
         let kept = self.terms.partition_point(|start| start.first <= first).saturating_sub(1);
         self.terms.drain(..kept);
         if baseline.last.index == self.last.index {

@@ -187,6 +187,7 @@ impl WriteQueue {
                         bytes += write.runs.iter().map(Run::payload_bytes).sum::<usize>();
                         bytes > BATCH_BYTES_MAX
                     };
+                    // A batch has at least one write, even if that alone exceeds the limit.
                     let end = self.queued.iter().position(is_over).unwrap_or(self.queued.len()).max(1);
                     self.batch.extend(self.queued.drain(..end));
                 }
@@ -217,6 +218,7 @@ impl WriteQueue {
             Task::FreeLog => {
                 let Some(baseline) = self.free_until.take() else { return Ok(None) };
                 match self.writer.free_log(&baseline) {
+                    // There is more to free, after a pause for writes.
                     Ok(true) => (self.free_until, self.housekeeping_at) = (Some(baseline), now + FREE_PAUSE),
                     Err(StorageError::Full(_)) => {
                         self.free_until = Some(baseline);

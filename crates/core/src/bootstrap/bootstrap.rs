@@ -221,6 +221,7 @@ impl Bootstrap {
     /// Whether this node and its linked peers are enough to form a cluster, once all of them are fresh.
     pub fn could_found_anew(&self) -> bool {
         let counts = self.peers.values().map(|peer| peer.node_count).chain([self.options.node_count]);
+        // A node that expects 0 nodes only joins, so it cannot be a founder.
         let counts = counts.filter(|count| *count > 0);
         counts.clone().max().is_some_and(|needed| counts.count() >= needed)
     }
@@ -324,6 +325,7 @@ impl Bootstrap {
             let is_fresh = self.writing.is_none() && self.identity.phase == Phase::Fresh;
             if is_fresh && set.contains(&own) && self.formed_peers().is_empty() {
                 sometimes(Situation::IdGivenUpForAnother);
+                // The list is empty, because the old id had promised no set.
                 self.abandon_id(Vec::new());
             }
         }
@@ -459,15 +461,18 @@ impl Bootstrap {
         if nodes.len() < self.options.node_count.max(1) {
             return Ok(());
         }
+        // The set of an earlier promise could still elect a leader, so a new set might become a second cluster.
         if self.unresolved_promise().is_some() {
             sometimes(Situation::PromiseStoodInTheWay);
             return Ok(());
         }
         let set = Configuration::new(nodes).map_err(|error| error.to_string())?;
+        // Keep a set that a peer has already promised, even if other nodes would be chosen now.
         if let Some((seen, _)) = before.as_ref().filter(|(seen, _)| self.all_propose(seen)) {
             self.agreed_before = Some(seen.clone());
         }
         let set = self.agreed_before.clone().filter(|seen| self.is_partly_promised(seen)).unwrap_or(set);
+        // The wait before a promise begins anew whenever the set changes.
         let unchanged = before.as_ref().filter(|(settled, _)| *settled == set);
         self.proposed_set = Some((set, unchanged.map_or(self.now, |(_, since)| *since)));
         Ok(())
@@ -494,6 +499,7 @@ impl Bootstrap {
             if let Some(other) = seed_clusters.iter().find(|other| other.is_foreign_to(*first)) {
                 return Err(two_clusters(&self.identity.cluster_id, [first.min(other), first.max(other)].into_iter()));
             }
+            // A *foreign* cluster was bootstrapped separately, unlike a recovered version of the same one.
             formed.retain(|uuid, _| !uuid.is_foreign_to(*first));
         }
         if formed.len() > 1 {
@@ -581,6 +587,7 @@ impl Bootstrap {
                 }
                 Some(Claim::Formed { uuid: theirs, .. }) if *theirs == uuid => {
                     sometimes(Situation::FormedOnTheWordOfAnother);
+                    // A node forms the cluster only once it knows the promises of all members.
                     self.promised.extend(set.nodes().iter().map(|node| node.id));
                     true
                 }
@@ -593,6 +600,7 @@ impl Bootstrap {
             }
         }
         self.check_single(uuid)?;
+        // All members have promised the set, so the cluster exists.
         if self.promised.len() + usize::from(mutant!(PromiseMissing)) >= set.nodes().len() {
             self.write(Phase::Formed { uuid, founders: set.clone() });
         }
@@ -639,6 +647,7 @@ impl Bootstrap {
         };
         let agreeing = self.peers.values().filter(|peer| peer.durability == Durability::Ephemeral && forgets(peer));
         // The other nodes may have formed a new cluster already.
+        // The 1 is this node.
         let is_over = 1 + agreeing.count() >= self.options.node_count || !self.formed_peers().is_empty();
         if self.is_alone && is_over {
             self.write(Phase::Fresh);
@@ -655,6 +664,7 @@ impl Bootstrap {
             }
         }
         let uuids: Vec<ClusterUuid> = formed.keys().copied().collect();
+        // A cluster that was replaced by a recovery or a restore no longer counts.
         formed.retain(|uuid, _| !uuids.iter().any(|other| other.succeeds(*uuid)));
         formed
     }
@@ -715,6 +725,7 @@ impl Bootstrap {
         if abandoned.len() > ABANDONED_MAX {
             // Keep the last promise, because it prevents this node from promising again too early.
             let last = abandoned.iter().rposition(|abandoned| !abandoned.set.is_empty());
+            // Remove the oldest id, or the second oldest if the oldest has that promise.
             abandoned.remove(usize::from(last == Some(0)));
         }
         let node = NodeId(self.rng.next_u128());

@@ -79,6 +79,7 @@ impl Bootstrap {
             };
         }
         if let Some(promise) = self.unresolved_promise() {
+            // The old set can no longer elect a leader once half of its nodes have given it up.
             let more = promise.set.len().div_ceil(2) - self.given_up(&promise.set);
             return format!(
                 "an earlier attempt was given up; waiting for {more} more of its {} nodes to give it up too. If \

@@ -142,6 +142,7 @@ impl Group {
     pub(crate) fn submit(&mut self, cx: &Context, request: RequestId, commands: Commands) {
         let origin = Origin::Application(request);
         if let Some(raft) = &mut self.state.raft {
+            // A leader then lets a new commit index wait briefly, because the next command may carry it to the peers.
             raft.on_own_command(cx.now());
         }
         // A command through a hold carries a fencing token, which older releases cannot decode.
@@ -156,6 +157,7 @@ impl Group {
 
     /// Asks the leader to raise the format version of the log, if all nodes can read it.
     pub(crate) fn raise_format(&mut self, cx: &mut Context, version: u32) {
+        // The request is a copy of this node's announcement of its build, so the log must have that one first.
         if !self.registration.is_announced() {
             return;
         }

@@ -27,6 +27,7 @@ pub(super) struct IncompatibleNodes {
 impl IncompatibleNodes {
     /// `builds` has the announcements of all nodes, as far as this node has applied the log.
     pub(super) fn on_builds(&mut self, now: Instant, builds: &Builds) {
+        // A correction that is already listed keeps its time.
         let with_time = |entry: MachineEntry| {
             let known =
                 self.corrections.iter().find(|(known, _)| (known.node, &known.name) == (entry.node, &entry.name));
@@ -49,6 +50,7 @@ impl IncompatibleNodes {
         mutant!(OddNodeAwaited => return);
         for (entry, due) in self.corrections.iter_mut().filter(|(_, due)| *due <= now) {
             // A leader that has not applied the whole log may judge by outdated announcements.
+            // `waiting` is set while apply has stopped before an entry.
             let knows_builds = state.leads() && state.caught_up.is_some() && state.waiting.is_none();
             if !knows_builds {
                 return;

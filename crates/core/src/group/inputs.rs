@@ -60,6 +60,7 @@ impl Group {
     }
 
     pub(crate) fn on_link_up(&mut self, now: Instant, peer: NodeId, protocol: u32) {
+        // The links affect the health of the cluster, so check it in this turn.
         self.health.poll_soon();
         self.state.feed(now, raft::Input::PeerConnected(peer));
         // From this version on, an idle learner needs only one heartbeat per second.
@@ -73,6 +74,7 @@ impl Group {
         self.state.feed(now, raft::Input::PeerDisconnected(peer));
         if self.state.is_led_by(peer) {
             self.state.feed(now, raft::Input::LeaderGone(peer));
+            // Unanswered commands and reads may be lost with the link, so both must be sent again.
             self.proposals.link_lost();
             self.reads.reset();
         }
@@ -143,7 +145,9 @@ impl Group {
         state.feed(cx.now(), raft::Input::Applied(applied.through));
         // `opened` says how long the tenure of an earlier leader may still last.
         self.tenures.on_applied(applied.opened);
+        // The locks need the id of the built-in state machine, to which their commands go.
         self.locks.on_machines(&applied.machines);
+        // The log does not say yet which commands of these state machines this build can read.
         if let Some(entries) = applied.unannounced {
             self.registration.on_unannounced(entries);
         }
@@ -160,6 +164,7 @@ impl Group {
             self.proposals.opened(session);
             self.registration.on_session_opened();
         }
+        // Commands that went to earlier leaders and still have no outcome can now be sent again safely.
         if let Some(term) = state.raft.as_ref().and_then(|raft| raft.term_at(state.applied)) {
             self.proposals.on_term_applied(term);
         }

@@ -61,6 +61,8 @@
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
 //! the options, the links to peers, and the queue of outputs.
+//!
+//! The form `mutant!(Name skips step)` does run the step in a normal build. Only the bug leaves it out.
 
 mod commands;
 mod configuration;

@@ -85,6 +85,7 @@ impl Questions {
     pub(super) fn answered(&mut self, now: Instant, id: u64) -> impl Iterator<Item = Reader> {
         if let Some(place) = self.open.iter().position(|(open, _)| *open == id) {
             self.round_trip = now.since(self.open[place].1);
+            // This answer also confirms the reads of all earlier questions.
             self.open.drain(..=place);
         }
         self.take_while(move |waiting| {
@@ -105,6 +106,7 @@ impl Questions {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let deadline = self.waiting.front()?.deadline;
+        // Wake when the next question may be asked, or else when the last one counts as lost.
         let wait = if self.wants_another() && !self.has_interval_passed { self.interval() } else { REPEAT_AFTER };
         Some(self.open.back().map_or(deadline, |(_, asked)| deadline.min(*asked + wait)))
     }

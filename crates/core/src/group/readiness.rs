@@ -152,6 +152,7 @@ pub(super) fn has_lost_the_majority(cx: &Context, state: &State) -> bool {
     }
     let Some(raft) = &state.raft else { return false };
     let members = cx.members();
+    // `<= Suspect` means alive or suspect.
     let is_alive = |voter: &NodeId| members.iter().any(|m| m.id == *voter && m.state <= MemberState::Suspect);
     let voters: Vec<NodeId> = raft.configuration().voters().collect();
     2 * voters.iter().filter(|voter| is_alive(voter)).count() <= voters.len()

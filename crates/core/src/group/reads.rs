@@ -95,6 +95,7 @@ impl Reads {
             if !self.questions[usize::from(by_lease)].ask(cx.now(), id) {
                 continue;
             }
+            // Both ids of the pair count as used, so that `next_id` stays even.
             self.next_id = first_id + 2;
             let question = Question { id, by_lease, term: state.raft.as_ref().map(Raft::term).unwrap_or_default() };
             if leader == cx.id() {
@@ -120,6 +121,7 @@ impl Reads {
     }
 
     pub(super) fn on_question(&mut self, cx: &mut Context, state: &mut State, from: NodeId, question: Question) {
+        // An answer with `None` as its index is a refusal. The asker repeats its question later.
         let Some(raft) = &mut state.raft else { return self.answer(cx, state, from, question.id, None) };
         // The asker's reads wait until it has applied the commit index, so it must learn of that commit at once.
         raft.announce_commit();

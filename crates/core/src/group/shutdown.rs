@@ -58,6 +58,7 @@ impl Group {
     }
 
     pub(crate) fn resign(&mut self, now: Instant) {
+        // With `is_final`, this node also never starts an election again.
         self.state.feed(now, raft::Input::Resign { is_final: true });
     }
 

@@ -110,6 +110,7 @@ impl State {
     pub(super) fn cannot_apply(&self, now: Instant) -> bool {
         match &self.waiting {
             Some(Waiting::Halted(_)) => true,
+            // Instants count from the start of the node, and the application has 10 s to attach its state machines.
             Some(Waiting::Unregistered(_)) => now.since(Instant::ZERO) >= REGISTERS_WITHIN,
             None => false,
         }
@@ -139,6 +140,7 @@ impl State {
     /// Sets `caught_up` once this node has applied everything that the leader had committed when this node began to
     /// follow it. This node's own commit index is not enough, because it never exceeds this node's log.
     pub(super) fn update_caught_up(&mut self, now: Instant) {
+        // A new leader knows all earlier commits only once an entry of its own term is committed.
         if let Some(raft) = &self.raft
             && self.caught_up.is_none()
             && self.leader.is_some()
@@ -157,6 +159,7 @@ impl State {
         let raft = self.raft.as_ref().filter(|raft| {
             self.applied >= raft.last().index && !raft.leadership().is_some_and(|led| led.is_handing_over)
         })?;
+        // `reaches` converts a log time into a time of this node's clock. It is `None` unless this node leads.
         raft.reaches(deadline.min(raft.log_time() + TICK_EVERY))
     }
 

@@ -172,6 +172,7 @@ impl Group {
             // locks go to other nodes.
             let is_stuck = self.health.condition().has(Cause::ApplyStuck);
             let refusal = self.refusal_unless_full(cx).or(if is_stuck { Some(Refused::Overloaded) } else { None });
+            // A refusal overrides the proposal, which may itself be an error.
             match refusal.map_or(proposal, Err) {
                 Ok(proposal) => self.proposals.submit(cx.now(), Origin::Locks(number), proposal),
                 Err(refused) => self.on_outcomes(cx, Origin::Locks(number), vec![Outcome::NotCommitted(refused)]),
@@ -191,6 +192,7 @@ impl Group {
         match origin {
             Origin::Application(request) => {
                 for outcome in &outcomes {
+                    // Some refusals, such as overload, show as a health problem for a few seconds.
                     if let Outcome::NotCommitted(refused) = outcome {
                         self.health.recent.note_refusal(
                             cx.now(),
@@ -232,6 +234,7 @@ impl Group {
     /// Sends log entries to the leader, or appends them if this node leads. `number` identifies this message in
     /// retries.
     pub(super) fn forward(&mut self, cx: &mut Context, leader: NodeId, number: u64, run: Run) {
+        // The leader may forget its answers below `answered_below`, but never the one to this forward.
         let forward = Forward { run, number, answered_below: self.proposals.answered_below().min(number) };
         if let Some(response) = commands::forward(cx, &mut self.state, leader, forward) {
             self.on_forward_response(cx.now(), &response);
@@ -241,6 +244,7 @@ impl Group {
     /// Makes a finished snapshot permanent, and compacts the log, if that is possible now.
     pub(crate) fn keep_snapshot(&mut self, cx: &mut Context) {
         let now = cx.now();
+        // The closure says whether a peer is still receiving a snapshot, which must then not be deleted.
         self.snapshots.maybe_keep(cx, &self.state, |index| self.sender.is_sending(index, now));
         if let Some(freed) = self.snapshots.maybe_free_log(cx, &mut self.state) {
             self.sender.forget_before(freed);
@@ -307,6 +311,7 @@ impl Group {
     }
 
     pub(crate) fn update_health(&mut self, cx: &mut Context) {
+        // These two repairs have no timer of their own: of damaged files, and of builds that would block commands.
         self.healing.poll(cx, &mut self.state, &mut self.snapshots);
         self.incompatible_nodes.correct_log(cx.now(), &mut self.state);
         if let Some(raft) = &mut self.state.raft {

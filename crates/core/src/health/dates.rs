@@ -24,6 +24,7 @@ impl ClockOffset {
     /// The clock of a peer, which it has read at some moment between `sent` and `now`. Returns `None` if that is too
     /// vague.
     pub(crate) fn of_answer(date: WallTime, sent: Instant, now: Instant) -> Option<Self> {
+        // Assume the middle of the round trip, which is off by at most half of it.
         let error = now.since(sent) / 2;
         if error <= JUMP { Some(ClockOffset::of(date, sent + error)) } else { None }
     }

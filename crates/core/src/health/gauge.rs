@@ -27,6 +27,7 @@ impl Gauge {
 
     /// A third of the samples reach this value.
     pub(crate) fn upper_third(&self) -> Duration {
+        // Of nine samples, this is the third highest.
         self.exceeded_by(SAMPLES / 3 - 1)
     }
 

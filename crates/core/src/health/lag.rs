@@ -60,6 +60,8 @@ impl StallDetector {
         // Nodes report their progress only after each batch of commands, and their batches end at different entries. So
         // a node may be a few quick commands further, and yet wait for the same slow command as this one.
         let are_all_slow = self.furthest.is_behind(now, elsewhere, due, timeout / 3);
+        // The timer restarts if this node has advanced, if no node is further, or if all nodes are slow. Slowness of
+        // the others does not end a stall that has already lasted for `timeout`.
         self.overtaken.take_if(|(at, since)| {
             *at != applied || elsewhere <= applied || are_all_slow && now.since(*since) < timeout
         });

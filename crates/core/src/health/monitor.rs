@@ -165,6 +165,7 @@ impl Health {
         if !measured.is_leader || raft.durable_index() >= raft.commit_index() || mutant!(StuckLeaderStays) {
             measured.unwritten_since = None;
         } else if measured.unwritten_since.is_none() || raft.durable_index() >= self.unwritten {
+            // Time the newest committed entry, until this disk has it. So a disk that advances restarts the timer.
             self.unwritten = raft.commit_index();
             measured.unwritten_since = Some(now);
         }
@@ -195,6 +196,7 @@ impl Health {
 
         // A write to a full disk waits for space, which says nothing about the speed.
         self.measured.disk = if self.measured.is_full { Duration::ZERO } else { self.disk.proven(now, timeout) };
+        // The time that a write costs on this node. It is compared with that of the quickest quorum of the others.
         let own = Pace { disk: self.measured.disk, ..self.paces.own }.as_follower();
         self.measured.is_slow = self.slowness.judge(now, timeout, own, self.paces.of_others(raft));
         echoes.own = Pace { is_slow: self.measured.is_slow, has_yielded, ..self.paces.own };
@@ -244,11 +246,13 @@ impl Health {
         let is_hindered = |id| self.reports.hindered.as_ref().is_some_and(|hindered| hindered.of(id).is_some());
         let are_voters = |id| configuration.is_voter(id) && configuration.is_voter(raft.id());
         let is_urgent = |id| are_voters(id) || is_busy || is_hindered(id) || is_hindered(raft.id());
+        // A leader measures its links to all nodes, and any other node only those to the voters.
         let is_measured = |id| raft.role() == Role::Leader || configuration.is_voter(id);
         // Without gossip, only its link tells whether a member lives.
         let has_gossip = cx.membership().swim().is_some();
         let nodes = || configuration.nodes().iter().map(|node| node.id);
         let echoes = cx.echoes_mut();
+        // `needed` links get about three pings per second, and `spare` links the fewest.
         echoes.needed = nodes().filter(|id| is_measured(*id) && is_urgent(*id)).collect();
         echoes.spare = nodes().filter(|id| has_gossip && !is_measured(*id)).collect();
     }
@@ -271,6 +275,7 @@ impl Health {
         let applies_late = self.apply.is_behind(now, seen.applied.unwrap_or(due), due, timeout);
         self.measured.applies_late = applies_late && seen.has_caught_up;
         let voters = self.paces.peers.iter().filter(|(id, _)| raft.configuration().is_voter(**id));
+        // The highest entry that another voter has applied, by its answers to pings.
         let elsewhere = voters.filter_map(|(_, (_, pace))| pace.applied).max().unwrap_or_default();
         let stall_timeout = raft.timeouts().stuck_apply();
         let indices = [seen.applied.unwrap_or(due), elsewhere, due];

@@ -82,6 +82,7 @@ impl Paces {
         let path = |trip: Duration, pace: &Pace| {
             if raft.role() == Role::Leader && !pace.to_leader.is_zero() { trip.min(pace.to_leader) } else { trip }
         };
+        // For `to_quorum`, this node counts with a round trip of zero.
         paces.own = Pace {
             disk: disk.usual(now),
             last_write: disk.last_write,
@@ -105,6 +106,7 @@ impl Paces {
         // Timeouts must grow with the first slow write, so they use the last one instead of the median. If each quorum
         // has a disk that hangs, no timeout is long enough, and a short one reports the trouble sooner.
         let write = |pace: &Pace| if pace.disk < WRITE_MAX { pace.last_write } else { Duration::MAX };
+        // `Duration::MAX` stands for a hung disk, which counts only if no quorum can do without it.
         let write = self.of_quorum(raft, Some(write(&self.own)), |_, pace| write(pace));
         Delays {
             round_trip: self.own.to_quorum,

@@ -38,6 +38,7 @@ impl SlownessDetector {
             // Between the limits, nothing changes. But one bad moment must not mark a node whose usual place is there.
             return self.is_slow;
         }
+        // The figures contradict the verdict, but not for long enough yet.
         if seems_slow != self.is_slow
             && now.since(*self.contradicted_since.get_or_insert(now)) < timeout * LASTS_TIMEOUTS
         {

@@ -73,6 +73,7 @@ impl Reports {
         let is_early = self.hindered.is_none() && !hindered.is_empty() && leads_for < raft.timeouts().catch_up();
         let hindered = HinderedNodes(hindered);
         let critical_zones = hindered.critical_zones(cx, raft.configuration());
+        // The same report was sent lately, and is not due again.
         let is_known = self.hindered.as_ref() == Some(&hindered)
             && self.critical_zones.as_deref() == critical_zones.as_deref()
             && now < self.next_report;

@@ -22,6 +22,7 @@ impl Node {
         let Some(consensus) = &self.cx.options().consensus else { return };
         let mut options = consensus.bootstrap.clone();
         options.placement = Some(self.cx.options().placement());
+        // This is true while the node replaces a corrupt data directory.
         if self.repair.forbids_founding() {
             // With 0, the node only joins. Empty nodes must not found a new cluster in the place of their damaged data.
             options.node_count = 0;
@@ -32,6 +33,7 @@ impl Node {
     /// Continues with the log of an earlier process, or of a restore.
     pub(super) fn resume(&mut self, log: RecoveredLog) -> Result<(), String> {
         self.start_group(log)?;
+        // The node refuses votes for a moment, because a leader's lease may rely on a promise of the earlier process.
         self.group.on_restarted(self.cx.now());
         self.start_bootstrap();
         Ok(())
@@ -112,6 +114,7 @@ impl Node {
         let cx = &mut self.cx;
         // The nonce identifies this process. With a new one, a late refusal of the old id does not hit the new id.
         cx.set_identity(identity, Nonce(self.rng.next()));
+        // The locks of the old id are lost.
         self.group.locks().change_owner(cx.owner());
         cx.output(Output::Renamed { node: cx.identity().node, generation: cx.identity().generation });
         cx.restart_links();
@@ -146,6 +149,7 @@ impl Node {
 
     fn start_group(&mut self, log: RecoveredLog) -> Result<(), String> {
         self.group.start(&self.cx, log, self.rng.next())?;
+        // Without disks, a long time without a leader may mean that the cluster has lost its data.
         self.majority_loss.watch(&self.cx, &self.group);
         Ok(())
     }
@@ -170,6 +174,7 @@ impl Node {
 
     pub(super) fn on_cluster_ended(&mut self, end: ClusterEnd) {
         match (end, self.cx.bootstrap_mut()) {
+            // This node has no data, so it takes a new id, and waits for an invitation to the cluster `uuid`.
             (ClusterEnd::JoinAnew(uuid), Some(bootstrap)) => {
                 sometimes(Situation::EmptyNodeBeganAgain);
                 bootstrap.join_anew(uuid);

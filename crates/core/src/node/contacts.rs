@@ -29,6 +29,7 @@ pub(super) fn update_link_targets(cx: &mut Context, group: &Group, topics: &Topi
     // `strangers_max` limits the links outside the configuration. One of them stays free for a node that wants to join.
     targets.extend(topics.targets(cx.options().strangers_max.saturating_sub(1)));
     if let (Some(swim), None, Some(_)) = (cx.membership().swim(), group.leader(), &cx.options().consensus) {
+        // This node takes part in consensus, but knows no leader.
         let present = |m: &Member| matches!(m.state, MemberState::Alive | MemberState::Suspect);
         let members = swim.members().filter(|m| m.meta.consensus && present(m));
         targets.extend(members.map(|m| m.id).take(PEERS_MAX));

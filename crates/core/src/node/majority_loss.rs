@@ -110,6 +110,7 @@ impl MajorityLossDetector {
         self.next_poll = Some(cx.now() + POLL_EVERY);
         // A node without data loses nothing. It gives up its id after a while, and waits to be invited again.
         if !group.has_data() {
+            // `release` is the bootstrap's patience with missing nodes, 30 s by default.
             let has_waited = cx.now().since(self.leaderless_since) >= consensus.bootstrap.release;
             return has_waited.then_some(ClusterEnd::JoinAnew(uuid));
         }

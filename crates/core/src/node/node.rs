@@ -98,10 +98,14 @@ impl Node {
         }
         damaged.into_iter().for_each(|damaged| node.repair.on_damaged(damaged, node.cx.outbox_mut()));
         match (node.cx.options().consensus.clone(), &node.cx.identity().phase) {
+            // The node already belongs to a cluster. Its state machines begin with the newest snapshot, or else with
+            // the state at the start of the log.
             (Some(consensus), Phase::Formed { .. }) => {
                 let state = snapshots.pop().unwrap_or_else(|| log.baseline().clone());
                 let log = RecoveredLog { hard_state, log, tail, applied: state.last.index };
                 node.cx.output(Output::Restore(state));
+                // After a restore from a backup, Raft starts only once a check has found no leader of the original
+                // cluster.
                 match RestoreCheck::original_cluster(&node.cx, &consensus, &log) {
                     Some(original) => {
                         node.restore_check =
@@ -125,6 +129,7 @@ impl Node {
         let due = self.poll_timeout();
         self.idle = None;
         self.cx.advance_to(now);
+        // The answers to pings state this node's date, so that the peers can compare clocks.
         self.cx.echoes_mut().set_date(now, wall);
         self.group.set_wall_time(&mut self.cx, wall);
         if let Some(due) = due {
@@ -214,6 +219,7 @@ impl Node {
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.cx.outbox().len() == 0 && !self.has_stopped() {
             if self.idle.is_none() {
+                // `run_parts` returns true if no work is left. The next deadline is then cached.
                 self.idle = self.run_parts().then(|| Idle { until: self.find_deadline() });
             } else {
                 debug_assert!(self.run_parts() && self.cx.outbox().len() == 0, "an idle node had work");

@@ -53,6 +53,7 @@ impl ClusterAffiliation {
     /// living cluster from new nodes. Returns true if something has changed.
     pub(super) fn advertise_cluster(&mut self, cx: &mut Context, group: &Group) -> bool {
         let Some(bootstrap) = cx.bootstrap() else { return false };
+        // A founder may give the cluster up until it has had a leader. Other nodes join only after that.
         let cluster = match &bootstrap.identity().phase {
             Phase::Formed { uuid, founders } if group.has_had_a_leader() || !founders.contains(cx.id()) => Some(*uuid),
             _ => None,
@@ -113,6 +114,7 @@ pub(super) fn other_cluster_problem(cx: &Context, address: SocketAddr, theirs: C
 /// Stops consensus if the peer's cluster has taken the place of this one. Otherwise lost nodes that return together
 /// would elect a leader of their own.
 pub(super) fn yield_to_recovered(cx: &Context, group: &Group, hello: &Hello) -> Option<ClusterEnd> {
+    // One uuid *succeeds* another if its cluster was recovered or restored from that one.
     let recovered = hello.uuid.filter(|theirs| cx.uuid().is_some_and(|ours| theirs.succeeds(ours)))?;
     if group.raft().is_none() || mutant!(RecoveryIgnored) {
         return None;

@@ -34,6 +34,7 @@ impl Node {
         let uuid = cx.uuid();
         // A node whose consensus has stopped still knows the generations of its peers.
         let is_member = raft.is_some() || self.group.has_failed();
+        // This closure returns the evidence that a greeting comes from an old copy of a data directory, if any.
         let outdated_proof = |hello: &Hello| self.generations.outdated_proof(hello, uuid, raft).filter(|_| is_member);
         // Do this now: a heartbeat must reach Raft before `end_turn` checks the election timeout.
         if let Some((sender, message)) = cx.on_frame(link, bytes, raft, self.group.format_needed(), outdated_proof) {
@@ -52,6 +53,7 @@ impl Node {
         let now = self.cx.now();
         let cx = &mut self.cx;
         match event {
+            // `Up` and `Down` concern the link on which this node sends. It receives on the *inbound* link.
             LinkEvent::Up(hello) => {
                 // The first message tests whether the peer runs release 0.1.0, which cannot share this cluster.
                 cx.probe_release(&hello);
@@ -76,8 +78,10 @@ impl Node {
                 self.update_link_targets();
             }
             LinkEvent::Unreachable(peer) => {
+                // Warn if gossip still hears the peer, because a firewall then probably blocks its TCP port.
                 cx.membership().closed_port(peer).into_iter().for_each(|text| cx.warn_of(Subject::Refused, text));
             }
+            // Flow control allows more of the application's messages on the link.
             LinkEvent::WindowOpened(peer) => self.topics.flush(peer, cx.links_mut()),
             LinkEvent::Warning(subject, text) => cx.warn_of(subject, text),
             LinkEvent::TooOld(peer, reason) => cx.on_too_old(peer, reason),
@@ -91,10 +95,12 @@ impl Node {
         if self.generations.note(hello, self.cx.uuid(), self.group.raft()) {
             self.group.on_peer_restarted(self.cx.now(), hello.from, hello.last);
         }
+        // If the peer's cluster was recovered or restored from this one, it replaces this one.
         if let Some(end) = other_clusters::yield_to_recovered(&self.cx, &self.group, hello) {
             self.on_cluster_ended(end);
         }
         other_clusters::consult_seeds(&mut self.cx);
+        // A *foreign* cluster has the same cluster id, but was bootstrapped separately.
         let foreign = other_clusters::foreign_cluster(&self.cx, hello);
         self.cx.on_greeting(hello, foreign.is_some());
         if let Some(cluster) = foreign {
@@ -121,6 +127,7 @@ impl Node {
             }
             (message, Some(_)) if has_proven => {
                 self.group.on_message(&mut self.cx, sender, message);
+                // The message may have ordered this node to leave, or refused its request to leave.
                 self.take_departures();
             }
             _ => {
@@ -213,6 +220,7 @@ impl Node {
     }
 
     pub(super) fn on_member_event(&mut self, event: Event) {
+        // Gossip may still speak of a node that the log has removed. Such events are hidden.
         if let Some(event) = self.cx.membership_mut().unless_removed(event) {
             self.pass_on_member_event(event);
         }
@@ -226,6 +234,7 @@ impl Node {
         if let Some(member) = event.member() {
             self.topics.on_member(member, cx.links_mut());
         }
+        // The application gets the event, unless the member keeps changing between alive and suspect.
         cx.report_unless_flapping(event);
         self.update_link_targets();
     }

@@ -58,6 +58,7 @@ impl StoreRepair {
             Damaged::File { reason } => format!("{reason}. This node does not need the file"),
             Damaged::Store { reason, node, kept_in } => {
                 let report = format!("{reason}. This node has begun a new store, and joins as a new member");
+                // A replacement store may have been damaged, too, so collect the ids of all of them.
                 let former = self.under_way.take().into_iter().flat_map(|older| older.former).chain(node);
                 self.under_way = Some(DamagedStore { reason, kept_in, former: former.collect(), is_ending: false });
                 report

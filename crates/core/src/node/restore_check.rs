@@ -74,6 +74,7 @@ impl RestoreCheck {
         log: RecoveredLog,
     ) -> Self {
         let own = cx.uuid().unwrap_or(original);
+        // The `claim` is the node's bootstrap phase, as peers see it. With `node_count` 0, it founds no cluster.
         let claim = bootstrap::Hello {
             name: options.bootstrap.name.clone(),
             node_count: 0,
@@ -102,6 +103,7 @@ impl RestoreCheck {
     }
 
     pub(super) fn on_discovered(&mut self, now: Instant, addresses: &[SocketAddr]) {
+        // Discovery has found the first seeds, so only they need time to answer now.
         if !addresses.is_empty() && !std::mem::replace(&mut self.has_seeds, true) {
             self.listens_until = now + self.seeds_wait;
         }
@@ -110,6 +112,7 @@ impl RestoreCheck {
     pub(super) fn on_greeting(&mut self, hello: &Hello) {
         let claim = hello.bootstrap.as_ref().map(|peer| &peer.claim);
         match claim {
+            // The peer says that it is a member of the cluster `uuid`.
             Some(&Claim::Formed { uuid, .. }) if self.is_original(uuid) => {
                 let Hello { name, address, .. } = hello;
                 let member = || OriginalMember { name: name.clone(), address: *address, uuid, answers_since: None };
@@ -183,6 +186,7 @@ impl RestoreCheck {
     /// Whether this node would stop that cluster. A *sibling*, which the operator has restored at about the same time,
     /// does not count.
     fn is_original(&self, theirs: ClusterUuid) -> bool {
+        // One uuid *succeeds* another if it was recovered or restored later from the same founding cluster.
         let is_sibling = theirs.succeeds(self.original) && self.own.seconds_after(theirs) <= SIBLINGS_WITHIN_SECONDS;
         self.own.succeeds(theirs) && !is_sibling
     }

@@ -17,6 +17,7 @@ impl Node {
             self.set_leaving(true);
             self.group.leave(&self.cx, request);
         } else {
+            // The configuration does not have this node, so it can stop at once. `true` says that it will not return.
             self.cx.output_all(request.map(|request| Output::Changed { request, result: Ok(()) }));
             self.stop(true);
         }
@@ -37,6 +38,7 @@ impl Node {
             match departure {
                 Departure::Ordered => {
                     self.cx.warn("this node is about to leave, because an operator removes it".to_owned());
+                    // `None`: no request of the application waits for the result.
                     self.leave(None);
                 }
                 Departure::Ended { request, result } => {
@@ -77,6 +79,7 @@ impl Node {
         if !self.is_stopping() {
             return;
         }
+        // True once the leader tasks have ended, and the locks are released.
         let has_ended_work = self.group.end_work(&mut self.cx);
         // The commands about locks must go out before the node refuses all others.
         self.drain_parts();
@@ -84,6 +87,7 @@ impl Node {
             && let Some(step) = stopping.next_step(&mut self.cx, &self.group, &self.topics, has_ended_work)
         {
             match step {
+                // This node asks the leader to promote a learner in its place, if that is required.
                 StopStep::GiveVoteAway(change) => {
                     self.set_leaving(true);
                     self.group.give_vote_away(&self.cx, change);

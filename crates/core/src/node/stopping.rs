@@ -83,6 +83,7 @@ impl Stopping {
             }
         }
         if !has_ended_work || group.is_giving_vote() && cx.now() < self.began + WAITS_END_BY {
+            // Step 1 or 2 is still under way, so the time for the later steps has not begun.
             self.waits_from = cx.now();
             return None;
         }

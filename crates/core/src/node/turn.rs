@@ -40,15 +40,20 @@ impl Node {
         self.group.handle_timeout(now);
         cx.handle_timeout();
         self.topics.handle_timeout(now);
+        // Repeat the open requests for other voters or learners. Then act on this node's own removal, if any, and let a
+        // leader make the next change that the cluster needs.
         if self.group.follow_up_changes(cx) {
             self.take_departures();
             self.group.reconcile(&self.cx);
         }
+        // The periodic announcement of this node on the multicast group.
         self.cx.output_all(self.discovery.maybe_announce(now, self.cx.identity(), &mut self.rng));
         self.group.maintain_log(&mut self.cx);
+        // A cluster without disks ends if most of its voters have ended.
         if let Some(end) = self.majority_loss.handle_timeout(&self.cx, &self.group) {
             self.on_cluster_ended(end);
         }
+        // The periodic lookup of the seeds, for example in DNS.
         self.cx.output_all(self.discovery.maybe_resolve(now));
         self.advance_restore_check();
     }
@@ -56,17 +61,21 @@ impl Node {
     /// Lets each part act on the inputs of this turn. Returns true if the node is now idle: no step after the first
     /// `drain_parts` has acted, so none has made work for an earlier one.
     pub(super) fn run_parts(&mut self) -> bool {
+        // A new node learns which cluster its seeds belong to.
         other_clusters::consult_seeds(&mut self.cx);
         self.drain_parts();
         let outputs = self.cx.outbox().len();
+        // Send the waiting commands and reads to the leader.
         let mut has_acted = self.group.ask_leader(&mut self.cx);
         has_acted |= self.drain_parts();
         self.group.keep_snapshot(&mut self.cx);
         self.group.report_durable_index(&mut self.cx);
+        // Set this node's corrupt data aside once the cluster no longer needs its old vote.
         self.repair.maybe_give_up(&mut self.cx, self.group.raft());
         self.group.update_leadership(&mut self.cx);
         has_acted |= self.group.is_transferring_leadership();
         self.advance_leadership_transfer();
+        // The *fitness* says how well this node could lead. Raft reports a change to the leader at once.
         if self.group.update_fitness(&self.cx) {
             has_acted = true;
             self.drain_parts();

@@ -157,9 +157,11 @@ impl Echoes {
     }
 
     pub(super) fn on_link_up(&mut self, now: Instant, peer: NodeId, answers_echoes: bool) {
+        // The peer runs an older release that knows no echoes, so its link is not monitored.
         if !answers_echoes {
             return self.retain(|other, _| other != peer);
         }
+        // No link was monitored, so the rounds begin now.
         if self.deadline.is_none() {
             self.next_round = now;
             self.deadline = Some(now);
@@ -280,6 +282,7 @@ impl LinkMonitor {
             }
             EchoStage::Awaited(at) | EchoStage::Closing(at) if at <= now => {
                 let is_first = !std::mem::replace(&mut self.health.is_silent, true);
+                // Trials repeat after each timeout, for as long as the peer stays silent.
                 self.stage = EchoStage::Awaited(now + timeout);
                 Some(EchoAction::Trial { is_first })
             }

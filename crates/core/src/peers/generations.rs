@@ -23,6 +23,7 @@ pub(crate) struct Generations(VecMap<NodeId, (Generation, Nonce)>);
 
 impl Generations {
     pub(crate) fn new(peers: &[KnownPeer]) -> Self {
+        // The nonce 0 marks a saved peer that has never greeted this node.
         let greeted = peers.iter().filter(|peer| peer.nonce != Nonce(0) && !mutant!(GenerationsForgotten));
         Generations(greeted.map(|peer| (peer.id, (peer.generation, peer.nonce))).collect())
     }

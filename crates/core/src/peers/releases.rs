@@ -48,6 +48,7 @@ impl OlderPeers {
     /// Call this before any other message goes out on a new link.
     pub(crate) fn probe(&mut self, now: Instant, hello: &Hello, links: &mut Links) {
         self.refused.remove(&hello.from);
+        // A greeting that names a format comes from 0.1.2 or later, which needs no probe.
         if hello.format_max.is_some() {
             self.probes.remove(&hello.from);
             return;
@@ -95,6 +96,7 @@ impl OlderPeers {
 /// A new node must first learn from a greeting that the cluster exists. Otherwise it might form a second one.
 pub(crate) fn too_old(hello: &Hello, own: &Hello, needed: u32) -> Option<String> {
     let known = hello.format_max.unwrap_or(FORMAT_FIRST);
+    // A new node names no uuid yet, so it is refused only after it has learned that of this cluster.
     (known < needed && hello.uuid == own.uuid).then(|| {
         format!(
             "{} runs an older release, which reads format version {known}. Release 0.1.0 began this cluster, and \

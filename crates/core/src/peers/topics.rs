@@ -231,6 +231,7 @@ impl Topics {
 
     /// The peers to which this node needs a link, but at most `limit`.
     pub(crate) fn targets(&self, limit: usize) -> impl Iterator<Item = NodeId> {
+        // Exactly one of the two lists is used: all peers with a queue, or only those that were sent something.
         let all = self.queues.keys().take_while(|_| self.needs_all_links);
         all.chain(self.receivers.iter().take_while(|_| !self.needs_all_links)).copied().take(limit)
     }
@@ -248,11 +249,13 @@ impl Topics {
     pub(crate) fn flush(&mut self, to: NodeId, links: &mut Links) {
         let Some(queue) = self.queues.get_mut(&to) else { return };
         let is_pending = |number| self.pending.get(&to).is_some_and(|pending| pending.contains_key(&number));
+        // A request that has timed out or failed in the queue is not sent any more.
         let is_obsolete = |kind| matches!(kind, Kind::Request(number) if !is_pending(number));
         links.send_pieces(to, || queue.next_piece(is_obsolete));
     }
 
     pub(crate) fn on_member(&mut self, member: &Member, links: &mut Links) {
+        // `None` if the member is dead or has left.
         let generation = (member.state <= MemberState::Suspect).then_some(member.generation);
         let before = match generation {
             Some(generation) => self.members.insert(member.id, generation),
@@ -278,6 +281,7 @@ impl Topics {
 
     pub(crate) fn on_outbound_lost(&mut self, to: NodeId) {
         if let Some(queue) = self.queues.get_mut(&to) {
+            // The first pieces of this message are lost with the link, so its rest is useless.
             queue.rest = None;
             queue.has_gap = self.has_sent;
         }
@@ -298,6 +302,7 @@ impl Topics {
         self.review_queue(from, links);
         // The copy also frees the buffer of the link, which is much larger than most messages.
         unfinished.bytes.extend_from_slice(&bytes);
+        // A complete message is delivered at once, so it needs no share of the memory for unfinished ones.
         let room = if is_last { BYTES_MAX } else { BYTES_MAX.min(UNFINISHED_BYTES_MAX - self.unfinished_bytes) };
         if unfinished.is_dropped || unfinished.bytes.len() > room {
             unfinished = PartialMessage { bytes: Vec::new(), is_dropped: true };
@@ -321,6 +326,8 @@ impl Topics {
         let Some(queue) = self.queues.get_mut(&to) else { return self.give_up_requests(to) };
         queue.push(message);
         self.receivers.insert(to);
+        // A full queue drops its oldest messages. A dropped answer becomes a short error, so that the asker need not
+        // wait for its timeout.
         while let Some(queue) = self.queues.get_mut(&to).filter(|queue| queue.bytes > QUEUE_BYTES_MAX)
             && let Some(oldest) = queue.pop()
         {

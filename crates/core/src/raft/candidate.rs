@@ -43,6 +43,7 @@ impl Candidate {
         mutant!(ElectionOutrunsDisk => votes = None);
         let candidate = Candidate { phase: Phase::PreVote, released: false, pre_votes, votes };
         candidate.ask_all(state);
+        // A cluster's only voter has already won, by its own pre-vote.
         let transition = candidate.tally(state);
         (candidate, transition)
     }
@@ -53,6 +54,7 @@ impl Candidate {
         if state.term().0 >= COUNTER_MAX {
             return Err(Fatal::new("the term has reached its limit, so no election can start. Report this as a bug"));
         }
+        // This raises the term by one, and votes for this node.
         state.open_term();
         state.restart_election_timer();
         let mut candidate =

@@ -25,7 +25,7 @@ impl Leader {
         {
             return Ok(Err(ChangeError::Busy));
         }
-        // This is a joint configuration if the voters change, and otherwise `next` itself.
+        // `first` is a joint configuration if the voters change, and otherwise `next` itself.
         let first = configuration.settled().towards(next);
         sometimes(if first.is_joint() { Situation::VotersChanged } else { Situation::LearnersChanged });
         self.configure(state, &first).map(Ok)
@@ -48,6 +48,7 @@ impl Leader {
             return Ok(());
         }
         sometimes_if(state.log.configured_at().term < state.term(), Situation::ChangeOfAnotherEnded);
+        // The configuration with only the new voters.
         let settled = configuration.settled();
         self.configure(state, &settled)
     }
@@ -64,6 +65,7 @@ impl Leader {
         }
         let progress = self.peers.get(&id)?;
         let is_in_contact = state.timeouts.answers(state.now, progress.contact());
+        // `catch_up_index` is the commit index of an earlier heartbeat, so the peer has had time to store it.
         let has_all = progress.is_replicating() && progress.match_index() >= self.catch_up_index;
         Some(PeerState {
             contact: progress.contact(),

@@ -56,7 +56,8 @@ impl CommitNotifier {
             self.expects_command = false;
         }
         let has_appended = std::mem::replace(&mut self.last, last) != last;
-        // New entries carry the commit index at no cost.
+        // New entries carry the commit index at no cost. With `configured > urgent`, the peers have not been told yet
+        // that the latest configuration is committed.
         if has_appended || !self.expects_command || configured > self.urgent {
             self.urgent = commit;
             self.due = None;

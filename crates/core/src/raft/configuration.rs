@@ -77,6 +77,7 @@ impl Configuration {
         let configuration = Configuration { nodes, ..Configuration::default() };
         let named = |id: NodeId| configuration.get(id).map_or("", |node| &node.name);
         let halves = [configuration.voters().collect::<Vec<_>>(), configuration.outgoing_voters().collect()];
+        // The new half always needs a voter. The old half exists only in a joint configuration.
         for (half, is_needed) in halves.into_iter().zip([true, configuration.is_joint()]) {
             // Names must be unique only within each half, because a node that lost its disk replaces the voter of its
             // own name.

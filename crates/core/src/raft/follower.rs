@@ -22,7 +22,9 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
         return Err(Fatal::bug(format!("{leader} and {from} both lead in term {}", state.term())));
     }
     state.follow(from, message.leader_commit);
+    // This restarts the election timer, and makes this node refuse other candidates for a while.
     state.note_contact();
+    // The response repeats the number of the leader's heartbeat round, even if the entries are refused.
     state.note_round(message.round);
 
     if !has_prev_entry(state, &message)? {
@@ -32,6 +34,7 @@ pub(super) fn on_append_entries(state: &mut State, from: NodeId, message: Append
         return Ok(Transition::Follow);
     }
     let mut end = message.prev.index;
+    // `note_matching` records up to where this log is known to equal the leader's. It never lowers that index.
     state.note_matching(end.min(state.log.last().index));
     // Entries before the start of this log are committed. The leader has the same ones up to its commit index.
     state.note_matching(state.log.base().index.min(message.leader_commit));
@@ -80,6 +83,7 @@ fn has_prev_entry(state: &State, message: &AppendEntries) -> Result<bool, Fatal>
 /// Appends the new part of `run`. Keeps the entries that this log already has, so that a late copy of a message removes
 /// nothing. Only an entry of another term is replaced, together with everything after it.
 fn append_new_entries(state: &mut State, run: Run) -> Result<(), Fatal> {
+    // Skip the entries up to the base, which log compaction has already removed here.
     let first_index = state.log.base().index.next();
     let Some(run) = (if run.first() >= first_index { Some(run) } else { run.slice(first_index, run.last()) }) else {
         return Ok(());
@@ -124,6 +128,7 @@ pub(super) fn on_pre_vote(state: &mut State, from: NodeId, message: &PreVote, is
 /// A node votes once per term, and only for a log that is at least as up to date as its own (paper 5.2, 5.4.1). The
 /// answer waits until the vote is durable.
 pub(super) fn on_request_vote(state: &mut State, from: NodeId, message: &RequestVote) -> Transition {
+    // `rival` has already got this node's vote in this term. A known leader also means that the election is over.
     let rival = state.hard_state().vote.filter(|vote| *vote != from);
     if (rival.is_some() || state.leader().is_some()) && !mutant!(SecondVote) {
         sometimes_if(rival.is_some_and(|rival| rival != state.id), Situation::VoteGivenToAnother);
@@ -156,6 +161,7 @@ pub(super) fn on_resign(state: &mut State, from: NodeId, message: &Resign) -> Tr
     if message.ends_tenure {
         state.tenure_ended = Some(message.term);
     }
+    // This forgets the leader, and restarts the election timer with a head start for the successor.
     state.await_successor();
     if message.successor && state.may_campaign() {
         sometimes(Situation::SuccessorCampaigned);

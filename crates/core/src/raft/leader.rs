@@ -189,6 +189,7 @@ impl Leader {
 
     /// The last round that a quorum has answered.
     fn round_answered(&self) -> u64 {
+        // Rounds have consecutive numbers, so this is the one before the oldest unacknowledged round.
         self.unacknowledged_rounds.front().map_or(self.round, |round| round.number - 1)
     }
 
@@ -263,6 +264,7 @@ impl Leader {
         }
         progress.on_answer(state.now, response.round, response.received);
         progress.fitness = response.fitness;
+        // For lease reads: the peer promises to refuse other candidates for the time `response.promise`.
         if let Some(drift) = state.options.lease_drift
             && let Some(round) = self.unacknowledged_rounds.iter().find(|round| round.number == response.round)
         {
@@ -322,8 +324,10 @@ impl Leader {
         }
         self.forget_removed_peers(state);
         let commit = state.commit();
+        // The log is idle if all its entries are committed.
         let is_idle = commit == state.log.last().index;
         for (&id, progress) in self.peers.iter_mut() {
+            // This allows the next probe, or returns to probes if the sent entries seem lost.
             progress.on_heartbeat(state.now, state.timeouts.resend());
             let has_all = progress.is_replicating() && progress.match_index() == commit;
             // An idle learner gets fewer heartbeats. A voter needs them all, or it would start an election.
@@ -399,6 +403,7 @@ impl Leader {
         // Reads wait until the no-op is committed (paper 8).
         let has_committed_noop = state.commit() >= self.noop_index || mutant!(ReadBeforeOwnCommit);
         sometimes_if(self.reads.wants_round() && !has_committed_noop, Situation::ReadWaitedForNoop);
+        // All waiting reads share one new round, and get the present commit index once a quorum has answered it.
         let begins_reads = self.reads.wants_round() && has_committed_noop;
         if begins_reads {
             mutant!(ReadJoinsEarlierRound skips self.begin_round(state.now));
@@ -421,6 +426,8 @@ impl Leader {
             replicate(state, to, progress, self.round);
             let round_due = if progress.is_in_fastest_quorum { self.round } else { self.broadcast_round };
             if progress.needs_heartbeat(round_due, commit_to_announce) {
+                // A heartbeat follows the peer's last acknowledged entry, so it is accepted even if it overtakes
+                // entries.
                 send(state, to, progress, self.round, progress.match_index(), Vec::new());
             }
         }
@@ -514,6 +521,7 @@ impl Leader {
 
     /// Commits up to the last entry that is durable on a quorum, if that entry is of this term (paper 5.4.2, Figure 8).
     fn advance_commit(&mut self, state: &mut State) -> Result<(), Fatal> {
+        // The leader's own copy counts only as far as it is durable.
         let own = state.own_match();
         let matched =
             |id: NodeId| if id == state.id { own } else { self.peers.get(&id).map_or(Index(0), Progress::match_index) };
@@ -550,6 +558,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
     let last = state.log.last().index;
     progress.on_log_compacted(state.log.base().index.next());
     loop {
+        // The peer may get nothing, one probe for the last shared entry, or entries while its window has room.
         let allowance = progress.allowance(&state.options);
         let next = progress.next_index();
         if allowance == Allowance::Nothing || (allowance == Allowance::Entries && next > last) {
@@ -565,6 +574,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
             Lookup::Stored(_) if allowance == Allowance::Probe => Vec::new(),
             Lookup::Stored(until) => {
                 sometimes(Situation::FetchedToReplicate);
+                // `on_fetched` sends these entries once the storage has read them.
                 state.fetch(next, until, bytes_max);
                 break;
             }
@@ -578,6 +588,7 @@ fn replicate(state: &mut State, to: NodeId, progress: &mut Progress, round: u64)
 /// Sends one AppendEntries with the `runs` after `prev`. Without runs, it is a heartbeat or a probe.
 fn send(state: &mut State, to: NodeId, progress: &mut Progress, round: u64, prev: Index, runs: Vec<Run>) {
     let prev = state.log.id_at(prev);
+    // The hash of the log up to `prev`, by which the peer detects a diverged log. If it is unknown, 0 is sent.
     let chain = match runs.first() {
         Some(run) => Some(run.header().chain),
         None => state.log.chain_at(prev.index),

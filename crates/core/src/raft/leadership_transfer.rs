@@ -49,6 +49,7 @@ impl Leader {
             // The fittest voter may have a disk that hangs.
             successor = successor.or_else(|| self.eligible_successors(state).map(|(id, _)| id).find(has_all));
         }
+        // True once a quorum has answered a round that began after the mark, or has committed a later entry.
         let is_confirmed = mark.is_confirmed_by(&self.read_mark(state)) || mutant!(HandoverSkipsRound);
         if successor.is_some() && (is_confirmed || state.now >= until) {
             sometimes(Situation::LeadershipHandedOver);
@@ -82,6 +83,7 @@ impl Leader {
     /// Steps down now, even if there is no successor or it lacks entries.
     pub(super) fn resign(&mut self, state: &mut State, to: Option<NodeId>) -> Result<Transition, Fatal> {
         self.commit_notifier.on_resign();
+        // The last entries and the commit index must go out before the resignation.
         self.flush(state)?;
         let successor = self.successor(state, to);
         for &to in self.peers.keys() {
@@ -90,6 +92,7 @@ impl Leader {
                 Resign { term: state.term(), successor: successor == Some(to), ends_tenure: self.has_ended_tenure };
             state.send(to, Message::Resign(resign));
         }
+        // This node stops naming itself as the leader, and gives the successor a head start in the election.
         state.await_successor();
         Ok(Transition::Follow)
     }

@@ -38,6 +38,7 @@ impl LearnerRest {
         let period = self.period.get_or_insert(Period { round, commit, until: now + LEARNER_REST });
         self.is_skipped = answered >= period.round;
         if self.is_skipped {
+            // Count the skipped heartbeat as answered, at the time when the farthest peer's answer would arrive.
             self.excused_until = now + timeouts.last_answer();
         }
     }

@@ -27,6 +27,7 @@ impl Leader {
         if state.options.lease_drift.is_none() {
             return Instant::ZERO;
         }
+        // The latest time that the promises of a quorum reach. The leader's own promise lasts as long as it leads.
         quorum::highest(state.log.configuration(), |id: NodeId| {
             if id == state.id || mutant!(LeaseWithoutEnd) {
                 return Instant::from_micros(u64::MAX);

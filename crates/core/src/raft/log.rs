@@ -103,6 +103,8 @@ impl Log {
         if let Some(at) = self.term_at(index).filter(|at| *at <= term) {
             return LogId::new(at, index);
         }
+        // The entry at `index` has too high a term. `starts` has the first index of each term, so find the last term
+        // that is low enough, and take its last entry.
         let starts = self.summary.terms();
         let next = starts.partition_point(|start| start.term <= term);
         match (next.checked_sub(1).and_then(|at| starts.get(at)), starts.get(next)) {
@@ -116,6 +118,7 @@ impl Log {
         if self.term_at(run.first()) != Some(run.term()) {
             return None;
         }
+        // The logs match until the run ends, or until the next term begins in this log.
         let starts = self.summary.terms();
         let next = starts.partition_point(|start| start.term <= run.term());
         let end = starts.get(next).map_or(self.last().index, |after| after.first.prev());
@@ -202,6 +205,7 @@ impl Log {
     pub(super) fn forget(&mut self, baseline: Baseline) {
         let forgotten = self.cache.partition_point(|run| run.last() <= baseline.last.index);
         self.cache_bytes -= self.cache.drain(..forgotten).map(|run| memory_of(&run)).sum::<usize>();
+        // A pending fetch may ask for the removed entries, so this counts as a truncation, too.
         self.summary.forget(baseline);
         self.truncations += 1;
     }
@@ -226,6 +230,7 @@ impl Log {
     }
 
     pub(super) fn check(&self) -> Result<(), Fatal> {
+        // Only the newest two runs are checked, because debug builds do this after every input.
         let mut runs = self.cache.iter().rev();
         let newest = runs.next();
         let before = runs.next();

@@ -70,6 +70,7 @@ impl AppendEntries {
             return false;
         }
         let mut before = self.prev;
+        // A hash of 0 is unknown, so the first run is not compared with it.
         let mut chain = self.prev_chain;
         for run in &self.runs {
             let is_configuration = run.kind() == RunKind::Configuration;

@@ -68,6 +68,8 @@
 //!
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator.
+//!
+//! The form `mutant!(Name skips step)` does run the step in a normal build. Only the bug leaves it out.
 
 mod options;
 

@@ -182,6 +182,7 @@ impl Progress {
         match &mut self.mode {
             Mode::Probe { is_paused, .. } => *is_paused = false,
             Mode::Replicate(window) => {
+                // The wait for the oldest missing message begins anew whenever other entries arrive.
                 let missing = window.messages.iter().find(|message| message.last > self.received);
                 let Some(oldest) = missing.map(|message| message.sent.max(self.received_at)) else {
                     self.windows_lost = 0;
@@ -220,6 +221,7 @@ impl Progress {
     pub(super) fn on_answer(&mut self, now: Instant, round: u64, received: Index) {
         self.contact = now;
         if round >= self.round {
+            // Only answers of the latest round count here, because an older one may have been overtaken.
             self.received_at = if received > self.received { now } else { self.received_at };
             self.round = round;
             self.received = received;
@@ -255,6 +257,8 @@ impl Progress {
             return false;
         }
         let next_index = candidate.clamp(lowest, rejected);
+        // While probing, only the refusal of the present probe counts. While replicating, a refusal at or beyond
+        // `next_index` concerns a message from before the last step back.
         let is_premature_or_late = match &self.mode {
             Mode::Probe { .. } => rejected != self.next_index.prev(),
             Mode::Replicate(window) => {

@@ -273,6 +273,7 @@ impl Raft {
     /// The next thing to do; `None` until the next input.
     #[inline]
     pub fn poll_output(&mut self) -> Option<Output> {
+        // New outputs are computed only now, so that all inputs since the last poll share one write.
         if self.is_dirty && !self.state.has_output() {
             self.flush();
         }
@@ -286,6 +287,7 @@ impl Raft {
                 leader.flush(&mut raft.state)?;
                 let transition = if leader.has_lost_vote(&raft.state) {
                     sometimes(Situation::LeaderRemoved);
+                    // With `None`, any suitable voter may be the successor.
                     leader.resign(&mut raft.state, None)?
                 } else {
                     leader.advance_transfer(&mut raft.state)?
@@ -468,6 +470,7 @@ impl Raft {
         }
         self.advance_clock(now);
         self.is_dirty = true;
+        // Only debug builds check the invariants of `invariants.rs`.
         let before = cfg!(debug_assertions).then(|| Observed::new(self));
         let result = step(self).and_then(|()| match before {
             Some(before) => check_state(self).and_then(|()| check_step(&before, self)),
@@ -506,6 +509,7 @@ impl Raft {
             }
             (Input::Applied(index), _) => state.note_applied(index)?,
             (Input::Fetched(fetched), role) => {
+                // The same runs may be due for apply, which `fetched` handles, and for peers that are far behind.
                 let runs = state.fetched(fetched.first, fetched.runs)?;
                 if let RoleState::Leader(leader) = role {
                     leader.on_fetched(state, fetched.first, &runs);
@@ -533,6 +537,7 @@ impl Raft {
                 // If the leader tasks have ended, they may start again in the next term without a wait.
                 state.tenure_ended = leader.has_ended_tenure.then(|| state.term());
                 leader.append_staged(state)?;
+                // `released` lets the voters vote, although they have just heard from this node as their leader.
                 return Ok(Transition::Campaign { released: true });
             }
             (Input::HandOver(_) | Input::Reelect | Input::PeerRestarted { .. }, _) => {}
@@ -677,6 +682,7 @@ impl Raft {
     fn set_role(&mut self, role: RoleState) -> Result<(), Fatal> {
         match std::mem::replace(&mut self.role, role) {
             RoleState::Leader(mut leader) => {
+                // Without an index, the mark lets no new read run. It only confirms earlier ones.
                 self.final_read_mark = ReadMark { index: None, ..leader.read_mark(&self.state) };
                 leader.on_step_down(&mut self.state)
             }

@@ -58,6 +58,7 @@ impl ReadMark {
 
     /// Whether `later` proves that this node still led after this mark was taken.
     pub fn is_confirmed_by(&self, later: &ReadMark) -> bool {
+        // This is `round_begun + 1`: the first round that begins after the mark. An earlier one proves nothing.
         let round = self.round_begun + u64::from(!mutant!(MarkJoinsEarlierRound));
         later.term == self.term && (later.round_answered >= round || later.committed > self.appended)
     }
@@ -71,6 +72,7 @@ impl Leader {
             || mutant!(AskingLearnerCounted) && !configuration.is_voter(asker)
             || mutant!(AskerSufficesWhileJoint) && configuration.is_joint();
         let is_current = term == state.term() || mutant!(AskerTermIgnored);
+        // Until its first entry is committed, a leader may not know all commits of earlier terms.
         let has_committed_noop = state.commit() >= self.noop_index || mutant!(AskerBeforeOwnCommit);
         (is_quorum && is_current && has_committed_noop).then(|| state.commit())
     }

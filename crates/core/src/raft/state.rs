@@ -331,6 +331,7 @@ impl State {
     pub(super) fn set_fitness(&mut self, fitness: Fitness) {
         let before = self.election_penalty();
         self.fitness = fitness;
+        // A node that becomes less fit extends the running timer. The timer is never shortened here.
         self.election_deadline += self.election_penalty().saturating_sub(before);
         self.acknowledgement.is_due = true;
     }
@@ -393,6 +394,7 @@ impl State {
     pub(super) fn written(&mut self, seq: WriteSeq) -> Result<(), Fatal> {
         let was_durable = self.is_hard_state_durable();
         self.watermark.complete(seq)?;
+        // This write has made a vote durable, and the election is still open.
         if !was_durable && self.is_hard_state_durable() && self.hard_state.vote.is_some() && self.leader.is_none() {
             mutant!(ElectionOutrunsDisk skips self.await_election());
         }
@@ -462,6 +464,7 @@ impl State {
         let received = self.acknowledgement.matching.max(match_index);
         let term = self.term();
         let fitness = self.fitness;
+        // `note_contact` makes this node refuse other candidates for this long. The leader's lease relies on that.
         let promise = self.options.election_timeout_min;
         let response = AppendEntriesResponse { term, round, match_index, received, conflict, fitness, promise };
         self.send(leader, Message::AppendEntriesResponse(response));
@@ -482,6 +485,7 @@ impl State {
             return Err(Fatal::bug(format!("index {index} is committed, but the log ends at {}", self.log.last())));
         }
         self.commit = self.commit.max(index);
+        // A commit proves that an election has succeeded, so the backoff of elections ends.
         self.terms_voted = 0;
         Ok(())
     }
@@ -498,6 +502,7 @@ impl State {
     }
 
     fn apply_committed(&mut self) {
+        // Backpressure: a run counts toward `apply_bytes_max` until it is both applied and durable.
         let settled = self.applied.min(self.watermark.durable());
         while let Some(&(last, bytes)) = self.delivered_runs.front()
             && last <= settled
@@ -564,6 +569,7 @@ impl State {
         self.applied = last.index;
         self.delivered_runs.clear();
         self.delivered_bytes = 0;
+        // The recorded indices describe the old log. Only the answer to the leader's round is still owed.
         let Acknowledgement { round, is_due, .. } = self.acknowledgement;
         self.acknowledgement = Acknowledgement { round, is_due, ..Acknowledgement::default() };
         true
@@ -595,6 +601,8 @@ impl State {
             return Ok(Vec::new());
         };
         let is_current = self.fetches.remove(at).truncations == self.log.truncations();
+        // The runs are usable if they have no gap from `first` on, and are all still in the log. If not, that is
+        // harmless after a truncation, and otherwise a failure of the storage.
         let mut next = first;
         let is_ours = !runs.is_empty()
             && runs.iter().all(|run| {

@@ -75,6 +75,7 @@ impl Watermark {
     pub(super) fn begin_after(&mut self, index: Index) {
         self.truncate(index);
         self.durable = index;
+        // Until that write is durable, `safe_to_acknowledge` returns 0.
         self.snapshot_seq = self.issued.next();
     }
 

@@ -32,6 +32,7 @@ pub(crate) struct FirstCommands {
 
 impl FirstCommands {
     pub(crate) fn on_builds(&mut self, own: NodeId, builds: &Builds) {
+        // `builds` has what each node has announced in the log about its state machines.
         self.awaited = builds.awaited_by(own);
         self.awaited.retain(|_, nodes| !nodes.is_empty());
     }
@@ -83,5 +84,6 @@ impl FirstCommands {
 }
 
 fn may_run(cx: &Context, node: NodeId) -> bool {
+    // `<= Suspect` means alive or suspect, but neither dead nor left.
     cx.can_send_to(node) || cx.membership().gossiped(node).is_some_and(|member| member.state <= MemberState::Suspect)
 }

@@ -45,6 +45,7 @@ pub(crate) fn on_forward(
     });
     let number = forward.number;
     let kind = forward.run.kind();
+    // `nonce` identifies the sender's process. A repeated forward gets its first answer again.
     let outcome = match received.look_up(sender.id, sender.nonce, &forward) {
         ForwardLookup::Expired => return cx.count_drop("an expired forward"),
         ForwardLookup::Answered(outcome) => {
@@ -72,6 +73,7 @@ fn is_allowed(state: &State, Sender { id: from, generation, .. }: Sender, run: &
         RunKind::Command => true,
         // The state machines forget a node when it is removed. An entry after that would never be forgotten.
         RunKind::Machine | RunKind::Session if !state.is_configured(from) => false,
+        // A node may announce only its own build. `readable` lists the commands that this build can read.
         RunKind::Machine => MachineEntry::decode(&run.payload()).is_ok_and(|entry| {
             let is_short = entry.name.len() <= NAME_BYTES_MAX;
             entry.node == from && is_short && entry.readable.as_ref().is_none_or(ReadableCommands::is_allowed)

@@ -179,6 +179,7 @@ impl Pending {
 
     /// Moves past the batch that [`Pending::peek_unsent`] has returned. Its commands end before `end`.
     pub(super) fn pass_unsent(&mut self, end: u64) {
+        // As in `peek_unsent`, batches that must be sent again come before those that were never sent.
         if self.unsent.pop_first().is_none() {
             self.never_sent_from = end;
         }

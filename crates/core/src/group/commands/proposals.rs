@@ -160,6 +160,7 @@ impl Proposals {
     /// Gives up commands that no request waits for, so that they do not block the memory.
     fn make_room(&mut self, bytes: usize) {
         let bytes_max = self.options.pending_bytes_max;
+        // If the new bytes would not fit even without the kept commands, giving those up would be in vain.
         let waited_for = self.pending_bytes - self.kept_bytes;
         while waited_for + bytes <= bytes_max
             && self.pending_bytes + bytes > bytes_max
@@ -216,6 +217,7 @@ impl Proposals {
     fn leave_session(&mut self) {
         self.pending.select(|batch| !batch.is_awaited()).into_iter().for_each(|first| self.give_up(first));
         self.session = None;
+        // Without a session, `enqueue` puts each batch into `unnumbered`. The next session numbers it anew.
         while let Some(batch) = self.pending.remove(self.pending.lowest()) {
             self.enqueue(Batch { sent: None, leader_deadline: batch.deadline, ..batch });
         }
@@ -248,6 +250,7 @@ impl Proposals {
                 runs.push((forward, run));
             }
         }
+        // `is_far_ahead` limits the unanswered forwards, because the leader remembers only a fixed number of answers.
         while self.has_room()
             && !self.forwards.is_far_ahead()
             && let Some(numbers) = self.take_next_forward(Sent { term, forward: self.forwards.upcoming() })
@@ -412,6 +415,7 @@ impl Proposals {
             }
             let end = first + batch.commands.count();
             // Usually the outcomes of a whole batch follow each other. The batch is split only if they do not.
+            // `more` counts the outcomes after this one that belong to the next commands of the same batch.
             let in_a_row = (number + 1..end).zip(outcomes.as_slice()).take_while(|(next, (later, _, outcome))| {
                 *later == CommandId { number: *next, ..id } && *outcome != CommandOutcome::UnknownSession
             });
@@ -436,6 +440,7 @@ impl Proposals {
         kept.done = Some((index, outcome));
         self.pending_bytes = self.pending_bytes - before + kept.bytes();
         self.kept_bytes = self.kept_bytes - before + kept.bytes();
+        // The reply may be larger than the command was, so enforce the memory limit again.
         self.make_room(0);
     }
 
@@ -527,6 +532,7 @@ impl Proposals {
             return self.resolve(first, |_| Outcome::NotCommitted(Refused::NoLeader));
         }
         self.give_up(first);
+        // `give_up` has answered the request and removed the batch. Its commands now return as kept ones.
         self.pending_bytes += commands.bytes();
         self.kept_bytes += commands.bytes();
         let deadline = now + KEPT_FOR;
@@ -546,6 +552,7 @@ impl Proposals {
         // Most commands only wait for an outcome. It is enough to check their deadlines every 250 ms.
         let coarse = self.checked_at + Duration::from_millis(250);
         let first = self.unnumbered.front().map(|batch| batch.leader_deadline.min(batch.deadline));
+        // `handle_timeout` skips a check within 20 ms of the last one, so an earlier wake-up would be in vain.
         let next = first.map_or(coarse, |first| first.min(coarse)).max(self.checked_at + Duration::from_millis(20));
         let is_paused = self.paused_until > self.checked_at && self.pending.peek_unsent().is_some();
         Some(if is_paused { self.paused_until.min(next) } else { next })

@@ -45,6 +45,7 @@ impl ReceivedForwards {
     /// repeat them. Such forwards do not remove the answers to the current process.
     pub(super) fn look_up(&mut self, from: NodeId, nonce: Nonce, forward: &Forward) -> ForwardLookup {
         let processes = self.peers.get_or_default(from);
+        // Move this process to the end of the list. At the limit, the one that was heard longest ago makes room.
         let answers = match processes.iter().position(|answers| answers.nonce == nonce) {
             Some(at) => processes.remove(at),
             None => Answers { nonce, below: 0, outcomes: BTreeMap::new() },
@@ -72,6 +73,7 @@ impl ReceivedForwards {
         if answers.outcomes.len() > UNANSWERED_MAX
             && let Some((oldest, _)) = answers.outcomes.pop_first()
         {
+            // A copy of the forgotten forward must count as expired. As a new one, it would be appended twice.
             answers.below = oldest + 1;
         }
     }

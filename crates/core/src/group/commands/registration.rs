@@ -56,6 +56,7 @@ impl Registration {
     /// The state machine host has found that the log lacks these entries.
     pub(crate) fn on_unannounced(&mut self, entries: Vec<MachineEntry>) {
         let before = std::mem::take(&mut self.unannounced);
+        // An entry that was already sent keeps that state, so that it is not sent again at once.
         let asked = |entry: &MachineEntry| before.iter().find(|(known, _)| known == entry)?.1;
         self.unannounced = entries.into_iter().map(|entry| (entry.clone(), asked(&entry))).collect();
     }
@@ -127,6 +128,7 @@ impl Registration {
             return None;
         }
         let caught_up = state.caught_up?;
+        // `caught_up` is the time at which this node caught up. `REGISTERS_WITHIN` (10 s) is the time to attach.
         Some(if entry.readable.is_some() { caught_up } else { caught_up + REGISTERS_WITHIN })
     }
 

@@ -24,6 +24,7 @@ pub(crate) fn change_before_stop(cx: &Context, state: &State) -> Option<Change> 
     let own = cx.id();
     let configuration = state.raft.as_ref()?.configuration();
     let is_voter = configuration.is_voter(own);
+    // During a change, a voter may be about to become a learner.
     let has_learner = configuration.learners().next().is_some() || configuration.is_joint();
     // This node will not come back with its data, so its vote would be lost.
     if is_voter && !cx.options().returns {
@@ -34,6 +35,8 @@ pub(crate) fn change_before_stop(cx: &Context, state: &State) -> Option<Change> 
     if !may_vote || !has_learner || configuration.voters_wanted() == 0 || mutant!(NeededVoteKept) {
         return None;
     }
+    // The leader knows `DoWithout` from this protocol version on. There is no version if the leader is this node, is
+    // unknown, or has no link.
     let protocol = state.leader.and_then(|leader| cx.links().protocol_of(leader.id));
     if protocol.is_none_or(|protocol| protocol >= PROTOCOL_OF_LEARNERS) {
         return Some(Change::DoWithout(own));
@@ -51,6 +54,7 @@ pub(crate) fn next_start_warning(cx: &Context, state: &State) -> Option<String> 
     }
     let configuration = state.raft.as_ref()?.configuration();
     let bootstrap = cx.bootstrap()?;
+    // The links that have had trouble with their pings.
     let links = cx.links().echoes.health();
     let stays = |id: NodeId| {
         // A node that has lost power keeps its links for a while.
@@ -83,6 +87,7 @@ impl View<'_> {
     /// The configuration that keeps a majority without `node`. With `None`, the node must wait. A refusal tells it to
     /// go ahead and stop, because no change is needed or possible.
     pub(super) fn do_without(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
+        // A node *stays* if it answers the leader, and has announced no stop. It *commits* if it has also caught up.
         let stays = |id| id != node && self.answers_and_stays(id);
         let commits = |id| stays(id) && self.is_caught_up(id) || mutant!(StoppedVotersCounted) && id != node;
         let configuration = self.configuration;
@@ -96,6 +101,8 @@ impl View<'_> {
             // The voters have had no time yet to store the first entry of this term.
             return Ok(None);
         }
+        // Learners take the votes of all voters that do not stay. `|_| false` removes no node: those voters become
+        // learners.
         match self.with_voters(&self.best_voters_without(|id| !stays(id)), |_| false) {
             Ok(next) if next.is_quorum(commits) => Ok(Some(next)),
             _ if self.promotable_learners().any(|(_, learner)| !learner.is_caught_up) => Ok(None),

@@ -173,6 +173,7 @@ impl Changes {
         for pending in self.pending.iter_mut().filter(|pending| pending.read == ReadIndex::Unasked) {
             if let Purpose::Answer(request) = pending.purpose {
                 pending.read = ReadIndex::Asked;
+                // `false`: this is no lease read, so a quorum confirms it.
                 reads.read(now, Reader::Change(request), false);
             }
         }
@@ -330,6 +331,7 @@ impl Changes {
     ) {
         let Some(mut view) = self.view(cx, state, round) else { return self.outlook = None };
         let (now, own) = (cx.now(), cx.id());
+        // This writes into the view whether each node has run long enough without a crash.
         self.probations.judge(now, &state.timeouts(), &mut view);
         view.has_handed_over = self.handed_over.is_some_and(|at| now.since(at) < HANDOVER_COUNTS_FOR);
         let step = view.plan();
@@ -338,11 +340,14 @@ impl Changes {
         }
         match step {
             Step::Nothing | Step::Wait(_) => {}
+            // A change that leaves the voters alone needs no roll call.
             Step::Change(next, _) if !view.moves_votes(&next) => change_to(now, state, &next),
             // The successor must keep its vote, and this leader its own until the tasks have ended.
             _ if transfers.is_under_way() => {}
+            // When the roll call has ended, `follow_up` calls this function again with its round.
             _ if round.is_none() => self.call_roll(now, state, Decision::Plan),
             Step::Change(next, _) => {
+                // `rebalance.rs` swaps voters only while all are past their probation, so this delays the next swap.
                 self.probations.restart(own);
                 change_to(now, state, &next);
             }
@@ -412,6 +417,7 @@ impl Changes {
         round: Option<u64>,
     ) -> Result<(), ChangeRefusal> {
         let Some(view) = self.view(cx, state, round) else { return Ok(()) };
+        // The next configuration, `Ok(None)` if there is none to write now, or a refusal.
         let decided = view.fulfil(change);
         // The refusal of `DoWithout` lets a voter stop, so it relies on the others as much as a change does.
         let is_about_votes = matches!(&decided, Ok(Some(next)) if view.moves_votes(next))
@@ -466,11 +472,13 @@ fn is_fulfilled(cx: &Context, state: &State, change: &Change) -> bool {
             || chosen.len() == voters.len() && voters.iter().all(is_chosen)
     };
     match *change {
+        // With `voters_wanted` at 0, the leader never changes the voters by itself, and the request leaves it so.
         Change::Voters(ref voters) => {
             configuration.voters().eq(voters.iter().copied())
                 && [0, voters.len()].contains(&configuration.voters_wanted())
                 && has_chosen(voters)
         }
+        // Asking for a number of voters also clears the operator's choice of names.
         Change::KeepVoters(voters) => configuration.voters_wanted() == voters as usize && has_chosen(&[]),
         Change::Remove(node) => !configuration.contains(node),
         Change::Replace(node) => !configuration.is_voter(node),

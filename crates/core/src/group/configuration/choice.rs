@@ -74,6 +74,7 @@ impl<'a> Contender<'a> {
             None if self.votes_today => 0,
             None => usize::MAX,
         };
+        // `false` sorts before `true`, so each negated property is preferred.
         let by_settings = (!self.is_chosen, !self.has_persistent_disk, voters_in_zone);
         (self.claim, by_settings, !self.votes_today, !self.leads, self.is_reluctant, self.name)
     }

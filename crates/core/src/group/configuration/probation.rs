@@ -44,6 +44,7 @@ impl Probations {
         self.uptimes.retain(|id, _| view.configuration.contains(*id));
         self.crashes.retain(|_, (_, last)| now.since(*last) < CRASHES_COUNT_FOR);
         for node in view.configuration.nodes() {
+            // The node answers the leader, and has announced no stop.
             let is_running = view.answers_and_stays(node.id);
             let is_caught_up = view.is_caught_up(node.id);
             let Some(known) = view.known.get_mut(&node.id) else { continue };
@@ -53,6 +54,7 @@ impl Probations {
                     let crashes = self.crashes.get_or_default(node.name.clone());
                     *crashes = (crashes.0.saturating_add(1), now);
                 }
+                // A node that lags for long begins its probation again, but that counts as no crash.
                 if has_ended || !is_caught_up && now.since(uptime.last_caught_up) > timeouts.lag() {
                     self.uptimes.remove(&node.id);
                 }
@@ -64,6 +66,7 @@ impl Probations {
             // A voter already has its vote, so its crashes must not hold up other swaps for long.
             let is_voter = view.configuration.is_voter(node.id);
             let crashes = if is_voter { None } else { self.crashes.get(&node.name) };
+            // The first crash leaves the factor at 1. The second makes it 4, the third 16, and so on.
             let factor = 4_u32.saturating_pow(crashes.map_or(0, |(count, _)| count - 1));
             let probation = PROBATION.saturating_mul(factor).min(view.replace_after.max(PROBATION));
             known.stability = match self.uptimes.get(&node.id) {

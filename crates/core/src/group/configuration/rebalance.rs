@@ -19,6 +19,7 @@ impl View<'_> {
         if !self.may_rebalance() {
             return Step::Nothing;
         }
+        // In a ranking, a node with the claim `Keeps` votes in any case, and those with `Competes` are compared.
         let count = self.voters().count();
         let is_voter = |id: NodeId| self.configuration.is_voter(id);
         // The best voters among today's ones and the learners that `is_promotable` accepts.
@@ -29,11 +30,13 @@ impl View<'_> {
             })
         };
         // A promotable learner on probation counts, too. Otherwise a lesser one would get the vote for a few seconds.
+        // Its `Fitness` is a node's own report of its health. `Unfit` means that it is stopping or does not work.
         let best = among_voters_and(&|id| {
             self.is_promotable(id) && self.stability(id) > Stability::Unstable && self.fitness(id) > Fitness::Unfit
         });
         let is_ready = |id: NodeId| self.stability(id) == Stability::Stable && self.is_caught_up(id);
         let promotable_learners = best.iter().copied().filter(|id| !is_voter(*id));
+        // Take the best learner that is ready, or else the best one, for which the leader then waits.
         let Some(learner) = promotable_learners.min_by_key(|id| !is_ready(*id)) else { return Step::Nothing };
         // One swap at a time: rank again with this learner alone.
         let next = among_voters_and(&|id| id == learner);
@@ -42,7 +45,8 @@ impl View<'_> {
         }
 
         let text = format!("{} takes the vote of {}", self.name(learner), self.voters_except(&next));
-        // The leader's own probation is the pause between two swaps. A transfer need not wait for it.
+        // Each swap restarts the leader's own probation (`changes.rs`), so `are_voters_stable` makes a pause between
+        // two swaps. A leadership transfer need not wait for that, so `are_others_ready` skips the leader.
         let are_others_ready = next.iter().all(|id| *id == self.leader || self.is_away(*id) || is_ready(*id));
         let are_voters_stable =
             self.voters().all(|it| self.is_away(it.id) || self.stability(it.id) == Stability::Stable);
@@ -50,6 +54,7 @@ impl View<'_> {
         let successor = if next.contains(&self.leader) { None } else { self.successor_among(&best) };
         match successor {
             Some(successor) if are_others_ready => self.hand_over(successor, &text),
+            // `|_| false` removes no node, so the replaced voter becomes a learner.
             None if are_others_ready && are_voters_stable => self.change(self.with_voters(&next, |_| false), text),
             _ => Step::Wait(format!("{text} once the nodes have been stable for a while")),
         }
@@ -60,6 +65,7 @@ impl View<'_> {
     fn may_rebalance(&self) -> bool {
         let mut running =
             self.configuration.nodes().iter().filter(|node| self.liveness(node.id) == Liveness::Responsive);
+        // A voter is calm if it is away, or if it answers, has announced no stop, and keeps up with the log.
         let is_calm = |id| self.is_away(id) || self.answers_and_stays(id) && self.stability(id) > Stability::Unstable;
         self.configuration.voters_wanted() > 0
             && self.configuration.learners().next().is_some()

@@ -121,6 +121,7 @@ impl View<'_> {
 
     /// Removes a learner that has left, or has been silent for `replace_after`.
     fn drop_learners(&self) -> Step {
+        // `Liveness` is ordered: `Responsive`, `Doubtful` (only gossip hears the node), `SilentFor`, `Left`.
         let is_gone = |node: &&ConfiguredNode| {
             node.standing == Standing::Learner && self.liveness(node.id) >= Liveness::SilentFor(self.replace_after)
         };
@@ -137,6 +138,7 @@ impl View<'_> {
         if wanted == 0 || self.voters().count() <= wanted {
             return Step::Nothing;
         }
+        // Only today's voters are ranked. Each competes if it answers, has announced no stop, and has caught up.
         let voters = self.best_voters(wanted, |id| {
             let claim = if self.answers_and_stays(id) && self.is_caught_up(id) {
                 VoteClaim::Competes
@@ -150,6 +152,7 @@ impl View<'_> {
         let successor = if voters.contains(&self.leader) { None } else { self.successor_among(&voters) };
         match successor {
             Some(successor) => self.hand_over(successor, &text),
+            // `|_| false` removes no node, so the surplus voters become learners.
             None => self.change(self.with_voters(&voters, |_| false), text),
         }
     }
@@ -172,6 +175,7 @@ impl View<'_> {
                 && self.is_caught_up(learner)
                 && self.known.get(&learner).is_some_and(is_namesake)
         };
+        // Usually a voter keeps its vote, and a learner that could vote and has caught up competes for a free one.
         let voters = self.best_voters(self.voters().count(), |id| match self.usual_claim(id)? {
             VoteClaim::Keeps
                 if self.liveness(id) >= Liveness::SilentFor(self.replace_after)
@@ -187,6 +191,7 @@ impl View<'_> {
         });
         if voters.iter().any(|id| !self.configuration.is_voter(*id)) {
             let text = format!("{} is gone: another node takes its place", self.voters_except(&voters));
+            // The closure says which of the other nodes are removed: the replaced voters. Learners stay.
             return self.change(self.with_voters(&voters, |id| self.configuration.is_voter(id)), text);
         }
         // No replacement is possible yet. The rest only finds the likely one, to tell the operator what the leader
@@ -229,6 +234,7 @@ impl View<'_> {
         }
         let voters = self.best_voters(wanted, |id| self.usual_claim(id));
         if voters.len() > today {
+            // `|_| false` removes no node.
             self.change(self.with_voters(&voters, |_| false), "learners that have caught up become voters".to_owned())
         } else if self.promotable_learners().next().is_some() {
             Step::Wait(format!("{today} of {wanted} voters: another node becomes one when it has caught up"))
@@ -241,6 +247,7 @@ impl View<'_> {
     /// lets its leader tasks end first. Returns `None` after a recent transfer, because a second one would probably
     /// fail like the first.
     pub(super) fn successor_among(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        // `Fit` means that the node reports no health problem that would keep it from leading.
         let can_lead = |id: NodeId| {
             self.configuration.is_voter(id) && self.answers_and_stays(id) && self.fitness(id) == Fitness::Fit
         };

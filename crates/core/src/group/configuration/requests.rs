@@ -28,6 +28,7 @@ impl View<'_> {
             Change::DoWithout(node) => self.do_without(node),
             Change::Remove(node) if !self.configuration.contains(node) => Ok(None),
             Change::Remove(node) => self.without(node),
+            // The node stops, and asks that another one takes its vote.
             Change::Replace(node) if !self.configuration.is_voter(node) => Ok(None),
             Change::Replace(node) if self.promotable_learners().next().is_none() => {
                 self.remove_without_replacement(node)
@@ -52,6 +53,7 @@ impl View<'_> {
         // 0 stays, because it means that the leader must never change the voters by itself.
         let wanted = if self.configuration.voters_wanted() == 0 { 0 } else { voters.len() as u32 };
         let names = voters.iter().map(|id| self.name(*id).to_owned()).collect();
+        // `|_| false` removes no node, so all others become learners.
         let next = self.with_voters(voters, |_| false).map_err(|error| permanent_refusal(error.to_string()))?;
         self.require_working_majority(next.with_voters_wanted(wanted).with_chosen_voters(names))
     }
@@ -59,6 +61,7 @@ impl View<'_> {
     /// Removes the node, also from the operator's choice, unless a new node has the same name.
     fn without(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
         let name = self.name(node);
+        // The other voters keep their votes even beyond `count`. Learners that have caught up fill the places up to it.
         let count = self.configuration.voters_wanted().max(1);
         let voters = self.best_voters(count, |id| if id == node { None } else { self.usual_claim(id) });
         let refuse_last_voter =
@@ -72,6 +75,7 @@ impl View<'_> {
     /// A learner takes the vote of a node that stops. A node that comes back stays as a learner.
     fn replace_by_learner(&self, node: NodeId) -> Result<Option<Configuration>, ChangeRefusal> {
         let voters = self.best_voters_without(|id| id == node);
+        // The closure says which nodes are removed. If `node` is still a voter, no learner has caught up yet.
         match self.with_voters(&voters, |id| id == node && self.intent(node) != Intent::Restarts) {
             Ok(next) if !next.is_voter(node) => self.require_working_majority(next),
             _ => Ok(None),

@@ -68,6 +68,7 @@ impl RollCall {
         mutant!(RollCallIgnored => return false);
         let linked = raft.configuration().nodes().iter().filter(|node| cx.can_send_to(node.id));
         let mut peers = linked.filter_map(|node| raft.peer(node.id));
+        // `peer.round` is the last round that the peer has answered, and `peer.contact` the time of its last answer.
         peers.any(|peer| peer.round < self.round && raft.timeouts().answers(cx.now(), peer.contact))
     }
 }

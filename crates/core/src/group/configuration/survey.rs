@@ -22,12 +22,14 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
     let members: VecMap<NodeId, _> = cx.members().into_iter().map(|member| (member.id, member)).collect();
     let is_alive = |id: NodeId| {
         // `meta.consensus` is false if the process runs, but its consensus has stopped.
+        // `<= Suspect` means alive or suspect.
         let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
         members.get(&id).is_some_and(is_here)
     };
     let mut known: VecMap<NodeId, NodeFacts> = VecMap::new();
     for node in raft.configuration().nodes() {
         let (peer, member) = (raft.peer(node.id), members.get(&node.id));
+        // `peer` is `None` for this node itself. Without a roll call, `round` is `None`, which is below any `Some`.
         let has_answered = peer.is_none_or(|peer| Some(peer.round) >= round) || mutant!(RollCallIgnored);
         let contact = peer.map_or(cx.now(), |peer| peer.contact);
         let liveness = match raft.timeouts().answers(cx.now(), contact) {
@@ -75,6 +77,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
             (false, false) if cx.activity() == Activity::Stopping => (Liveness::Responsive, Intent::Leaves),
             (false, _) => (Liveness::Responsive, Intent::Stays),
             (true, true) => (Liveness::Responsive, Intent::Restarts),
+            // This node gives its vote away and will not return, so it already counts as gone.
             (true, false) => (Liveness::Left, Intent::Leaves),
         };
     }

@@ -130,6 +130,7 @@ impl View<'_> {
     /// Whether the node is a learner that may get a vote once it has caught up.
     pub(super) fn is_promotable(&self, id: NodeId) -> bool {
         let is_learner = self.configuration.get(id).is_some_and(|node| node.standing == Standing::Learner);
+        // All voters must have the same kind of storage, on disk or in memory.
         let durability = self.voters().next().map(|node| node.durability);
         let is_eligible = |known: &NodeFacts| known.may_vote && Some(known.durability) == durability;
         is_learner && self.answers_and_stays(id) && self.known.get(&id).is_some_and(is_eligible)

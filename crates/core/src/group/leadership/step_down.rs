@@ -35,6 +35,7 @@ impl StepDownPolicy {
         transfers: &mut LeadershipTransfers,
     ) {
         let Some(raft) = &state.raft else { return };
+        // With a cause that forbids leading (`Leads::No`), any voter that can take over will do as the successor.
         if let Some(cause) = self.lasting_inability(cx.now(), raft, condition) {
             // A leader with a full disk still serves reads. So it leaves only if the others can commit without it.
             // Otherwise its successor might not even commit its first entry.
@@ -81,6 +82,7 @@ impl StepDownPolicy {
             && let Some(successor) = successor::with_right_date(cx, raft)
         {
             self.next_for_date = cx.now() + raft.timeouts().between_transfers();
+            // The usual check would refuse a slow or drained successor, which is still better than a wrong date.
             transfers.begin_unchecked(raft, cx.id(), successor);
             warn_of_transfer(cx, Cause::WrongDate);
         }
@@ -110,6 +112,7 @@ fn warn_of_transfer(cx: &mut Context, cause: Cause) {
         Cause::DiskStuck => "its disk is much slower than those of the other voters",
         Cause::Damaged => "one of its old files is damaged",
         Cause::WrongDate => "its clock differs from those of most voters",
+        // The node is slow. The text blames its disk, its processor or its links.
         _ => &cx.links().echoes.own.slowest_part(),
     };
     cx.warn(format!("this node hands the leadership over, because {reason}"));

@@ -34,6 +34,7 @@ pub(super) fn check(cx: &Context, raft: &Raft, successor: NodeId) -> Result<(), 
 
 /// The quickest fit voter, if it would lead much better than this node.
 pub(super) fn much_quicker(cx: &Context, raft: &Raft) -> Option<NodeId> {
+    // `measured` returns the round trip to a peer and its pace. `as_leader` is the cost of a write if it leads.
     let echoes = &cx.links().echoes;
     let is_fit = |id: &NodeId| raft.peer(*id).is_some_and(|peer| peer.fitness == Fitness::Fit);
     let paces = raft.configuration().voters().filter(is_fit).filter_map(|id| Some((id, echoes.measured(id)?.1)));
@@ -50,5 +51,6 @@ pub(super) fn with_right_date(cx: &Context, raft: &Raft) -> Option<NodeId> {
         let is_able = peer.is_caught_up && peer.fitness > Fitness::Unfit && !pace.has_wrong_date;
         if is_able { Some((pace.date.is_some(), peer.fitness, id)) } else { None }
     });
+    // The tuples prefer a voter that states a date, and then the fittest one.
     ranked.max().map(|(.., id)| id)
 }

@@ -119,6 +119,7 @@ impl Tenures {
         if !self.is_wanted {
             return None;
         }
+        // `before` is how long an earlier tenure may still last. It counts only if this leader's own entry stated it.
         let (opened, before) = self.opened?;
         let Leadership { elected, .. } = raft.leadership().filter(|leadership| leadership.opening <= opened)?;
         if before.is_zero() || mutant!(TenureAtOnce) {
@@ -150,6 +151,7 @@ impl Tenures {
         if self.has_no_tasks
             && let Some(raft) = &mut state.raft
         {
+            // The resignation then tells the successor that it need not wait.
             raft.end_tenure();
         }
         true

@@ -104,9 +104,11 @@ impl LeadershipTransfers {
     /// Takes the next step of the transfer, and answers the drains once it is over.
     pub(crate) fn step(&mut self, cx: &mut Context, state: &mut State, tenures: &mut Tenures) -> TransferStep {
         if let Some(attempt) = &mut self.attempt {
+            // `leadership` is `None` once this node no longer leads in the term of the attempt. That ends the attempt.
             let leadership = state.raft.as_ref().filter(|raft| raft.term() == attempt.term).and_then(Raft::leadership);
             match (attempt.stage, leadership, attempt.requested) {
                 (TransferStage::EndingTenure, Some(_), requested) => {
+                    // The leader tasks still run.
                     if !tenures.end(cx, state) {
                         return TransferStep::None;
                     }

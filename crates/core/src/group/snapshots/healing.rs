@@ -53,6 +53,7 @@ impl DamageHealer {
         // No snapshot up to this entry may become the only copy of its entries.
         snapshots.suspect_through = through;
         if state.damage.is_none() {
+            // New damage resets the backoff, so its first snapshot waits at most `PAUSE_MIN`.
             (self.pause, self.next_demand) = (Duration::ZERO, self.next_demand.min(cx.now() + PAUSE_MIN));
             self.on_damaged(cx, &reason);
         }

@@ -98,6 +98,7 @@ impl KeptSnapshots {
     /// left. Returns the last entry that is freed now.
     pub(crate) fn maybe_free_log(&mut self, cx: &mut Context, state: &mut State) -> Option<Index> {
         let older = self.older();
+        // The log after the older snapshot would still have Postcard commands, because the conversion came later.
         let has_postcard =
             matches!(state.format, LogFormat::Converted { at } if older.is_none_or(|older| older.last.index < at));
         let covered = if state.is_full() || has_postcard || self.is_healing { self.newest() } else { older }?;
@@ -121,6 +122,7 @@ impl KeptSnapshots {
 
     /// The storage has kept a snapshot. If it came from another node, this node continues with it.
     pub(crate) fn on_kept(&mut self, cx: &mut Context, state: &mut State, baseline: Baseline) {
+        // `begin_after` restarts the log after the snapshot, and returns true, only if the log lacks its last entry.
         if state.raft.as_mut().is_some_and(|raft| raft.begin_after(&baseline)) {
             sometimes(Situation::SnapshotInstalled);
             mutant!(StateNotReplaced skips cx.output(Output::Restore(baseline.clone())));
@@ -128,6 +130,7 @@ impl KeptSnapshots {
             self.kept.clear();
             self.is_healing = false;
         } else if state.damage.is_some() {
+            // The earlier snapshots may be damaged, so this one replaces them.
             self.kept.retain(|kept| kept.last > baseline.last);
             self.is_healing = true;
         }

@@ -65,6 +65,7 @@ impl SnapshotReceiver {
         if !state.is_led_by(from) {
             return cx.count_drop("a snapshot of a node that does not lead");
         }
+        // The leader repeats its offer until this node has caught up. An offer restarts only a stalled transfer.
         let is_progressing = self.0.as_ref().is_some_and(|transfer| match transfer.stage {
             ReceiveStage::Storing | ReceiveStage::Keeping => true,
             ReceiveStage::AwaitingPiece { since, .. } | ReceiveStage::Paused { since } => {
@@ -108,6 +109,7 @@ impl SnapshotReceiver {
                 // The request only makes the sender keep this snapshot and the log after it. A later offer repeats it.
                 transfer.pieces = pieces;
                 transfer.stage = ReceiveStage::Paused { since: cx.now() };
+                // All pieces are here, so ask for the last one again. `on_piece` ignores the answer.
                 let request = PeerMessage::SnapshotRequest { group: state.id, index, piece: pieces - 1 };
                 cx.send(transfer.from, Lane::Control, &request);
             }
@@ -116,6 +118,7 @@ impl SnapshotReceiver {
                 transfer.stage = ReceiveStage::Keeping;
                 cx.output(Output::KeepSnapshot(transfer.baseline.clone()));
             }
+            // Pieces count from 0, so the number of stored pieces is the number of the next one.
             Ok(Received { pieces: piece, .. }) => {
                 sometimes_if(transfer.of == 0 && piece > 0, Situation::TransferContinued);
                 transfer.pieces = piece;

@@ -52,6 +52,7 @@ impl SnapshotSender {
     }
 
     pub(crate) fn offer(&self, cx: &mut Context, snapshots: &KeptSnapshots, to: NodeId) {
+        // Prefer the snapshot that the peer has begun, so that its transfer continues instead of starting over.
         let begun = self.transfers.get(&to).and_then(|transfer| snapshots.at(transfer.index));
         if let Some(baseline) = begun.or(snapshots.newest()).cloned() {
             cx.send(to, Lane::Control, &PeerMessage::SnapshotOffer { group: self.group, baseline });
@@ -82,6 +83,7 @@ impl SnapshotSender {
             transfer.is_reading = false;
         }
         match read {
+            // `of` is the number of pieces of the whole snapshot.
             Ok((bytes, of)) => {
                 cx.send(to, Lane::Log, &PeerMessage::SnapshotPiece { group: self.group, index, piece, of, bytes });
             }

@@ -98,6 +98,7 @@ impl AddressBook {
 
     pub(super) fn set_contact(&mut self, now: Instant, id: NodeId, contact: Contact, is_linked: bool) {
         let known = self.contacts.get(&id);
+        // A node that is new, has moved or has restarted is dialled at once, whatever its earlier failures.
         let moved =
             known.is_none_or(|known| known.address != contact.address || known.generation != contact.generation);
         if known.is_none() && self.contacts.len() >= CONTACTS_MAX {

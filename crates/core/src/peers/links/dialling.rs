@@ -41,6 +41,7 @@ impl Links {
 
     /// Makes the longest pause before this peer is dialled again.
     pub(crate) fn back_off(&mut self, now: Instant, peer: NodeId) {
+        // The count is one above the limit, so that `dial` does not report the peer as unreachable.
         self.book.pause(now, Target::Node(peer), FAILURES_UNTIL_UNREACHABLE + 1);
     }
 }
@@ -213,6 +214,7 @@ impl Links {
 
     pub(super) fn pause_after_failure(&mut self, now: Instant, link: LinkId) {
         if let Some(target) = self.target_of(link) {
+            // `dial` has already counted this attempt. A link that had worked has no count, and gets the first pause.
             self.book.pause(now, target, self.book.failures(target).max(1));
         }
     }

@@ -46,6 +46,7 @@ impl Links {
             if *bytes_since >= KEEPALIVE_AFTER_BYTES && now.since(*answered) > self.echoes.keepalive_interval() {
                 *answered = now;
                 *bytes_since = 0;
+                // A receipt for 0 bytes is the keepalive.
                 self.send_on(link, Lane::Control, &PeerMessage::Receipt(0));
                 entry = self.links.get_mut(&link)?;
             }
@@ -53,6 +54,7 @@ impl Links {
         let message = match entry.assembler.push(bytes).and_then(|done| done.map(decode_peer_message).transpose()) {
             Ok(Some(message)) => message,
             Ok(None) => {
+                // The message needs more frames. Limit the memory for such messages from outside the configuration.
                 self.limit_unfinished();
                 return None;
             }
@@ -71,6 +73,7 @@ impl Links {
             return None;
         }
         match (&mut entry.state, message) {
+            // The peer says that this process runs on an old copy of its data directory.
             (state, PeerMessage::Refused(refusal)) if state.proves_outdated(&refusal, &own()) => {
                 self.events.push_back(LinkEvent::Outdated(refusal.reason));
                 self.close(link);
@@ -100,6 +103,7 @@ impl Links {
             (LinkState::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
                 self.echoes.on_response(now, *peer, sent, pace);
             }
+            // The peer confirms bytes of the application's messages, which frees that much of the send window.
             (LinkState::Outbound { peer, window_used, .. }, PeerMessage::Receipt(bytes)) => {
                 self.echoes.on_heard(now, *peer);
                 *window_used = window_used.saturating_sub(bytes as usize);

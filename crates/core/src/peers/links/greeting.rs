@@ -46,6 +46,7 @@ impl Links {
             sometimes(Situation::LinkReplaced);
             self.close(id);
         }
+        // The links of peers that are neither voters nor learners are limited (`limits.rs`).
         if !self.has_room_for(now, hello.from) {
             self.close(link);
             return;
@@ -102,6 +103,7 @@ impl Links {
         };
         let to = *to;
         let is_other_node = expected.is_some_and(|expected| expected != hello.from);
+        // If this is a listed address, such as a seed, note its node. It is not dialled while that node has a link.
         if let Some(owner) = self.book.addresses.get_mut(&to) {
             *owner = Some(hello.from);
         }
@@ -146,6 +148,7 @@ impl Links {
     /// Notes what a proven peer says about itself. A peer of another cluster with the same cluster id gets a link too,
     /// but only its bootstrap messages count. They may show this node that its own cluster can never elect a leader.
     fn record_greeting(&mut self, now: Instant, hello: &Hello, own: &Hello) {
+        // `succeeds`: this node's cluster was recovered or restored from that of the peer.
         if own.uuid.zip(hello.uuid).is_some_and(|(ours, theirs)| ours.succeeds(theirs)) {
             let Hello { name, address, .. } = hello;
             let text = format!(

@@ -27,6 +27,7 @@ const UNFINISHED_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 impl Links {
     pub(crate) fn handle_accepted(&mut self, now: Instant, link: LinkId, from: SocketAddr) {
         let source = source_of(from);
+        // `false`: the new link has not sent valid bytes yet.
         self.make_room(source, false);
         self.links.insert(link, Link::unproven(now, LinkState::Accepted { source, has_opened: false }));
     }
@@ -54,6 +55,7 @@ impl Links {
         let same_source_max = if has_opened { OPENED_PER_SOURCE_MAX } else { SILENT_PER_SOURCE_MAX };
         // Loopback is exempt, because one machine may run many nodes, or a proxy through which all peers connect.
         let is_source_full = same_source.clone().count() >= same_source_max && !source.is_loopback();
+        // Only a new link raises the total. A link that has opened was already counted.
         let is_full = !has_opened && unproven.clone().count() >= self.strangers_max;
         // Accepted links have rising ids, so the lowest is the oldest.
         let oldest = match (same_source.min(), unproven.min()) {

@@ -151,6 +151,7 @@ impl Links {
         debug_assert_eq!(message.protocol_needed(), 0);
         let mut links = peers.iter().filter_map(|peer| self.outbound.get(peer).copied());
         let Some(mut link) = links.next() else { return };
+        // Each link but the last gets clones of the frames. The last one takes the frames themselves.
         let frames = encode_peer_message(self.codec, message);
         for next in links {
             frames.iter().for_each(|bytes| self.outputs.push_back(Output::Frame { link, lane, bytes: bytes.clone() }));
