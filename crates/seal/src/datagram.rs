@@ -48,6 +48,7 @@ impl DatagramSealer {
         sealed.put(&name.0[..]);
         sealed.put(&self.process[..]);
         sealed.put_u64_le(self.sent);
+        // Each datagram gets a new counter, and so a new nonce.
         self.sent += u64::from(!mutant!(NonceRepeated));
         sealed.put(plain);
         let (head, rest) = sealed.split_at_mut(HEAD_BYTES);
@@ -125,6 +126,7 @@ impl DatagramOpener {
             self.windows.remove(&oldest);
         }
         self.first_seen_order.push_back(process);
+        // The first datagram of this process. Bit 0 marks its number as seen.
         self.windows.insert(process, ReplayWindow { highest: number, seen: 1 });
         false
     }
@@ -157,12 +159,14 @@ impl ReplayWindow {
     /// Returns false if the number was seen before, or is too old to tell.
     fn admits(&mut self, number: u64) -> bool {
         if let Some(ahead) = number.checked_sub(self.highest).filter(|ahead| *ahead > 0) {
+            // Move the window forward. A jump of 128 or more forgets all earlier numbers.
             let kept = u32::try_from(ahead).ok().and_then(|ahead| self.seen.checked_shl(ahead)).unwrap_or_default();
             self.highest = number;
             self.seen = kept | 1;
             return true;
         }
         let behind = u32::try_from(self.highest - number).unwrap_or(u32::MAX);
+        // The bit is 0 for a number that is too old for the window.
         let bit = 1_u128.checked_shl(behind).unwrap_or_default();
         let is_new = bit != 0 && self.seen & bit == 0;
         self.seen |= bit;

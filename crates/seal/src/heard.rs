@@ -111,6 +111,7 @@ impl Heard {
             });
         }
         if self.conflicts.len() >= CONFLICTS_MAX {
+            // Make room by dropping an old conflict. If all are recent, the new one is not reported.
             let old = self.conflicts.iter().position(is_old)?;
             self.conflicts.remove(old);
         }
@@ -125,6 +126,7 @@ impl Heard {
 
     /// Another node uses another key. This may be the reason why a node finds no cluster.
     pub fn conflict(&self, now: Duration) -> Option<&str> {
+        // A lasting conflict is logged again only after `RECENT`, so it counts for twice that time.
         let lately = self.conflicts.iter().filter(|conflict| now.saturating_sub(conflict.logged) < 2 * RECENT);
         lately.max_by_key(|conflict| conflict.logged).map(|conflict| conflict.text.as_str())
     }

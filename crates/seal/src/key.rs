@@ -68,6 +68,7 @@ impl Key {
     /// vouches for the client address of a request that it forwards.
     pub fn sign(&self, statement: &[u8]) -> u128 {
         let mac = Blake2sMac256::new((&self.claims).into()).chain_update(statement).finalize().into_bytes();
+        // The code is the first 16 of the 32 bytes.
         u128::from_le_bytes(std::array::from_fn(|at| mac[at]))
     }
 
@@ -91,6 +92,7 @@ impl FromStr for Key {
         }
         let mut secret = [0; 32];
         for (at, digit) in text.chars().enumerate() {
+            // People count characters from 1.
             let digit = digit.to_digit(16).ok_or(KeyError::Digit(at + 1))? as u8;
             secret[at / 2] = secret[at / 2] << 4 | digit;
         }

@@ -64,6 +64,7 @@ impl Dialling {
         opening[6..HEAD_BYTES].copy_from_slice(&key.name().0);
         let (head, handshake) = opening.split_at_mut(HEAD_BYTES);
         let mut state = builder(key, head, ephemeral).and_then(Builder::build_initiator).map_err(failed)?;
+        // The handshake messages have no payload.
         state.write_message(&[], handshake).map_err(failed)?;
         Ok((Dialling(state, purpose), opening))
     }
@@ -89,6 +90,7 @@ pub enum Accepted {
 /// Judges the first bytes of an accepted stream, at most [`OPENING_BYTES`]. `ephemeral` must be random and new for each
 /// connection.
 pub fn accept(ring: &Keyring, opening: &[u8], ephemeral: [u8; 32]) -> Result<Accepted, Refused> {
+    // Compare only the bytes that have arrived, so that a plain stream is recognised at its first different byte.
     let compared = opening.len().min(MAGIC.len());
     if opening[..compared] != MAGIC[..compared] {
         return if ring.accepts_plaintext() || mutant!(PlaintextAccepted) {
@@ -111,6 +113,7 @@ pub fn accept(ring: &Keyring, opening: &[u8], ephemeral: [u8; 32]) -> Result<Acc
 
 fn builder<'a>(key: &'a Key, head: &'a [u8], ephemeral: [u8; 32]) -> Result<Builder<'a>, snow::Error> {
     let suite: NoiseParams = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s".parse()?;
+    // The head is the prologue, so the handshake also authenticates the version, the purpose and the key's name.
     Builder::with_resolver(suite, Box::new(Resolver(ephemeral))).prologue(head)?.psk(0, &key.streams)
 }
 

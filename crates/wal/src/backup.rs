@@ -81,11 +81,13 @@ pub fn encode(
         baseline: head.baseline.encode(),
         images: images.iter().map(|(name, image)| ImageRecord { name: name.clone(), bytes: image.bytes() }).collect(),
     };
+    // The head gets the format version of the snapshot, so that a build which cannot read that refuses the backup.
     let version = version_of_snapshot(&snapshot.read(0)?).unwrap_or(FORMAT_FIRST);
     let head = frame::encode_in_version(version, HEAD, &record.encode_to_vec())?.freeze();
     // All pieces but the last one have the full size.
     let whole = snapshot.pieces()?.saturating_sub(1);
     let framed = |bytes: u64, pieces: u64| bytes + pieces * frame::HEADER_BYTES as u64;
+    // `whole` counts the full pieces, and so is the number of the last one. Each piece gets a frame header.
     let of_snapshot = framed(whole * PIECE_BYTES as u64 + snapshot.read(whole)?.len() as u64, whole + 1);
     let of_images = record.images.iter().map(|image| framed(image.bytes, pieces_of(image.bytes).count() as u64));
     let bytes = head.len() as u64 + of_snapshot + of_images.sum::<u64>();
@@ -156,10 +158,12 @@ impl Backup {
     }
 
     fn read_with(disk: Arc<dyn Disk>, name: &str, path: String, progress: Progress) -> Result<Backup, BackupError> {
+        // The default `PlantedBug` is none: no deliberate bug of the mutation tests.
         let file = Directory::new(disk, PlantedBug::default()).open(name)?;
         let size = file.len()?;
         let mut backup = Backup::read_head(path, Box::new(move |magic, at| Ok(frame::read(&file, magic, at)?)))?;
         backup.progress = Box::new(move |offset| progress(offset, size));
+        // This pass only verifies the pieces, and stores none.
         backup.read_pieces(|_, _| Ok(()))?;
         Ok(backup)
     }
@@ -168,6 +172,7 @@ impl Backup {
     pub fn stream(stream: impl Read + 'static, path: String) -> Result<Backup, BackupError> {
         let stream = RefCell::new(stream);
         let name = path.clone();
+        // A stream is read in order, so the offset is not needed.
         let next = move |magic, _| {
             let frame = frame::read_next(&mut *stream.borrow_mut(), magic);
             let frame = frame.map_err(|source| BackupError::Open { path: name.clone(), source })?;
@@ -179,6 +184,7 @@ impl Backup {
     }
 
     fn read_head(path: String, frames: Frames) -> Result<Backup, BackupError> {
+        // A missing head becomes an empty body, which the decoding rejects.
         let body = frames(HEAD, 0)?.unwrap_or_default();
         let Some((head, images)) = decode(&body) else { return Err(BackupError::Broken { path, offset: 0 }) };
         let first_piece = (frame::HEADER_BYTES + body.len()) as u64;
@@ -207,6 +213,7 @@ impl Backup {
             return Err(BackupError::NotEmpty { directory: disk.describe() });
         }
         let Head { cluster_id, uuid, founders, baseline, .. } = self.head.clone();
+        // The directory is empty, so this creates a new store. `recovered` has its fresh identity.
         let (mut wal, recovered) = Wal::open(disk, Options::default(), &cluster_id, fresh)?;
 
         let snapshots = wal.snapshots();
@@ -226,6 +233,7 @@ impl Backup {
             }
         })?;
         for (name, (mut incoming, files, bytes)) in machines {
+            // Sync each image, and give it the name under which the machine imports it at its first start.
             let accepted: Result<(), DiskError> = incoming.finish(bytes).and_then(|()| files.accept_incoming());
             accepted.map_err(|error| image_error(name, error))?;
         }

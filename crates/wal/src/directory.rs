@@ -95,6 +95,7 @@ impl Directory {
 
     pub fn list(&self) -> Result<Vec<String>, WalError> {
         let all = self.list_all()?;
+        // `split` takes the store's number off the name, and leaves out the files of other programs.
         let own = all.iter().filter_map(|name| split(name)).filter(|(store, _)| *store == self.store);
         Ok(own.map(|(_, name)| name.to_owned()).collect())
     }
@@ -338,6 +339,7 @@ impl<'a> ReadBuffer<'a> {
         let Some(wanted) = offset.checked_add(length as u64).filter(|end| *end <= self.end) else {
             return Ok(None);
         };
+        // The wanted bytes are not all in the buffer, so fill it anew from `offset`.
         if offset < self.start || wanted > self.start + self.bytes.len() as u64 {
             let read_ahead = (length.max(self.read_ahead) as u64).min(self.end - offset) as usize;
             if self.bytes.len() != read_ahead {

@@ -42,6 +42,7 @@ pub fn recover(
 ) -> Result<ClusterUuid, RecoverError> {
     let term = next_term(wal, now);
     states.iter().try_for_each(|state| state.prepare(wal.parts.log.last(), term))?;
+    // `false`: the node does not ask first whether the old cluster still has a leader.
     Ok(become_only_voter(wal, term, id, name, now, false)?)
 }
 
@@ -50,6 +51,7 @@ pub fn recover(
 ///
 /// The uuid becomes durable first. So after a crash, the old cluster never has two sets of voters.
 pub fn make_only_voter(wal: &mut Wal, id: NodeId, name: &str, now: WallTime) -> Result<ClusterUuid, WalError> {
+    // `false`: the node does not ask first whether the old cluster still has a leader.
     become_only_voter(wal, next_term(wal, now), id, name, now, false)
 }
 
@@ -91,11 +93,13 @@ fn become_only_voter(
     // The new uuid combines the cluster's first uuid, the time in seconds and a random number. So nodes can tell which
     // of two recovered clusters is the later one.
     let time = time_of_recovery(now.0 / 1_000_000);
+    // The low bits of the node's random id serve as the random number.
     let uuid = uuid.recovered(founding_uuid(&identity.cluster_id, &founders), time, id.0 as u32);
     let name = name.to_owned();
     let voter = ConfiguredNode { id, name, durability: Durability::Fsync, standing: Standing::Voter };
     let configuration = log.configuration_at(log.last().index).edited(|nodes| *nodes = vec![voter]);
     let configuration = configuration.map_err(|error| WalError::Invariant(error.to_string()))?;
+    // The new entry continues the log: its index, its log time and its hash chain.
     let header = RunHeader {
         first: log.last().index.next(),
         log_time: log.log_time(),
@@ -107,6 +111,7 @@ fn become_only_voter(
     let own = &wal.parts.directory;
     Stores::of(own)?.in_use.iter().filter(|other| other.store != own.store).try_for_each(stores::give_up)?;
     wal.write(&[Write {
+        // The log's writer does not use this number. It only matters to the core of a running node.
         seq: WriteSeq(1),
         group: GroupId::DEFAULT,
         identity: Some(Identity { node: id, phase: Phase::Formed { uuid, founders }, ..identity }),

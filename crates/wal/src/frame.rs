@@ -46,6 +46,7 @@ pub(crate) fn read_with_version(
     magic: [u8; 8],
     offset: u64,
 ) -> Result<Option<(u32, Vec<u8>)>, WalError> {
+    // The last argument is the read-ahead in bytes.
     let mut window = ReadBuffer::new(file, file.len()?, 4096);
     let Some(header) = window.bytes(offset, HEADER_BYTES)?.and_then(|bytes| Header::parse(bytes, magic)) else {
         return Ok(None);
@@ -79,6 +80,7 @@ struct Header {
 
 impl Header {
     fn parse(bytes: &[u8], magic: [u8; 8]) -> Option<Header> {
+        // The first 16 bytes are the magic, the version and the length.
         let covered = crc32c::crc32c(bytes.get(..16)?);
         let mut fields = FieldReader(bytes);
         let found = fields.take::<8>()?;

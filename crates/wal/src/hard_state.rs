@@ -42,6 +42,7 @@ impl HardStateFile {
         file.write_zeros(0, 2 * SLOT_BYTES)?;
         let slot = Slot { store, number: 0, log_batch: 0, state: HardState::default() };
         let mut created = HardStateFile { file, slot };
+        // This is write number 1. No batch of the log exists yet, hence the 0.
         created.write(HardState::default(), 0)?;
         Ok(created)
     }
@@ -49,6 +50,7 @@ impl HardStateFile {
     /// Reads the newest valid slot. If no slot is valid, reports damage, because the node may have lost a vote.
     pub fn open(directory: &Directory, store: StoreId) -> Result<Self, WalError> {
         let file = directory.open(NAME)?;
+        // Read from the disk itself. After a failed sync, the page cache may hold bytes that the disk lacks.
         file.drop_cache()?;
         let first = read_slot(&file, 0)?;
         let second = read_slot(&file, 1)?;
@@ -77,6 +79,7 @@ impl HardStateFile {
         let file = directory.open(NAME)?;
         file.drop_cache()?;
         let slots = [read_slot(&file, 0)?, read_slot(&file, 1)?];
+        // Write number 1 is that of `create`.
         Ok(slots.iter().flatten().all(|slot| slot.number <= 1 && slot.state == HardState::default()))
     }
 

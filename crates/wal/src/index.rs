@@ -68,6 +68,7 @@ impl RunIndex {
     /// Returns the extents that hold the entries `first..=last`. Stops after about `bytes_max` bytes, not counting
     /// the first extent. Returns nothing if `first` is not in the log.
     pub fn covering(&self, first: Index, last: Index, bytes_max: u64) -> &[Extent] {
+        // The last extent that begins at or before `first` is the only one that can hold it.
         let after = self.extents.partition_point(|extent| extent.first <= first);
         let Some(from) = after.checked_sub(1) else {
             return &[];

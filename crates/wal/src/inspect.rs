@@ -106,6 +106,7 @@ pub(crate) fn inspect_store(directory: &Directory, visit: &mut dyn FnMut(Seen<'_
     let names = files_of_store(directory)?;
     // The number of each segment, and the offset after its last record.
     let mut ends: Vec<(u64, u64)> = Vec::new();
+    // The 0 is the limit for entries that are kept in memory. An inspection needs none.
     let found = recovery::find(directory, &names, 0, &mut |seen| {
         if let Seen::Record { segment, offset, bytes, .. } = seen {
             match ends.last_mut() {

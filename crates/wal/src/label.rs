@@ -100,6 +100,7 @@ impl Labeller {
     pub fn on_opened(&mut self, last: LogId) -> Result<(), DiskError> {
         // Only a recovery that came after the state's last command can have lost it.
         let later = self.label.lost.iter().filter(|lost| last.term.0 < lost.below_term);
+        // The state is beyond the end of that recovery's log, by term or by index.
         if let Some(end) = later.map(|lost| LogId::from(lost.after)).find(|end| last > *end || last.index > end.index) {
             return Err(DiskError::Damaged(format!(
                 "it includes entry {}, which the log lacks: the cluster was recovered after entry {}. Recover from \
@@ -142,6 +143,7 @@ impl Labeller {
     }
 
     pub fn on_damage(&mut self, reason: &str) {
+        // The state is given up. If it was not open, its last command is unknown, and the label gets the default.
         self.label.last = self.open_at.take().unwrap_or_default().into();
         self.label.damage = Some(reason.chars().take(REASON_CHARACTERS_MAX).collect());
         // The repair must begin even if the label cannot be written.
@@ -151,6 +153,7 @@ impl Labeller {
     /// Writes the label if it has changed. A temporary machine, whose files are deleted when it ends, needs none.
     fn write(&mut self) -> Result<(), DiskError> {
         if self.written.as_ref() != Some(&self.label) && !self.files.is_temporary {
+            // After a failed write, the label on the disk is unknown.
             self.written = None;
             self.label.write(&self.files).map_err(|error| disk_error(&self.files.label(), &error))?;
             self.written = Some(self.label.clone());

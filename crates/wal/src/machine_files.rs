@@ -154,6 +154,7 @@ impl IncomingFile {
     }
 
     fn open(&self) -> io::Result<File> {
+        // The parent folder may not exist yet.
         self.path.parent().map(create_directory).transpose()?;
         File::options().read(true).write(true).create(true).truncate(false).open(&self.path)
     }

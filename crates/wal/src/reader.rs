@@ -62,6 +62,7 @@ impl WalReader {
         }
         let mut collector = RunCollector { next: first, last, bytes_left: bytes_max, runs: Vec::new() };
         for (extent, file) in self.covering(first, last, bytes_max as u64) {
+            // Note the damaged segment, so that the writer repairs it.
             let wants_more = self.read_extent(&extent, &file, &mut collector).inspect_err(|error| {
                 *self.shared.unreadable.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some((extent.segment, error.without_remedy()));
@@ -100,6 +101,7 @@ impl WalReader {
                 if run.first() > collector.next {
                     return Err(file.damaged(offset, format!("entry {} is missing", collector.next)));
                 }
+                // The records of an extent may have truncated entries beyond `extent.last`. These are left out.
                 let wanted = run.slice(collector.next, extent.last.min(collector.last));
                 if let Some(run) = wanted
                     && !collector.add(run)
@@ -125,6 +127,7 @@ impl RunCollector {
     /// Adds as much of `run` as fits, and at least one entry in total. Returns false when no more fits.
     fn add(&mut self, run: Run) -> bool {
         let fits = run.encoded_len() <= self.bytes_left;
+        // `head_within` returns at least one entry, even if that exceeds the limit.
         let head = if fits { run } else { run.head_within(self.bytes_left) };
         if self.runs.is_empty() || head.encoded_len() <= self.bytes_left {
             self.bytes_left = self.bytes_left.saturating_sub(head.encoded_len());

@@ -170,6 +170,7 @@ impl RecordWriter {
         self.buffer.put_u32_le(self.previous);
         self.buffer.put_u8(kind as u8);
         self.buffer.put_u8(if last { FLAG_LAST } else { 0 });
+        // Two unused bytes complete the header.
         self.buffer.put_u16_le(0);
         put(&mut self.buffer);
         let body = self.buffer.len() - at - HEADER_BYTES;
@@ -179,6 +180,8 @@ impl RecordWriter {
         let Some(record) = self.buffer.get_mut(at..) else {
             return Err(WalError::Invariant("a record outside of its buffer".to_owned()));
         };
+        // The first 4 bytes are the checksum, and the next 4 the length. The checksum covers the length, so it comes
+        // last.
         if let Some(field) = record.get_mut(4..8) {
             field.copy_from_slice(&length.to_le_bytes());
         }

@@ -67,16 +67,20 @@ pub(crate) fn open(
             Err(WalError::Damaged(damage)) => damage,
             found => break found?,
         };
+        // `next` is the place for a new store. If even the store there is damaged, no further one is created.
         let may_create = repairs && store.store != next.store;
         let beside = stores.next().or_else(|| may_create.then(|| next.clone()));
         let Some(beside) = beside else { return Err(WalError::Damaged(damage)) };
         if damaged.len() >= DAMAGED_MAX {
             return Err(WalError::DamagedAgain(damage));
         }
+        // A new store is about to replace the damaged one. The damage must be durable first, or a power loss could make
+        // the old store look sound again.
         if beside.store == next.store {
             stores::sync_damaged_store(&store)?;
         }
         let report;
+        // A node that knew its cluster may only join that one again, so the new store begins in that phase.
         (report, phase) = stores::describe(&store, &damage);
         reported.push(report);
         damaged.push(std::mem::replace(&mut store, beside));
@@ -171,6 +175,7 @@ pub(crate) fn find(
             batch: header.batch,
             ends_batch: header.is_last(),
             kind: record.kind,
+            // `replay` has just decoded this record. Its newest run has the entries of the record after the baseline.
             run: if record.kind == RecordKind::Splice { replay.tail.last() } else { None },
         });
         Ok(())
@@ -194,6 +199,7 @@ pub(crate) fn find(
     }
     let mut skipped = Vec::new();
     let mut snapshots = snapshots::newest(directory, store, names, &mut skipped)?;
+    // `holds` says whether the log has the last entry of a snapshot.
     let holds = |baseline: &Baseline| replay.log.term_at(baseline.last.index) == Some(baseline.last.term);
     // A snapshot from the leader replaces the whole log. A crash may have come between keeping that snapshot and
     // discarding the old log. Then `beginning` already declares the old batches void, or the snapshot is marked as
@@ -224,6 +230,7 @@ pub(crate) fn find(
     let last = snapshots.last().map(|newest| newest.baseline.last);
     // The log was compacted, so a valid snapshot must cover the deleted entries.
     if last.is_none_or(|last| last.index < replay.log.base().index) && !is_whole {
+        // Find the damaged snapshots for the message, the newest first.
         let examined = snapshots::examine(directory, store, names)?;
         let mut damaged = examined.iter().rev().filter_map(|kept| Some((&*kept.name, *kept.baseline.as_ref().err()?)));
         let (name, offset) = damaged.next().unwrap_or(("snapshot-*", 0));
@@ -267,6 +274,7 @@ fn take_over(
     for (at, segment) in segments.iter().enumerate() {
         let file = &segment.file;
         let from = if at == end.at { end.offset } else { 0 };
+        // `dirty` has the positions of the segments with bytes after the end of the log.
         if end.dirty.contains(&at) && !mutant!(directory.planted, TornTailKept) {
             sometimes_if(end.is_torn && at > end.at, Situation::TornSegmentBoundary);
             sometimes_if(end.is_torn && at <= end.at, Situation::TornTailCut);
@@ -274,6 +282,7 @@ fn take_over(
         }
         let number = segment.number;
         let length = segment.length;
+        // `after` is the last entry before this segment.
         let after = replay.ends.get(&number).copied().unwrap_or_default();
         if at < end.at {
             let used = replay.used.get(&number).copied().unwrap_or_default();
@@ -319,6 +328,8 @@ fn take_over(
         log: replay.log.clone(),
         tail: replay.tail.into_runs(),
         snapshots,
+        // Without a usable list of peers, take that of a damaged store, so that the node finds its cluster for the
+        // repair.
         peers: peers.or_else(|| damaged.iter().rev().find_map(|store| peers::read(store).ok()?)).unwrap_or_default(),
         damaged: skipped.collect(),
     };
@@ -345,12 +356,15 @@ fn take_over(
         needs_idle_record: !replay.ends_empty,
         scrub: Default::default(),
     });
+    // If the crash has left only a part of the last batch, an empty record ends that batch.
     wal.close_torn_batch()?;
+    // Finish the installation of the leader's snapshot, which the crash has interrupted.
     if begins_anew && let Some(newest) = recovered.snapshots.last() {
         wal.begin_after(newest)?;
         recovered.log = LogSummary::new(newest.clone());
         recovered.tail = Vec::new();
     }
+    // This makes the raised generation durable.
     wal.write_identity()?;
     Ok((wal, recovered))
 }
@@ -376,6 +390,7 @@ fn create(
     header.encode(&mut buffer);
     let checkpoint = Checkpoint::new(HardState::default(), &LogSummary::default());
     let mut writer = RecordWriter::new(buffer, 0, fresh.store, number, ChainLink::START, hard_state.number());
+    // `true`: the checkpoint is the last record of batch 1.
     writer.push(RecordKind::Checkpoint, true, |body| checkpoint.encode(body))?;
     first.write_all(&writer.buffer, 0)?;
     first.sync()?;
@@ -389,6 +404,7 @@ fn create(
         phase,
         abandoned: Vec::new(),
     };
+    // The creation has written batch 1 of the log, and write 1 of `hardstate`.
     IdentityFile { identity, log_batch: 1, hard_state_number: 1, format: FORMAT_FIRST }.replace(directory)
 }
 
@@ -399,6 +415,7 @@ fn remove_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalE
         directory.damaged(identity::NAME, 0, format!("the identity is missing, but {name} holds data of a store"))
     };
     for segment in scan::segments(directory, names)? {
+        // The creation writes only one record: the checkpoint in batch 1 of segment 1.
         let mut is_data = |header: &crate::record::Header| {
             header.batch > 1 || header.kind != RecordKind::Checkpoint as u8 || segment.number != 1
         };

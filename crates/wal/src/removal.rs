@@ -42,6 +42,7 @@ impl Removals {
             Arc::strong_count(&self.shrink_lock) <= WAITING_MAX && needs_gradual_removal(&file).unwrap_or(false);
         let directory = if is_gradual { reopen() } else { None };
         let shrink_lock = Arc::clone(&self.shrink_lock);
+        // The thread is started even for a file that is not shrunk, because closing the file may take long.
         let _ = std::thread::Builder::new().spawn(move || {
             let _ = directory.map(|directory| shrink(&file, &directory, &shrink_lock));
             drop(file);
@@ -70,6 +71,7 @@ fn shrink(file: &File, directory: &File, shrink_lock: &Mutex<()>) -> io::Result<
     let _shrinking = shrink_lock.lock().unwrap_or_else(PoisonError::into_inner);
     let length = file.metadata()?.len();
     for step in (0..length.div_ceil(STEP_BYTES)).rev() {
+        // If the disk has become full meanwhile, stop. Closing the file then frees the rest at once.
         if !has_room(file, length)? {
             break;
         }

@@ -67,6 +67,7 @@ impl Replay {
             return if self.continues_baseline { Some(run) } else { None };
         }
         // The run replaces everything after the baseline, and perhaps more.
+        // The header of a run has the hash of the entries before it. Inside a run, the hash must be computed.
         let chain = if run.first() == base.next() { Some(run.header().chain) } else { run.chain_at(base) };
         self.continues_baseline = chain == Some(self.log.baseline().chain);
         self.log = LogSummary::new(self.log.baseline().clone());
@@ -87,6 +88,7 @@ impl Replay {
                     return damaged("the checkpoint cannot be read".to_owned());
                 };
                 let log = &self.log;
+                // A segment that begins exactly at the baseline proves the continuation by its checkpoint.
                 if !self.continues_baseline {
                     self.continues_baseline = (checkpoint.last, checkpoint.chain) == (log.last(), log.chain());
                 }
@@ -165,6 +167,7 @@ impl Tail {
         while self.runs.back().is_some_and(|last| last.last() >= run.first()) {
             let Some(last) = self.runs.pop_back() else { break };
             self.bytes -= last.encoded_len();
+            // Keep the part of that run before the new one, if there is any.
             if let Some(kept) = last.slice(Index(0), run.first().prev()) {
                 self.bytes += kept.encoded_len();
                 self.runs.push_back(kept);

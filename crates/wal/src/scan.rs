@@ -86,6 +86,7 @@ pub(crate) fn log(
             let what = format!("it has {} of its {} bytes", segment.length, header.length);
             return Err(segment.file.damaged(segment.length, what));
         }
+        // A segment is missing before this one, so the log ends here. The search below decides whether that is damage.
         if segment.number != expected {
             break;
         }
@@ -128,6 +129,7 @@ pub(crate) fn log(
                 return Err(segment.file.damaged(0, "the log ends before this segment, which is not empty"));
             }
             end.dirty.push(at);
+            // The tail counts as torn only if the first bytes after the end are a header of the expected batch.
             let mut window = ReadBuffer::new(&segment.file, segment.length, record::HEADER_BYTES);
             let first = record::parse(&mut window, from.max(segment::HEADER_BYTES as u64))?;
             end.is_torn |= first.is_some_and(|(header, _)| header.store == store && header.batch == torn);
@@ -198,6 +200,7 @@ pub(crate) fn search(
     wanted: &mut dyn FnMut(&Header) -> bool,
 ) -> Result<SearchResult, WalError> {
     let mut ahead = ReadBuffer::new(&segment.file, segment.length, READ_AHEAD_BYTES);
+    // `ahead` reads large chunks. `closer` reads single records, so that `chunk` stays valid meanwhile.
     let mut closer = ReadBuffer::new(&segment.file, segment.length, record::HEADER_BYTES);
     let mut searched = SearchResult { found: None, is_dirty: false };
     let mut position = from;

@@ -49,11 +49,13 @@ impl Scrub {
     /// bad sector there does. Each pass tries only one piece of it, so that the records do not wait.
     fn read_unused(&self, file: &StoreFile, unused: Range<u64>) -> Result<(), WalError> {
         let pieces = unused.end.saturating_sub(unused.start).div_ceil(STEP_BYTES as u64);
+        // The passes take the pieces in turn. Without an unused part, there is none.
         let Some(piece) = self.passes.checked_rem(pieces) else { return Ok(()) };
         let start = unused.start + piece * STEP_BYTES as u64;
         let end = unused.end.min(start + STEP_BYTES as u64);
         // The read brings the pages back. Otherwise each of the next writes would have to read its page first.
         file.drop_cached(start..end)?;
+        // Asking for one byte makes the buffer read the whole piece.
         ReadBuffer::new(file, end, STEP_BYTES).bytes(start, 1).map(drop)
     }
 
@@ -139,8 +141,10 @@ impl Wal {
         match step {
             ScrubStep::Identity => self.write_identity()?,
             ScrubStep::HardState => parts.hard_state.replace(&parts.directory)?,
+            // The 0 declares no batch as void, because the present log is valid.
             ScrubStep::Beginning => snapshots::write_beginning(&parts.directory, parts.log.baseline(), 0)?,
             ScrubStep::Segment { number, .. } => {
+                // Keep the newest damaged file: a repair that replaces it also removes the older ones.
                 parts.scrub.segment = parts.scrub.segment.take().max(Some((number, reason)));
                 return Ok(None);
             }
@@ -154,6 +158,7 @@ impl Wal {
     }
 
     fn plan_pass(&self) -> VecDeque<ScrubStep> {
+        // The range includes the prepared segment after the current one, if there is one.
         let numbers = self.oldest_segment()..=self.parts.current.number + u64::from(self.parts.next.is_some());
         let segments = numbers.map(|number| ScrubStep::Segment { number, offset: 0, link: None });
         let snapshots = self.parts.kept.indices().map(|index| ScrubStep::Snapshot { index, piece: 0 });
@@ -170,6 +175,7 @@ impl Wal {
             ScrubStep::Beginning if self.oldest_segment() > 1 => {
                 snapshots::read_beginning(&parts.directory, &[snapshots::BEGINNING.to_owned()])?;
             }
+            // The prepared segment has no records yet.
             ScrubStep::Segment { number, .. } if number > parts.current.number => {
                 if let Some(next) = &parts.next {
                     parts.scrub.read_unused(&next.file, 0..next.length)?;
@@ -233,6 +239,7 @@ impl Wal {
         // An append to a page that is not cached must read it first. So most of the unused part stays in the cache,
         // and the pages for the next appends come back at once.
         file.drop_cached(0..used.next_multiple_of(FOLIO_BYTES_MAX))?;
+        // Asking for one byte makes the buffer read `STEP_BYTES` from there.
         ReadBuffer::new(file, file.len()?, STEP_BYTES).bytes(used, 1).map(drop)
     }
 
@@ -260,6 +267,7 @@ impl Wal {
         let next = self.parts.closed.iter().find(|closed| closed.number > number);
         // `after` is the end of the log when a segment was begun. A snapshot up to there frees all earlier segments.
         let through = next.map_or(self.parts.current.after, |next| next.after);
+        // The result must be at least 1, because index 0 would say that no snapshot is needed.
         let of_snapshot = scrub.snapshot.as_ref().map_or(Index(1), |(index, _)| *index);
         Ok(Some(LatentDamage::new(reason, through.max(of_snapshot))))
     }

@@ -36,6 +36,7 @@ pub(crate) fn number(name: &str) -> Option<u64> {
 /// each segment, up to `segment_bytes`.
 pub(crate) fn length(number: u64, segment_bytes: u64) -> u64 {
     const FIRST_BYTES: u64 = 4 << 20;
+    // The limit keeps the shift from overflowing. The length is rounded up to whole pages.
     let doublings = number.saturating_sub(1).min(20) as u32;
     (FIRST_BYTES << doublings).min(segment_bytes).next_multiple_of(4096)
 }
@@ -55,6 +56,7 @@ impl Header {
         let start = out.len();
         out.put_slice(&MAGIC);
         out.put_u32_le(FORMAT_FIRST);
+        // The two zeros in this header are unused fields.
         out.put_u32_le(0);
         out.put_slice(&self.store.to_bytes());
         out.put_u64_le(self.use_number);
@@ -80,6 +82,7 @@ impl Header {
         let parsed = (|| {
             let magic = fields.take::<8>()?;
             let version = fields.u32()?;
+            // An unused field.
             let _ = fields.u32()?;
             let header = Header {
                 store: StoreId::from_bytes(fields.take()?),

@@ -97,6 +97,7 @@ pub(crate) fn newest(
     indices.sort_unstable();
     let open = |index: Index| {
         let file = directory.open(&name(index))?;
+        // Read from the disk itself. After a failed sync, the page cache may hold bytes that the disk lacks.
         file.drop_cache()?;
         Ok::<_, WalError>(StoredSnapshot { file, store, index })
     };
@@ -146,6 +147,7 @@ pub(crate) fn verify_piece(directory: &Directory, store: StoreId, index: Index, 
     let snapshot = StoredSnapshot { file: directory.open(&name(index))?, store, index };
     let file = &snapshot.file;
     let offset = BASELINE_BYTES + piece * FRAME_BYTES;
+    // The check of a snapshot begins here. It must read from the disk, not from the page cache.
     if piece == 0 {
         file.drop_cache()?;
     }
@@ -154,6 +156,7 @@ pub(crate) fn verify_piece(directory: &Directory, store: StoreId, index: Index, 
     }
     let bytes =
         snapshot.piece(piece)?.ok_or_else(|| file.damaged(offset, "a piece of the snapshot does not verify"))?;
+    // Only the last piece is shorter than the full size.
     Ok(bytes.len() == PIECE_BYTES)
 }
 
@@ -217,6 +220,7 @@ impl KeptSnapshots {
         directory.rename(&unfinished_name(new), &name(new))?;
         directory.sync()?;
         self.0.insert(new, bytes);
+        // The new snapshot stays, even if it replaces a damaged one with the same index.
         self.0.retain(|index, _| *index > damaged || *index >= new);
         while self.0.len() > KEPT {
             self.0.pop_first();
@@ -238,6 +242,7 @@ pub(crate) fn delete_incomplete(directory: &Directory, index: Index) -> Result<(
 /// Fails unless the last piece of a snapshot that is not kept yet was written.
 pub(crate) fn check_written(directory: &Directory, store: StoreId, index: Index) -> Result<(), WalError> {
     let snapshot = StoredSnapshot { file: directory.open(&unfinished_name(index))?, store, index };
+    // The number of full frames in the file is the number of the last piece, which is a short one.
     match snapshot.piece(snapshot.file.len()?.saturating_sub(BASELINE_BYTES) / FRAME_BYTES)? {
         Some(last) if last.len() < PIECE_BYTES => Ok(()),
         _ => Err(snapshot.file.damaged(0, "the snapshot lacks its last piece")),
@@ -392,10 +397,12 @@ impl StoredSnapshot {
         for number in 0.. {
             match frame::unless_newer(self.piece(number))? {
                 Some(piece) if piece.len() == PIECE_BYTES => offset += FRAME_BYTES,
+                // A short piece is the last one.
                 Some(_) => break,
                 None => return Ok(Err(offset)),
             }
         }
+        // The head is at offset 0.
         Ok(head.and_then(|head| self.described_by(&head)).ok_or(0))
     }
 

@@ -62,6 +62,7 @@ fn reuse(directory: &Directory, spare: &str, segment: &str) -> Result<Option<Sto
             sometimes(Situation::SegmentReused);
             Ok(Some(file))
         }
+        // Another thread has deleted the spare, or the disk is full. Then the store does without it.
         Err(error) if is_missing(&error) || lacks_space(&error) => directory.remove_if_exists(spare).map(|()| None),
         Err(error) => Err(error),
     }

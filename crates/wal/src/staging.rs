@@ -43,6 +43,7 @@ pub fn is_blank(directory: &Path) -> Result<bool, BackupError> {
     let locked = Stores::lock(open(directory)?)?;
     move_up(directory).map_err(at(directory))?;
     clear(&directory.join(INCOMING))?;
+    // List the stores again, because the move may have added one. `locked.next` only names the directory here.
     Ok(has_no_data(&Stores::of(&locked.next)?))
 }
 
@@ -112,10 +113,12 @@ impl Staging {
     fn commit_if(self, may_go: fn(&Stores) -> bool) -> Result<(), BackupError> {
         let directory = &self.directory;
         let stores = Stores::lock(open(directory)?)?;
+        // Another number for the next store means that a store was created since the restore began.
         if !may_go(&stores) || stores.next.store != self.store {
             return Err(BackupError::NotEmpty { directory: directory.display().to_string() });
         }
         stores.in_use.iter().try_for_each(stores::give_up)?;
+        // This rename is the commit point.
         let renamed = fs::rename(directory.join(INCOMING), directory.join(COMMITTED));
         renamed.and_then(|()| move_up(directory)).map_err(at(directory))
     }

@@ -76,6 +76,8 @@ pub(crate) fn examine(
     let listed = fs::read_dir(&parent).and_then(|entries| {
         for entry in entries {
             let name = entry?.file_name().to_string_lossy().into_owned();
+            // Add the machines that have files but are not in the snapshot. They need no command, which is the default
+            // id.
             needs.entry(name.strip_suffix(".import").unwrap_or(&name).to_owned()).or_default();
         }
         Ok(())
@@ -89,12 +91,14 @@ pub(crate) fn examine(
     let receives_snapshot = snapshots::unfinished(names).any(|index| index > log.last().index);
     let mut states = Vec::new();
     for (name, needed) in needs {
+        // Skip the names that are no machines, such as those of label files.
         let Ok(files) = MachineFiles::new(&parent, &name) else { continue };
         let label = Label::read(&files).map_err(read_error)?;
         // An interrupted recovery leaves a label that says nothing about the state.
         let known = label.as_ref().filter(|label| label.lost.is_empty() || describes_state(label));
         let agreement = match flaw(&files, known, needed, log, receives_snapshot).map_err(read_error)? {
             None if known.is_some() => Agreement::Agrees,
+            // The snapshot needs no command of this machine, so the log has all its commands.
             _ if needed == LogId::default() => Agreement::Rebuildable,
             None => Agreement::Unlabelled,
             Some(flaw) => Agreement::Flawed(flaw),
@@ -150,6 +154,7 @@ fn flaw_of_position(last: LogId, needed: LogId, log: &LogSummary) -> Option<Flaw
     if last < needed {
         return Some(Flaw::Behind { last: last.index, needed: needed.index });
     }
+    // The log cannot tell the term of an entry before its base, so only a later `last` is checked.
     (last > log.base() && log.term_at(last.index) != Some(last.term)).then_some(Flaw::Ahead(last.index))
 }
 
@@ -157,6 +162,7 @@ impl StateOnDisk {
     /// Judges the state again, for a caller that can read its files. `found` is their last command, or their damage.
     pub fn judge_by_files(&mut self, found: Result<LogId, String>) {
         // Sound files do not disprove the label, because the node may have found that they differ from other replicas.
+        // Damage in the label takes precedence over `found`.
         let flaw = match self.label.damage.clone().map_or(found, Err) {
             Ok(last) => flaw_of_position(last, self.needed, &self.log),
             Err(reason) => Some(Flaw::Damaged(reason)),

@@ -52,6 +52,7 @@ impl StdDisk {
     }
 
     fn open_at(&self, name: &str, flags: OFlags) -> rustix::io::Result<File> {
+        // `NONBLOCK` keeps the open from waiting if the name is a pipe.
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
         rustix::fs::openat(&self.directory, name, flags, Mode::RUSR | Mode::WUSR).map(File::from)
     }

@@ -33,6 +33,7 @@ pub(crate) fn full_name(store: u32, name: &str) -> String {
 /// The store of a file, and its name there. Returns `None` for the files of other programs.
 pub(crate) fn split(full: &str) -> Option<(u32, &str)> {
     let numbered = full.split_once('.').and_then(|(store, name)| Some((number(store)?, name)));
+    // The prefix counts only in its exact form, so `1.identity` and `02.identity` are no files of a store.
     let (store, name) = numbered.filter(|(store, name)| full_name(*store, name) == full).unwrap_or((1, full));
     let stem = name.strip_suffix(".new").unwrap_or(name);
     let names = [identity::NAME, hard_state::NAME, peers::NAME, snapshots::BEGINNING, MACHINES];

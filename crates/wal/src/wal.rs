@@ -98,6 +98,7 @@ pub(crate) struct StoreState {
 impl StoreState {
     /// Whether the oldest segment has only entries that the snapshot at `baseline` covers.
     fn is_oldest_covered(&self, baseline: &Baseline) -> bool {
+        // The oldest segment ends where the second one begins.
         let second = self.closed.get(1).map_or(self.current.after, |second| second.after);
         // A new leader may have cut the log back since then.
         !self.closed.is_empty() && second.min(self.log.last().index) <= baseline.last.index
@@ -112,6 +113,7 @@ impl StoreState {
         live.index.forget(number);
         let file = live.files.remove(&number);
         drop(live);
+        // Only a file with the length of the next segment is worth keeping as a spare.
         let is_usual = length == segment::length(self.current.number + 1, self.options.segment_bytes);
         // A reader that still has the file would mistake new records for damage.
         let is_unread = file.is_some_and(|file| !file.is_shared());
@@ -187,6 +189,7 @@ impl Wal {
         cluster_id: &str,
         fresh: FreshIds,
     ) -> Result<(Wal, Recovered), WalError> {
+        // `false`: damage is an error, and no new store is created.
         recovery::open(disk, options, cluster_id, fresh, false).map_err(retryable_if_full)
     }
 
@@ -256,6 +259,7 @@ impl Wal {
     pub fn prepare_segment(&mut self) -> Result<Space, WalError> {
         self.check_poison()?;
         let current = &self.parts.current;
+        // `beyond` is how far the current segment is past its half. `done` is the prepared part of the next one.
         let beyond = current.used.saturating_sub(current.length / 2);
         let length = segment::length(current.number + 1, self.parts.options.segment_bytes);
         let done = self.parts.next.as_ref().map_or(0, |next| next.length);
@@ -267,6 +271,7 @@ impl Wal {
             }
         } else if beyond > 0 && done < length {
             // The next segment must be ready when the current one is full, even if it is longer.
+            // `pace` is the bytes to prepare for each byte that is written, so that half a segment of writes is enough.
             let pace = (2 * length).div_ceil(current.length);
             let goal = length.min((pace * beyond).max(done + PREPARE_BYTES_MIN));
             let result = self.extend_next(goal);
@@ -318,9 +323,11 @@ impl Wal {
     pub fn keep_snapshot(&mut self, baseline: &Baseline) -> Result<(), WalError> {
         self.check_poison()?;
         let newest = self.parts.newest_snapshot.clone();
+        // The apply thread must not begin a snapshot with the same name while this one is renamed.
         let _names = newest.lock_names();
         snapshots::check_written(&self.parts.directory, self.parts.identity.store, baseline.last.index)
             .map_err(retryable_if_full)?;
+        // The directory must have the snapshot's format version first, so that an older build refuses it.
         let raised = self.raise_format(self.snapshots().version_of_unfinished(baseline.last.index));
         self.poison_on_error(raised)?;
         let parts = &mut self.parts;
@@ -335,6 +342,7 @@ impl Wal {
         }
         let file = completed?;
         let index = baseline.last.index;
+        // `add` also deletes the snapshots up to the newest damaged one. Index 0 means that there is none.
         let damaged = parts.scrub.snapshot.as_ref().map_or(Index(0), |(damaged, _)| *damaged);
         let result = file
             .len()
@@ -364,6 +372,7 @@ impl Wal {
         if !self.parts.is_oldest_covered(baseline) {
             return Ok(false);
         }
+        // Record the new beginning before a segment goes. The 0 declares no batch as void, because the log continues.
         let begun = snapshots::write_beginning(&self.parts.directory, baseline, 0);
         // On a full disk, the next snapshot may need the space.
         let wants_spare = self.full.is_none();
@@ -380,6 +389,7 @@ impl Wal {
     }
 
     fn write_batch(&mut self, batch: &[Write]) -> Result<(), WalError> {
+        // `raised_by` is the format version that a run needs.
         self.raise_format(batch.iter().flat_map(|write| &write.runs).filter_map(format::raised_by).max())?;
         let mut hard_state = None;
         let mut bodies = Vec::new();
@@ -422,15 +432,17 @@ impl Wal {
     /// does it again.
     pub(crate) fn begin_after(&mut self, baseline: &Baseline) -> Result<(), WalError> {
         let parts = &mut self.parts;
+        // All batches so far belong to the old log, so `beginning` declares them void.
         snapshots::write_beginning(&parts.directory, baseline, parts.link.complete_batch())
             .map_err(retryable_if_full_or_denied)?;
         parts.log = LogSummary::new(baseline.clone());
         parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).index.clear();
-        // The new segment may need the space of the old ones.
+        // The new segment may need the space of the old ones, so none is kept as a spare (`false`).
         while !parts.closed.is_empty() {
             parts.free_oldest(false).map_err(retryable_if_full_or_denied)?;
         }
         self.close_segment()?;
+        // The former current segment is closed now, and can go too.
         self.parts.free_oldest(false).map_err(retryable_if_full_or_denied)
     }
 
@@ -450,6 +462,7 @@ impl Wal {
         if self.parts.next.is_none() && self.parts.spares.is_empty() && !self.parts.directory.may_have_room(length) {
             return Ok(());
         }
+        // A failed attempt must not mark the disk as full, because the current segment still has room.
         let full = self.full.clone();
         match self.close_segment() {
             Err(error) if error.is_retryable() => self.full = full,
@@ -467,6 +480,7 @@ impl Wal {
                 identity.store
             )));
         }
+        // `founding_log` is the log with which a node in that phase begins. It changes when the node joins a cluster.
         let founding = identity.phase.founding_log(GroupId::DEFAULT);
         let begins_anew = founding != parts.identity.phase.founding_log(GroupId::DEFAULT);
         if begins_anew && parts.log.last() != parts.log.base() {
@@ -527,6 +541,7 @@ impl Wal {
     /// Writes and syncs one batch of records.
     fn append_to(&mut self, destination: Destination, bodies: &[Body<'_>]) -> Result<(), WalError> {
         let size: u64 = bodies.iter().map(|body| record::size_of_record(body.len())).sum();
+        // If the batch begins a new segment, its first record describes the log before the batch.
         let before = Checkpoint::new(self.parts.hard_state.state(), &self.parts.log);
         for body in bodies {
             if let Body::Splice(run) = body {
@@ -580,6 +595,7 @@ impl Wal {
         parts.current = CurrentSegment { number, file, length, used: 0, after: before.last.index };
         segment::Header { store, use_number: number, number, length }.encode(&mut buffer);
         let mut writer = RecordWriter::new(buffer, 0, store, number, link, hard_state_number);
+        // `false`: the batch continues after the checkpoint.
         writer.push(RecordKind::Checkpoint, false, |body| before.encode(body))?;
         Ok((writer, 0))
     }
@@ -632,6 +648,7 @@ impl Wal {
                 let number = self.parts.current.number + 1;
                 self.parts.next = None;
                 self.parts.shared.live.write().unwrap_or_else(PoisonError::into_inner).files.remove(&number);
+                // Without the permission, no file was created, and a removal would fail too.
                 if has_no_file { Ok(()) } else { self.parts.directory.remove_if_exists(&segment::name(number)) }
             }
             Ok(()) => {
@@ -647,6 +664,7 @@ impl Wal {
         let parts = &mut self.parts;
         let is_new = parts.next.is_none();
         let NextSegment { number, file, length } = parts.next.take().map_or_else(|| parts.begin_next(), Ok)?;
+        // `allocate` only reserves the space, and `clear` writes zeros; see `LARGE_BATCH_BYTES`.
         if self.last_batch_bytes >= LARGE_BATCH_BYTES {
             file.allocate(length, goal)?;
         } else {

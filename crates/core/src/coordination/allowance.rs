@@ -113,6 +113,7 @@ impl PermitCache {
     fn wanted(&self, now: Instant, callers: u32) -> u32 {
         // Cached permits expire after this time.
         let within = permit_lifetime(self.per).as_secs_f64();
+        // `soon` is the number of permits that the process spends in that time. The `max` avoids a division by zero.
         let soon = f64::from(self.spent) * within / now.since(self.asked).as_secs_f64().max(1e-6);
         // An expired permit is lost for all processes. So a process risks at most an eighth of what the budget gains in
         // that time.
@@ -131,6 +132,7 @@ impl PermitCache {
             return Err(wait);
         }
         self.left = count - 1;
+        // Count from the request, because the cluster granted the permits at some unknown later moment.
         self.expires_at = asked + permit_lifetime(self.per);
         self.spent = 1;
         Ok(())

@@ -34,6 +34,7 @@ impl Client {
         let (number, command) = self.holder.poll_command()?;
         let proposal = self.machine.ok_or(Refused::NoLeader).and_then(|machine| {
             let command = (Coordination::ENCODING.encode_command)(CODEC_MESSAGE_PACK, &command);
+            // Version 1 is the `StateMachine::VERSION` of the built-in machine.
             let kind = CommandKind { machine, codec: CODEC_MESSAGE_PACK, version: 1 };
             Ok(Commands::one(kind, &command.or(Err(Refused::Failed))?))
         });
@@ -46,6 +47,7 @@ impl Client {
         match outcome {
             Outcome::Committed { index, reply, .. } => match (Coordination::ENCODING.decode_reply)(&reply) {
                 Ok(reply) => self.holder.on_committed(now, number, index, reply),
+                // The command was applied, but its reply is unreadable. The holder then finds the result in the state.
                 Err(_) => self.holder.on_unknown(now, number),
             },
             Outcome::Unknown { .. } | Outcome::Forgotten { .. } => self.holder.on_unknown(now, number),

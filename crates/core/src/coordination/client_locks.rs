@@ -47,9 +47,12 @@ impl Coordination {
         wait: Duration,
     ) -> Reply {
         let id = id_of(&lock, &owner);
+        // An expired presence may still be stored. End it first, so that the client does not revive its old lock.
         self.end_if_expired(cx, &id);
         let request = LockRequest { lock, permits: 1, waits: !wait.is_zero(), is_share: false };
+        // The presence begins with the short time for a claim. It is extended below.
         let reply = self.acquire(cx, id, cx.log_time() + lasts.min(CLAIMED_WITHIN), WAITER, request);
+        // The lock is busy and the client does not wait, or the queues are full.
         if reply != Reply::Done {
             return reply;
         }
@@ -92,6 +95,7 @@ impl Coordination {
         let token = token_of(&presence);
         let since = client.since;
         let is_new = client.waits_until.is_some();
+        // A renewal never shortens the lock.
         let until = presence.until.max(cx.log_time() + client.lasts);
         let client = Some(ClientLock { waits_until: None, ..client });
         self.presences.put(id, Presence { until, client, ..presence });

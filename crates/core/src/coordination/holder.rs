@@ -174,6 +174,7 @@ impl Holder {
         if self.waiters.is_empty() && self.moving.is_none() {
             return check;
         }
+        // The deadlines: for the release of all locks at a stop, and for their loss without a renewal.
         let end = if self.waiters.is_empty() { None } else { self.release_deadline };
         let loss = if self.holds() { self.until } else { None };
         earliest([check, loss, end, self.next_move()])
@@ -181,6 +182,7 @@ impl Holder {
 
     /// When to ask the application to give a share back, or to take the share away because it has not done so in time.
     fn next_move(&self) -> Option<Instant> {
+        // `surplus` is the share that this process should give back, because it holds more than the others.
         let has_surplus =
             self.own_locks.surplus.is_some_and(|waiter| self.holds_waiter(waiter) && self.release_deadline.is_none());
         match self.moving {
@@ -204,6 +206,7 @@ impl Holder {
         if self.next_move().is_none_or(|at| at > now) {
             return;
         }
+        // The application has not released the share in time, so take it away. Otherwise this is the first request.
         if let Some((waiter, _)) = self.moving.take() {
             self.lose(|lost, _| lost == waiter);
             self.reconcile(now, waiter);
@@ -243,6 +246,7 @@ impl Holder {
     /// it.
     pub fn on_own_locks(&mut self, now: Instant, own_locks: OwnLocks) {
         self.lose_locks_if_expired(now);
+        // `opened` is the log index at which a presence began, and so identifies it.
         let opened = |own_locks: &OwnLocks| own_locks.presence.as_ref().map(|presence| presence.opened);
         let is_new_presence = opened(&own_locks) != opened(&self.own_locks);
         // A long renewal says nothing about the next presence, which may be shorter.
@@ -346,12 +350,14 @@ impl Holder {
         if self.own_locks.has_predecessor {
             self.end_older(now, self.owner);
         }
+        // A process that is releasing all its locks does not renew. So they expire if the releases do not arrive.
         let is_leaving =
             !self.waiters.is_empty() && self.waiters.values().all(|(_, stage)| *stage == WaiterStage::Releasing);
         // In a slow cluster, the first renewal must follow the command that opens the presence, not its outcome.
         let is_opened =
             self.own_locks.presence.is_some() || self.sent.values().any(|sent| sent.renews && sent.waiter.is_some());
         if self.needs_presence() && !is_leaving && is_opened {
+            // The renewal belongs to no waiter (`None`), and extends the presence (`true`).
             self.send(now, None, true, Command::Renew { owner: self.owner, lasts: self.next_lasts });
         }
         self.reconcile_all(now);
@@ -422,6 +428,7 @@ impl Holder {
         let (Some(until), Some(presence)) = (self.until.filter(|until| *until > now), &self.own_locks.presence) else {
             return;
         };
+        // `granted` has pairs of a fencing token and a waiter, in order. Begin after the last reported token.
         for (token, waiter) in presence.granted.range((self.granted.next(), 0)..) {
             self.granted = *token;
             if let Some((_, stage @ WaiterStage::Waiting)) = self.waiters.get_mut(waiter) {
@@ -453,8 +460,10 @@ impl Holder {
                     true => Command::Share { owner, lasts, waiter, request },
                     false => Command::Acquire { owner, lasts, waiter, request },
                 };
+                // `true`: a request for a lock also renews the presence.
                 self.send(now, Some(waiter), true, command);
             }
+            // The log has a waiter that the application no longer wants. A release does not renew the presence.
             (None | Some((_, WaiterStage::Releasing)), true) => {
                 self.send(now, Some(waiter), false, Command::Release { owner, waiter });
             }
@@ -462,6 +471,7 @@ impl Holder {
                 self.waiters.remove(&waiter);
                 self.events.push_back(LockEvent::Released { waiter });
             }
+            // The log has dropped a waiter that held its lock, for example because the presence has expired.
             (Some((_, WaiterStage::Holding)), false) => {
                 self.held -= 1;
                 self.waiters.remove(&waiter);
@@ -485,6 +495,7 @@ impl Holder {
         self.send(now, None, false, Command::EndOlder { owner });
     }
 
+    /// Queues a command for the log. `renews` says that the command extends the presence.
     fn send(&mut self, now: Instant, waiter: Option<u64>, renews: bool, command: Command) {
         self.last_sent += 1;
         self.sent.insert(self.last_sent, SentCommand { at: now, lasts: self.next_lasts, renews, waiter });

@@ -129,6 +129,7 @@ impl Keys {
     /// Like [`Keys::changes`], but returns the rest if some are forgotten.
     pub fn kept_changes(&self, after: Position, through: Index) -> impl Iterator<Item = (&Position, &Change)> {
         let last = Position::end_of(self.revision_at(through));
+        // `range` must not get an end before its start, and a watcher may be ahead of `through`.
         self.changes.range((Excluded(after), Included(last.max(after))))
     }
 

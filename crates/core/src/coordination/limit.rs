@@ -24,6 +24,7 @@ pub struct Limit {
 impl Limit {
     /// The same rate, with a period between [`PER_MIN`] and [`PER_MAX`].
     pub(super) fn normalized(self) -> Self {
+        // The factor that brings a short period up to `PER_MIN`. It is 1 for a period that is long enough.
         let factor = u32::try_from(PER_MIN.as_nanos().div_ceil(self.per.as_nanos().max(1))).unwrap_or(u32::MAX);
         let per = self.per.saturating_mul(factor).clamp(PER_MIN, PER_MAX);
         Limit { permits: self.permits.saturating_mul(factor).max(1), per, ..self }

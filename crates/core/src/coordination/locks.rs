@@ -58,6 +58,7 @@ impl Lock {
     /// Returns the waiter that has left.
     pub(super) fn leave(&mut self, turn: Index) -> Option<Seat> {
         let seat = self.holders.get(&turn).or_else(|| self.waiting.get(&turn)).copied();
+        // The waiter is in one of the two maps.
         let _ = self.holders.remove_mut(&turn) || self.waiting.remove_mut(&turn);
         seat
     }

@@ -67,12 +67,14 @@ impl Notifier {
 
     /// Skips the changes up to the entry `through`. Call this while there are no watchers.
     pub fn skip(&mut self, keys: &Keys, through: Index) {
+        // Stop at the latest change, but not beyond the entry `through`.
         self.told = self.told.max(keys.position().min(Position::end_of(keys.revision_at(through))));
     }
 
     /// Takes the next changes, and says whether more follow. It stops at the entry `through`, because a later entry may
     /// be applied only in part.
     pub fn next(&mut self, keys: &Keys, through: Index) -> (Batch, bool) {
+        // The state has forgotten changes that were not passed on. The watchers must then read the state themselves.
         let Some(changes) = keys.changes(self.told, through) else {
             let gap = Batch::Gap(self.told);
             self.skip(keys, through);

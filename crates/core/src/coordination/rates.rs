@@ -74,12 +74,14 @@ impl Rates {
         let time_of = |count: u128| (count * per).div_ceil(permits);
         // A process may spend permits shortly after it got them. A full budget is smaller by that amount, so that at
         // most twice the permits are spent in any `per`.
+        // `late` is the number of permits that the budget gains during the lifetime of a permit.
         let late = permits * lifetime / per.max(1);
         let room = time_of(permits - late);
         // `room` and `used` are the capacity and the missing permits of the budget, both as microseconds of refilling.
         let used = self.full_at.get(name).map_or(0, |full| full.since(now).as_micros());
         let count = (room.saturating_sub(used) * permits / per.max(1)).min(u128::from(wanted));
         if count == 0 {
+            // The time until the budget has gained enough for one permit.
             let wait = (used + time_of(1)).saturating_sub(room);
             return Some(Permits { count: 0, wait: Duration::from_micros(u64::try_from(wait).unwrap_or(u64::MAX)) });
         }
@@ -93,6 +95,7 @@ impl Rates {
         let Booking { wanted, interval, ahead_max, pause } = booking;
         // For bookings, the stored time is the beginning of the next free turn.
         let ahead = self.full_at.get(name).map_or(Duration::ZERO, |full| full.since(now));
+        // Count the turns that begin within `ahead_max`. The `+ 1` is the first of them, which begins at `ahead`.
         let free = ahead_max.checked_sub(ahead).map_or(0, |free| free.as_micros() / interval.as_micros().max(1) + 1);
         let count = wanted.min(u32::try_from(free).unwrap_or(u32::MAX));
         if count > 0 {

@@ -26,11 +26,13 @@ pub fn time_of_recovery(unix_seconds: u64) -> u64 {
 /// Chooses the base for revisions whose base is now `present`. `of_recovery` is the usual base, and `of_uuid` the
 /// result of [`revision_base`].
 pub fn needed_base(present: u64, of_recovery: u64, of_uuid: u64) -> u64 {
+    // `of_recovery` is 0 if the log has no usual base. A `present` base from `NUMBERS_END` on is a large one.
     if of_recovery > 0 && present < NUMBERS_END { of_recovery } else { of_uuid }
 }
 
 /// The base of release 0.1.2 in the cluster `uuid`. `founding` is the uuid that it had before all recoveries.
 pub fn revision_base(uuid: ClusterUuid, founding: ClusterUuid) -> u64 {
+    // Without the marker, the subtraction gives 0.
     uuid.seconds_after(founding).saturating_sub(NEW_BASE_MARKER) * ENTRIES_PER_SECOND
 }
 

@@ -104,6 +104,7 @@ impl Schedule {
             return Schedule { due: WallTime(0), stage: RunStage::New, plan: None, date: WallTime(0) };
         };
         let mut schedule = Schedule { due, stage, plan: plan.and_then(read_plan), date: due };
+        // The wall clock had reached this time when the notes were written, so an earlier date was set back.
         schedule.date = schedule.handled_through();
         schedule
     }
@@ -116,6 +117,7 @@ impl Schedule {
     /// The due time of the last run that has begun.
     pub fn last_run(&self, times: &impl DueTimes) -> Option<WallTime> {
         match &self.plan {
+            // No run has begun under this expression yet, so the plan has the last run of the one before it.
             Some(plan) if self.due <= plan.since => plan.last_run,
             Some(_) => Some(self.due),
             // The first note of a schedule has the time of its start instead of a due time.
@@ -125,6 +127,7 @@ impl Schedule {
 
     /// The next due time that will run.
     pub fn next_run(&self, times: &impl DueTimes, now: WallTime) -> Option<WallTime> {
+        // Progress from far in the future comes from a wrong date, and is ignored.
         times.next(if self.handled_through() > now + AHEAD_MAX { now } else { now.max(self.handled_through()) })
     }
 
@@ -140,6 +143,7 @@ impl Schedule {
                 self.stage = RunStage::Ran;
                 return Step::Run(self.due);
             }
+            // The last argument of `note` says whether the run fulfils the request of an operator.
             RunStage::Ran => return self.note(self.due, RunStage::Done, false),
             RunStage::New | RunStage::Interrupted | RunStage::Done => {}
         }
@@ -157,6 +161,7 @@ impl Schedule {
             // Without a plan, the expression may also be unchanged, and wait for its first run.
             let changed = if self.plan.is_none() { lately } else { times.known_since().clamp(lately, now) };
             let since = if is_same { self.due } else { whole_second(changed) };
+            // Never go back before due times that have already run or were skipped.
             self.adopt(times, since.max(self.handled_through()));
             return self.note(self.due, self.stage, false);
         }
@@ -164,6 +169,7 @@ impl Schedule {
         let latest = times.last(now).filter(|latest| *latest > self.handled_through());
         let is_interrupted = self.stage == RunStage::Interrupted && !mutant!(BegunCountsAsDone);
         let interrupted = if is_interrupted { Some(self.due) } else { None };
+        // A newer due time replaces an interrupted run. That run is otherwise repeated, once its time has come.
         if let Some(due) = latest.or(interrupted.filter(|due| *due <= now)) {
             return self.note(due, RunStage::Begun, is_requested);
         }
@@ -212,6 +218,7 @@ fn read_progress(note: &[u8]) -> Option<(WallTime, RunStage)> {
 
 fn read_plan(note: &[u8]) -> Option<Plan> {
     let mut words = std::str::from_utf8(note).ok()?.splitn(3, ' ');
+    // The `-` for a missing last run is no number, so it is read as `None`.
     Some(Plan { since: read_time(words.next()?)?, last_run: read_time(words.next()?), text: words.next()?.to_owned() })
 }
 

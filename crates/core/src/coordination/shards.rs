@@ -86,6 +86,7 @@ impl ShardSet {
         let mut shards = held.iter().filter(|(_, _, part, _)| matches!(part, Part::Shard(_)));
         let in_force = shards.next().or(held.first()).map_or(self.count, |(_, count, ..)| *count);
         let mut owners = Owners::none(in_force);
+        // The iterator continues after the oldest shard, so this finds the oldest one of another count.
         owners.lowest_conflicting_token = shards.find(|(_, count, ..)| *count != in_force).map(|(token, ..)| *token);
         if owners.lowest_conflicting_token.is_some() {
             sometimes(Situation::ShardsOfTwoNumbers);
@@ -117,9 +118,11 @@ impl ShardSet {
     pub fn wanted(&self, owners: &Owners, own: Owner, before: &BTreeSet<u32>) -> BTreeSet<u32> {
         let rank = owners.candidates.iter().position(|candidate| *candidate == own);
         let Some(rank) = rank else { return BTreeSet::new() };
+        // Another shard count is in force, so this process must not take shards.
         if owners.count() != self.count {
             return BTreeSet::new();
         }
+        // A filter for the shards of one holder. With `None`, it selects the free shards.
         let held_by =
             |holder: Option<Owner>| move |shard: &u32| owners.holders[*shard as usize].map(|it| it.0) == holder;
         let held = before.iter().copied().filter(held_by(Some(own)));
@@ -127,6 +130,7 @@ impl ShardSet {
         // The older candidates take the first free shards, so two processes rarely ask for the same one.
         let free =
             (0..self.count).filter(held_by(None)).skip((0..rank).map(|older| owners.missing_shards(older)).sum());
+        // The quota cuts off the end, so held shards are kept first, then the requests, and new ones come last.
         held.chain(asked).chain(free.filter(|shard| !before.contains(shard))).take(owners.quota(rank)).collect()
     }
 

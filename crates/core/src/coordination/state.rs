@@ -92,6 +92,7 @@ impl StateMachine for Coordination {
     fn apply(&mut self, cx: &ApplyContext, command: Command) -> Reply {
         match command {
             Command::Acquire { owner, lasts, waiter, request } => {
+                // An expired presence must not be renewed. Its locks end, and the request opens a new presence.
                 self.end_if_expired(cx, &owner);
                 return self.acquire(cx, owner, cx.log_time() + lasts, waiter, request);
             }
@@ -131,6 +132,7 @@ impl StateMachine for Coordination {
             Command::KeepSecret { name, value } => return self.keep_secret(name, value),
             Command::TellTime => return Reply::Time(cx.log_time()),
             Command::EndOlder { owner } => {
+                // `predecessor` finds a presence of the same node from an earlier process start.
                 while let Some(older) = self.presences.predecessor(owner) {
                     self.end(&older);
                 }
@@ -227,6 +229,7 @@ impl Coordination {
             return None;
         }
         let presence = self.presences.get(owner)?;
+        // With a difference of one, a move would only swap the loads of the two processes.
         let is_light = |other: &Owner| self.load(other) + 2 <= load && self.presences.get(other).is_some();
         let is_wanted = |number: &&u64| {
             let lock = presence.waiters.get(number).and_then(|waiter| self.locks.get(&waiter.lock));
@@ -308,6 +311,7 @@ impl Coordination {
         let Some(mut presence) = self.ended.first().cloned() else { return };
         self.ended.drop_first_mut();
         let waiter = presence.waiters.first().map(|(number, waiter)| (*number, waiter.clone()));
+        // The keys come after all waiters.
         let key = if waiter.is_none() { presence.keys.first().cloned() } else { None };
         if let Some((number, waiter)) = waiter {
             presence.waiters.remove_mut(&number);
@@ -358,6 +362,7 @@ impl Coordination {
         {
             granted.push(seat);
         }
+        // The batch is full, so more permits may be free. `on_deadline` continues with this lock.
         if granted.len() == CLEANUP_BATCH {
             unsettled.insert_mut(name.to_owned());
         }
@@ -410,6 +415,7 @@ impl Coordination {
             let before = self.keys.get(key);
             let revision = before.map(|entry| entry.revision);
             let wanted = match condition {
+                // Without a condition, the present revision counts as the wanted one.
                 None => revision,
                 Some(Condition::Absent) => None,
                 Some(Condition::Revision(wanted)) => Some(*wanted),
@@ -450,6 +456,7 @@ impl Coordination {
         }
         let revision = self.keys.revision_at(cx.index());
         let before = self.keys.put(key, Entry { value, revision, until, presence: tied_to });
+        // If the old value was tied to another presence, the key must no longer end with that one.
         let before = before.and_then(|entry| entry.presence).filter(|before| Some(*before) != tied_to);
         self.untie_key(before, key);
     }

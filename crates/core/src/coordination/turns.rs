@@ -57,6 +57,7 @@ impl Turns {
         let length = (per / 16).min(LENGTH_MAX);
         let interval = (per + length).as_micros().div_ceil(permits.into());
         let interval = Duration::from_micros(u64::try_from(interval).unwrap_or(u64::MAX));
+        // The first permit of a burst needs no wait, so only the other ones add an interval.
         let burst = interval.saturating_mul(burst.saturating_sub(1));
         Turns { permits, interval, burst, usual_length: length, length, booked: None, empty_until: now }
     }
@@ -65,6 +66,7 @@ impl Turns {
     /// `waits` says that the caller will wait for its permit. Turns that have ended unused are skipped.
     pub(super) fn take(&mut self, now: Instant, waits: bool) -> Option<Result<(), Duration>> {
         while let Some(booked) = self.booked.as_mut().filter(|booked| booked.left > 0) {
+            // Up to the burst, turns may be used early. Only the time beyond it is a delay.
             let delay = booked.ahead.saturating_sub(self.burst);
             if now < booked.begins + delay && !mutant!(TurnTakenEarly) {
                 return Some(Err(booked.begins + delay - now));
@@ -75,6 +77,7 @@ impl Turns {
                 return Some(Ok(()));
             }
         }
+        // A caller that waits may book before its turn begins, so it can ask the cluster that much earlier.
         let wait = self.empty_until.since(now).saturating_sub(if waits { BOOKED_AHEAD } else { Duration::ZERO });
         if wait.is_zero() { None } else { Some(Err(wait)) }
     }
@@ -92,6 +95,7 @@ impl Turns {
 
     /// Takes the reply to a booking that was requested at `asked`.
     pub(super) fn answered(&mut self, asked: Instant, now: Instant, Permits { count, wait: ahead }: Permits) {
+        // The turn begins at the response and ends as counted from the request; see the head of this file.
         self.booked = Some(Booked { left: count, ahead, begins: now, ends: asked + self.length });
         if count == 0 {
             self.empty_until = now + ahead.saturating_sub(self.burst);

@@ -127,6 +127,7 @@ impl Watcher {
             Some(Seen::Change(next)) => complete_through.min(next.position.revision.prev()),
             None => complete_through,
         };
+        // A revision from before the end of the listing would make a later watcher miss some of the listed keys.
         if revision < self.listed { Index(0) } else { revision }
     }
 
@@ -178,10 +179,12 @@ impl Watcher {
             self.seen = keys.position();
             self.complete_through = Index(0);
         }
+        // `listed` is the last key that was listed so far. It is `None` if the watcher is not listing.
         let listed = match std::mem::replace(&mut self.stage, WatchStage::CatchingUp) {
             WatchStage::Listing { after } => Some(after),
             _ => None,
         };
+        // `catch_up` returns true if no more changes follow. Only then may the next page of keys be listed.
         self.stage = match (self.catch_up(keys, through, listed.as_deref()), listed) {
             (true, Some(after)) => self.list(keys, &after),
             (true, None) => WatchStage::Live,

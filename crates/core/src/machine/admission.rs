@@ -70,6 +70,7 @@ impl<'a> Admission<'a> {
         let variant = if self.has_variants { variant_bytes_of(command.codec, command.bytes) } else { None };
         if !self.admitted.contains(&(command.codec, variant)) {
             self.check_builds(command)?;
+            // Such a command raises the format version of later snapshots, so the host must learn of it.
             self.has_engine_free |= self.info.is_some_and(|info| ignores_engines(info, command));
             if self.admitted.len() < ADMITTED_MAX {
                 self.admitted.push((command.codec, variant));
@@ -109,6 +110,7 @@ impl<'a> Admission<'a> {
         if info.is_on_all_nodes && info.readable_by.values().all(reads) {
             return Vec::new();
         }
+        // A node is unable if its announcement does not cover the command, or if it has never announced the machine.
         let is_unable = |node: &NodeId| match info.readable_by.get(node) {
             Some(readable) => !reads(readable),
             // A node that has just started may still register the machine, so it counts only after a grace period.

@@ -82,6 +82,7 @@ impl Builds {
         let mut entries = Vec::new();
         for machine in &self.machines {
             for node in self.nodes.iter().filter(|node| node.is_counted).map(|node| node.id) {
+                // `own` is the announcement that the node has made itself. It is `None` while a stand-in replaces it.
                 let own = machine.info.build_of(node);
                 let readable = self.stand_in(machine, node, own).or_else(|| own.cloned());
                 if readable.as_ref() != machine.info.readable_by.get(&node) {
@@ -120,6 +121,7 @@ impl Builds {
         build: Option<&ReadableCommands>,
     ) -> Option<ReadableCommands> {
         let is_odd = match build {
+            // The node was downgraded: it cannot read some kind of command that the log still has.
             Some(build) => !machine.usage.is_read_by(build),
             // If this node lacks the machine too, the program may have dropped it.
             None if machine.info.is_used() => machine.is_registered || machine.has_stand_in(node),
@@ -146,6 +148,7 @@ impl Builds {
         // odd only if all voters have the machine, because an old build may join during a rolling upgrade.
         let is_founder = joined_at == Some(FOUNDERS_JOIN_TIME) && self.has_machines(node);
         let came_without_it = is_new && !machine.is_on(node) && (is_founder || self.voters().all(has_it));
+        // A node that has a stand-in already stays odd for as long as most voters have the machine.
         self.is_majority(has_it) && (machine.has_stand_in(node) || came_without_it || self.runs_another_program(node))
     }
 
@@ -156,6 +159,7 @@ impl Builds {
         let is_needed = |machine: &&MachineBuilds| machine.is_registered && machine.info.is_used();
         let lacks_machine = self.machines.iter().filter(is_needed).any(|machine| !machine.is_on(node));
         // The format says nothing about a node while no node has announced its build, as right after a recovery.
+        // The log is raised if it has format version 6 or later. `raised_to` is that version.
         let needs_new_format = self.era.is_raised() && !self.built_in.readable_by.is_empty();
         let lacks_format = needs_new_format && !self.reads_format(node, self.era.raised_to);
         lacks_machine || lacks_format || self.runs_another_program(node)
@@ -211,6 +215,7 @@ impl Builds {
                 && (machine.info.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
         };
         let awaited = |machine: &MachineBuilds| {
+            // A node that is odd, or that cannot apply the log anyway, is not waited for.
             let would_stop = |node: &NodeId| {
                 !machine.is_on(*node) && !self.lacks_unused_machine(machine, *node) && !self.cannot_follow(*node)
             };
@@ -246,6 +251,7 @@ impl Builds {
         if self.era.raised_to >= version || !self.without_format(version).is_empty() {
             return None;
         }
+        // The entry repeats this node's announcement of the built-in machine, and changes only `format`.
         let readable = Some(self.built_in.build_of(own)?.clone());
         Some(MachineEntry { name: BUILT_IN.to_owned(), node: own, readable, format: Some(version) })
     }

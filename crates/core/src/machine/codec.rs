@@ -124,6 +124,7 @@ pub(super) fn read_message_pack<'de, R: ReadSlice<'de>, T: Deserialize<'de>>(
     let value = T::deserialize(findings.watch(&mut deserializer));
     if findings.has_skipped.get() {
         // This slow search names the field. It fails at a map whose keys are not text or numbers, such as tuples.
+        // The `?` returns only the error about an unknown field. The value of this second decoding is not needed.
         let _ = without_unknown_fields::<_, T>(findings.watch(&mut open()))?;
     }
     let value = value.map_err(codec_error)?;

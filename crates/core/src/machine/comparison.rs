@@ -68,6 +68,7 @@ impl StateComparison {
 
     /// The samples that were added after [`StateComparison::count`] was `count`, as far as they are kept.
     pub fn after(&self, count: u64) -> Vec<Sample> {
+        // `added - count` samples are new, and they are at the end. `old` is the number of kept samples before them.
         let old = self.own.len().saturating_sub((self.added - count) as usize);
         self.own.range(old..).cloned().collect()
     }
@@ -93,6 +94,7 @@ impl StateComparison {
                 Some(latest) if latest.at > at => continue,
                 _ if other.digest == own.digest => Verdict::Equal,
                 _ if other.build != own.build => Verdict::OtherBuild,
+                // The states differed before, so keep the entry at which the difference began.
                 Some(LatestVerdict { verdict: differs @ Verdict::Differs { .. }, .. }) => *differs,
                 _ => Verdict::Differs { since: at },
             };

@@ -203,6 +203,7 @@ impl<'a, 'de, X: EnumAccess<'de>> EnumAccess<'de> for Watched<'a, X> {
 
     #[inline]
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), X::Error> {
+        // The name of a variant has no nested values, so only its content is watched.
         let (name, content) = self.0.variant_seed(seed)?;
         Ok((name, Watched(content, self.1)))
     }

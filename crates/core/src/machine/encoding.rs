@@ -104,6 +104,7 @@ fn check_state<S: StateMachine>(state: &dyn EncodedState) -> Result<(), CodecErr
     let [mut written, mut again] = [SCANNED_BYTES; 2].map(Scanner::new);
     io::copy(&mut state.open(), &mut written).map_err(codec_error)?;
     write_state(codec_of_state(state), &value, &mut again)?;
+    // The first part of each result is the summary, which has the count of byte strings.
     check_byte_strings(written.finish().0, again.finish().0)
 }
 

@@ -66,6 +66,7 @@ impl SessionEntry {
         match (record.open, record.close) {
             (Some(open), None) => {
                 let node = open.node.try_into().map_err(|_| EntryError("a node id of another length"))?;
+                // No correct node exceeds this limit, which keeps the counter from overflowing.
                 if open.generation > COUNTER_MAX {
                     return Err(EntryError("a generation out of range"));
                 }
@@ -159,6 +160,7 @@ impl From<ReadableCommands> for ReadableRecord {
 
 impl From<ReadableRecord> for ReadableCommands {
     fn from(ReadableRecord { version, mut variants, codecs }: ReadableRecord) -> Self {
+        // The check of a command finds its variant by binary search.
         variants.sort_unstable();
         ReadableCommands { version, variants, codecs }
     }

@@ -158,6 +158,7 @@ impl Host {
     pub fn change_owner(&mut self, owner: NodeId, generation: Generation) {
         self.owner = owner;
         self.generation = generation;
+        // The outcomes of the old session are not reported any more. The next step tells the node so.
         self.has_lost_session |= self.own_session.is_some();
         self.own_session = self.replicated.sessions.of(owner, generation);
         self.readable_changed = true;
@@ -184,8 +185,11 @@ impl Host {
             // Tell subscribers that the events up to the snapshot are lost.
             machine.continue_after(self.restored_at);
             self.unregistered_states.remove(&name);
+            // The state was left out of the samples so far. Plan one, so that it is compared with the other nodes.
             self.sampling.plan(self.log_time());
         }
+        // Only a machine on disk has a backlog: the queue of commands for its own thread. `continue_after` tells it the
+        // last command of the snapshot, which its files must include.
         self.disks.add(&name, machine.backlog());
         let last_on_disk =
             self.replicated.machines.values().find(|info| info.name == name).and_then(|it| it.last_on_disk);
@@ -242,6 +246,7 @@ impl Host {
             && std::mem::take(&mut self.is_restored)
         {
             // The entries that the snapshot covers are not applied here, but the node waits for their outcomes.
+            // A command without a known index, such as a refused one, is reported with the index `before`.
             match self.replicated.sessions.outcomes(session, before) {
                 Some(outcomes) => (applied.session, applied.outcomes) = (Some(session), outcomes),
                 None => applied.has_lost_session = true,
@@ -257,6 +262,7 @@ impl Host {
             applied.builds = Some(Box::new(self.builds()));
         }
         if std::mem::take(&mut self.readable_changed) {
+            // This also fills `applied.machines` with the machines whose announcements are up to date.
             let unannounced = self.compare_announcements(&mut applied.machines);
             applied.unannounced = Some(unannounced);
         }
@@ -299,6 +305,7 @@ impl Host {
     /// reason why the next entry cannot be applied.
     fn apply_queued(&mut self, budget: Budget, applied: &mut Applied) -> Result<(), Waiting> {
         if self.halted.is_none() {
+            // An on-disk state machine that has failed permanently halts the whole host.
             self.halted = self.disks.failure();
         }
         if let Some(reason) = &self.halted {
@@ -308,6 +315,7 @@ impl Host {
         while let Some(run) = self.queue.front().cloned() {
             let mut rest = run.entries_from(self.cursor);
             while let Some(entry) = rest.next() {
+                // A run may begin with entries that were applied before, or that a restored snapshot covers.
                 if entry.index > self.replicated.applied {
                     let is_sample_due = self.sampling.is_due_before(run.header().log_time);
                     if !slice.has_room_for(entry.payload) || is_sample_due || self.waits_for_backlog(&run) {
@@ -352,6 +360,7 @@ impl Host {
     fn note_applied(&mut self, run: Run, applied: &mut Applied) -> Result<(), Waiting> {
         if run.kind() == RunKind::Configuration {
             let before = self.baseline.clone();
+            // The baseline takes the new configuration from the run.
             self.baseline.advance(&run).map_err(|error| self.halt(run.last(), error.to_string()))?;
             self.record_join_times(&before, run.header().log_time);
             // Forget the nodes that were removed. Their commands can no longer be applied.
@@ -360,6 +369,8 @@ impl Host {
             applied.closed = self.own_session.filter(|own| !self.replicated.sessions.is_open(*own));
             self.readable_changed = true;
         }
+        // The closure gives this node's position among all nodes, sorted by id, so that the nodes write their snapshots
+        // in turns. The `+ 1` is this node.
         self.snapshot_schedule.add(run.last(), run.count(), run.encoded_len() as u64, || {
             let others = self.baseline.configuration.nodes().iter().filter(|node| node.id != self.owner);
             let position = others.clone().filter(|node| node.id < self.owner).count() as u64;
@@ -435,6 +446,7 @@ impl Host {
         let admission = commands.admission();
         if is_announced {
             for &(codec, variant) in &admission.admitted {
+                // `note` returns true for a new kind of command. The leader needs these kinds to find downgraded nodes.
                 self.usage_changed |=
                     self.usage.get_or_default(id).note(first.index, codec, admission.version(), variant);
             }
@@ -449,6 +461,7 @@ impl Host {
         if let (Some(info), Some(LastChange { version, deadline })) =
             (self.replicated.machines.get_mut(&id), last_change)
         {
+            // The first command of a machine makes it used, which changes the nodes that count as incompatible.
             self.usage_changed |= !info.is_used();
             // A snapshot holds the state of a machine in memory, but only the last command of a machine on disk.
             match self.disks.last(&info.name) {
@@ -467,6 +480,7 @@ impl Host {
                 Err(self.halt(first.index, "its machine has ignored it: report this as a bug".to_owned()))
             }
             Ok(()) => Ok(()),
+            // The failed command is the one after the last applied entry.
             Err(Some(error)) => Err(self.halt_for(id, last.next(), &error)),
             Err(None) => Err(Waiting::Unregistered(self.name_of(id).to_owned())),
         }

@@ -39,6 +39,7 @@ pub fn event_name<E: ?Sized>() -> String {
     for part in std::any::type_name::<E>().split("::") {
         // The segment before this part may end with brackets: `<Shop as Command>` or `Shop<_>`.
         let mut depth = 0;
+        // Remove the module segment before the `::`, backwards. `depth` counts the open angle brackets.
         while let Some(last) = name.chars().next_back().filter(|last| depth > 0 || *last == '>' || is_of_segment(*last))
         {
             depth += i32::from(last == '>') - i32::from(last == '<');
@@ -148,6 +149,7 @@ impl Journal {
         let number = if end.index == index { end.number.saturating_add(1) } else { 0 };
         self.bytes += event.bytes;
         self.events.push_back((Place { index, number }, event));
+        // The newest event stays, even if it alone exceeds the limit of bytes.
         while (self.events.len() > EVENTS_MAX || self.bytes > BYTES_MAX && self.events.len() > 1)
             && let Some((place, forgotten)) = self.events.pop_front()
         {

@@ -40,6 +40,7 @@ impl<S> StateLock<S> {
         let (_held, outer) = HeldGate::enter(&self.gate, Access::Read);
         let _gate = match outer {
             None => Some(lock_gate_for_read(&self.gate, &self.waiting)),
+            // A nested read: the outer read of this thread holds the gate already.
             Some(Access::Read) => None,
             // The caller runs within `apply`, and would wait for itself.
             Some(Access::Write) => return Err(MachineError::ReadInApply),

@@ -98,6 +98,7 @@ impl ReadableCommands {
 
     /// Whether the announcement lists real variants, besides the engine.
     pub(super) fn names_variants(&self) -> bool {
+        // The engine, if there is one, takes one place in the list.
         self.variants.len() > usize::from(self.engine().is_some())
     }
 
@@ -136,6 +137,7 @@ pub(super) fn variant_bytes_of(codec: u8, bytes: &[u8]) -> Option<&[u8]> {
             // A variant with data is a map with one entry. 0x81 begins such a map, and 0xa0 to 0xbf a short text.
             match bytes.strip_prefix(b"\x81").unwrap_or(bytes) {
                 [0xd9, length, text @ ..] => text.get(..usize::from(*length))?,
+                // The low five bits of the marker are the length.
                 [length @ 0xa0..=0xbf, text @ ..] => text.get(..usize::from(length & 0x1f))?,
                 _ => return None,
             }
@@ -166,6 +168,7 @@ impl<'de> Deserializer<'de> for VariantRecorder<'_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        // A newtype has the encoding of its content, so look for an enum inside it.
         visitor.visit_newtype_struct(self)
     }
 

@@ -100,6 +100,8 @@ impl Replicated {
     pub(super) fn raise_format(&mut self, version: u32, now: WallTime) {
         self.era.raised_to = self.era.raised_to.max(version);
         if self.has_no_builds() && !mutant!(NumbersRepeated) {
+            // The new base is derived from the date, so that it exceeds the ids that the lost part of the log has given
+            // out.
             self.era.base = next_base(self.era.base, now);
         }
     }
@@ -127,6 +129,7 @@ impl Replicated {
     /// later build.
     pub(super) fn nodes_without_fences(&self) -> Vec<NodeId> {
         let (built_in, others): (Vec<_>, Vec<_>) = self.machines.values().partition(|info| info.name == BUILT_IN);
+        // The built-in machine comes last, so its announcement overwrites the others in `is_able`.
         let builds = others.into_iter().chain(built_in).flat_map(|info| info.readable_by.iter());
         let mut is_able = VecMap::new();
         for (node, readable) in builds {
@@ -137,6 +140,7 @@ impl Replicated {
 
     /// The lowest format version that can hold a snapshot of this state.
     pub(super) fn snapshot_version(&self) -> u32 {
+        // A raised log has version 6 or later, which includes both features below.
         if self.era.is_raised() {
             self.era.raised_to
         } else if self.has_engine_free {

@@ -67,6 +67,7 @@ pub fn decode_reply<R: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<R, 
 
 /// Builds a reply from the byte `codec` and the output of `write`.
 fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecError>) -> Result<Reply, CodecError> {
+    // The length begins at 1, for the byte of the codec.
     let mut writer = ReplyWriter { short: Default::default(), length: 1, long: Vec::new() };
     writer.short[0] = codec;
     write(&mut writer)?;
@@ -101,6 +102,7 @@ impl ReplyWriter {
 impl io::Write for ReplyWriter {
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        // Once a write has not fitted, `length` is beyond `short`, so all later writes go to `long`, too.
         match self.short.get_mut(self.length..self.length + bytes.len()) {
             Some(room) => room.copy_from_slice(bytes),
             None => self.write_long(bytes),

@@ -92,6 +92,7 @@ impl NewSample {
     }
 
     pub(super) fn add(&mut self, name: &str, machine: Arc<dyn Machine>) {
+        // `frozen` asks the user's state machine for a cheap copy that later commands do not change.
         let (machine, captured) = match catch_panic(|| machine.frozen()) {
             Ok(Some(copy)) => (copy, Captured::Frozen),
             Ok(None) => (Arc::clone(&machine), Captured::Encoded(encode(&*machine, self.bytes_max))),
@@ -113,6 +114,7 @@ impl NewSample {
             match encoded {
                 Encoded::Scanned(scanner) => {
                     let (summary, bytes) = scanner.finish();
+                    // `bytes` is `None` for a large state. Such a state gets a digest, but is not loaded again.
                     let check = |bytes| (name.clone(), catch_panic(|| machine.check_state(&Bytes::from(bytes))));
                     sampled.checks.extend(bytes.map(check));
                     let build = xxh3_64_with_seed(machine.type_name().as_bytes(), program);

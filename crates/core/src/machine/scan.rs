@@ -107,6 +107,7 @@ impl Parser {
                 Head::Map(pairs @ 1..) => {
                     self.open.push(Container { is_map: true, left: 2 * pairs, sum: hash, key: 0 })
                 }
+                // A scalar or an empty container is finished at once.
                 _ => {
                     self.count(token);
                     self.add(hash);
@@ -131,6 +132,8 @@ impl Parser {
     fn add(&mut self, mut hash: u64) {
         while let Some(container) = self.open.last_mut() {
             container.left -= 1;
+            // In a map, an odd number of missing values means that this one was a key. Its hash is mixed with that of
+            // its value, so that swapped values change the digest.
             match (container.is_map, container.left % 2) {
                 (true, 1) => container.key = hash,
                 (true, _) => container.sum = container.sum.wrapping_add(mix(container.key, hash)),
@@ -156,10 +159,12 @@ fn mix(first: u64, second: u64) -> u64 {
 #[inline]
 fn head_of(bytes: &[u8]) -> Option<(usize, Head)> {
     let (&marker, rest) = bytes.split_first()?;
+    // For a marker that is followed by a big-endian length of `width` bytes.
     let with_length = |width: usize, head: fn(u64) -> Head| {
         let length = rest.get(..width)?.iter().fold(0, |length, byte| length << 8 | u64::from(*byte));
         Some((1 + width, head(length)))
     };
+    // From 0xc4 on, the shifts compute a width in bytes, which doubles from one marker of a kind to the next.
     let head = match marker {
         0x00..=0x7f | 0xc0..=0xc3 | 0xe0..=0xff => Head::Scalar(0),
         0x80..=0x8f => Head::Map(u64::from(marker & 0x0f)),
@@ -168,8 +173,11 @@ fn head_of(bytes: &[u8]) -> Option<(usize, Head)> {
         0xc4..=0xc6 => return with_length(1 << (marker - 0xc4), Head::Scalar),
         // An extension has one more byte for its type.
         0xc7..=0xc9 => return with_length(1 << (marker - 0xc7), |length| Head::Scalar(length + 1)),
+        // Floats of 4 and 8 bytes.
         0xca..=0xcb => Head::Scalar(4 << (marker - 0xca)),
+        // Unsigned, and then signed integers of 1, 2, 4 and 8 bytes.
         0xcc..=0xd3 => Head::Scalar(1 << (marker & 0x03)),
+        // Extensions of a fixed size: the byte of the type, and 1 to 16 bytes of data.
         0xd4..=0xd8 => Head::Scalar(1 + (1 << (marker - 0xd4))),
         0xd9..=0xdb => return with_length(1 << (marker - 0xd9), Head::Scalar),
         0xdc..=0xdd => return with_length(2 << (marker - 0xdc), Head::Sequence),

@@ -117,6 +117,7 @@ impl Sessions {
             self.open.remove(&older);
         }
         while self.open.len() >= SESSIONS_MAX {
+            // Ids rise with the log, so the first session is the oldest.
             self.open.pop_first();
         }
         self.open.insert(id, Session::new(node, generation));
@@ -166,6 +167,7 @@ impl Sessions {
         numbers.sort_unstable();
         let settled = numbers.into_iter().filter_map(|number| {
             let command = CommandId { session: id, number };
+            // The 0 is for `acked_below`: only the session's own window counts here.
             match session.look_up(number, 0) {
                 Lookup::Settled(index, outcome) => Some((command, index.unwrap_or(applied), outcome)),
                 Lookup::New => None,
@@ -225,6 +227,7 @@ impl Session {
             return Lookup::Settled(Some(*index), CommandOutcome::Applied(reply.clone()));
         }
         if let Some(index) = self.settled.get(&number) {
+            // `Evicted` tells the owner that no reply is kept.
             return Lookup::Settled(*index, CommandOutcome::Evicted);
         }
         if number < self.acked_below.max(acked_below) {
@@ -251,6 +254,7 @@ impl Session {
     /// Commands with numbers below the window are given up. They are never applied from now on.
     #[inline]
     fn make_room_for(&mut self, number: u64, acked_below: u64) {
+        // The window must reach `number`, so it begins at most `WINDOW_NUMBERS - 1` before it.
         self.forget_below(acked_below.max(number.saturating_sub(WINDOW_NUMBERS - 1)));
     }
 

@@ -236,6 +236,7 @@ impl Written {
             let snapshot = self.store.open_unfinished(index).map_err(|error| unreadable(io::Error::other(error)))?;
             read(PieceReader::new(snapshot), index)
         });
+        // If the snapshot cannot be read, the error replaces its size, and so the snapshot does not count.
         let Ok(Contents { replicated, states, .. }) = contents.map_err(|error| self.bytes = Err(error)) else {
             return Vec::new();
         };
@@ -366,6 +367,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     format::check(head.version).map_err(MachineError::Format)?;
     // Only a log that release 0.1.0 began has Postcard commands; see `format.rs`.
     let format = match (head.version, head.converted_at) {
+        // Version 2 is the only one in which a missing `converted_at` means Postcard.
         (FORMAT_FIRST, _) | (FORMAT_DISK.., None) => LogFormat::MessagePack,
         (_, None) => LogFormat::Postcard,
         (_, Some(at)) => LogFormat::Converted { at: Index(at) },
@@ -390,6 +392,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
             readable_by,
             deadline,
             deadline_version,
+            // `compare_builds` computes these two below, from the announcements.
             version: Default::default(),
             is_on_all_nodes: Default::default(),
         };
@@ -428,6 +431,7 @@ pub(super) fn read(mut snapshot: PieceReader, applied: Index) -> Result<Contents
     if head.base > COUNTER_MAX {
         return Err(MachineError::Malformed("its recovery base is out of range"));
     }
+    // `raised_to` is 0 as long as no log entry has raised the format to version 6 or later.
     let era = Era { raised_to: if head.version >= FORMAT_RAISED { head.version } else { 0 }, base: head.base };
     let mut replicated = Replicated { applied, sessions, machines, nodes, tenure, format, era, has_engine_free };
     replicated.compare_builds();

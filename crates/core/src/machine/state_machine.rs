@@ -251,6 +251,7 @@ impl ApplyContext {
     /// assert_eq!(cx.emitted::<Sold>(), [Sold(7).into()]);
     /// ```
     pub fn for_test() -> Self {
+        // The arguments are the index, the two times, and no recovery base.
         ApplyContext::for_script(1, LogTime(0), WallTime(0), None)
     }
 

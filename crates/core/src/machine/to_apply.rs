@@ -87,6 +87,7 @@ impl<'a> ToApply<'a> {
             cx: ApplyContext {
                 format: *format,
                 era: *era,
+                // `apply_each` sets the index and the id of each command before it uses the context.
                 ..ApplyContext::without_command(header, applied.next(), version)
             },
             sessions,
@@ -116,6 +117,7 @@ impl<'a> ToApply<'a> {
         while let Some(entry) = rest.next()
             && self.slice.has_room_for(entry.payload)
         {
+            // Every command names its sender. The host halts at one that does not, when that comes first in a call.
             let Some(id) = entry.command else { break };
             // A block is a sequence of commands of one session with consecutive numbers. So the session is looked up
             // once for each block.
@@ -128,6 +130,7 @@ impl<'a> ToApply<'a> {
                 // its commands need no lookup.
                 is_fresh = session.as_ref().is_some_and(|session| session.is_fresh(id.number, entry.acked_below));
                 if is_own {
+                    // Room for the rest of the run. The `+ 1` is the current entry, which `rest` has passed.
                     self.outcomes.reserve(self.slice.entries_left().min(rest.left() + 1));
                 }
             }
@@ -148,6 +151,7 @@ impl<'a> ToApply<'a> {
                     report(index.unwrap_or(entry.index), outcome);
                 } else if let Some(Err(unable)) = command.map(|command| self.admission.admit(command)) {
                     sometimes(Situation::CommandUnreadable);
+                    // Remember the refusal, so that a later copy is not applied after the nodes have been upgraded.
                     session.refuse(id.number, entry.acked_below);
                     report(entry.index, CommandOutcome::Unreadable(unable));
                 } else if let Some(command) = command {
@@ -198,6 +202,7 @@ fn within_fence<'a>(fences: Option<&dyn Fences>, cx: &ApplyContext, payload: &'a
 fn settled(session: &mut Session, number: u64, acked_below: u64) -> Option<(Option<Index>, CommandOutcome)> {
     mutant!(SessionDedupSkipped => return None);
     let Lookup::Settled(index, outcome) = session.look_up(number, acked_below) else { return None };
+    // A duplicate also tells which replies its sender no longer needs.
     session.forget_below(acked_below);
     Some((index, outcome))
 }

@@ -259,6 +259,7 @@ impl<S: StateMachine> Typed<S> {
         let apply = |cx: &ApplyContext, command: Command<'_>| {
             let _entered = enter(cx);
             let decoded = self.decode(cx, command)?;
+            // This fails if an earlier panic has poisoned the lock.
             let state = locked.state()?;
             is_changing = true;
             let reply = self.emitting(cx, || state.apply(cx, decoded));
@@ -268,6 +269,7 @@ impl<S: StateMachine> Typed<S> {
         catch_unwind(AssertUnwindSafe(|| commands.apply_each(apply))).unwrap_or_else(|panic| {
             // Only a panic of `apply` may poison the lock. After a panic in a codec, the state is still whole.
             if !is_changing {
+                // A guard that is dropped before the unwinding resumes does not poison its lock.
                 drop(locked);
             }
             resume_unwind(panic)
@@ -326,6 +328,7 @@ impl<S: StateMachine> Machine for Typed<S> {
     }
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
+        // The closure is `enter`: no tracing span is needed here.
         self.apply_run_within(commands, |_| ())
     }
 

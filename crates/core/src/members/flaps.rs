@@ -38,6 +38,7 @@ impl Flaps {
         }
         let Some(flap) = self.0.get_mut(&member.id) else { return Some(event) };
         let before = std::mem::replace(&mut flap.member, member.clone());
+        // The suspicion has ended without a restart. Such an event is held back together with the suspicions.
         let is_refuted = before.state == MemberState::Suspect && before.generation == member.generation;
         match event {
             Event::Suspected(_) => flap.suspicions += 1,

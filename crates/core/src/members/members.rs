@@ -47,6 +47,7 @@ enum Protocol {
 
 impl Members {
     pub(crate) fn new(options: &NodeOptions, identity: &Identity, rng: &mut Random, now: Instant) -> Self {
+        // The `None` is the cluster, which is not known yet. A static list has no SWIM, and gets the roster.
         let protocol = new_swim(options, identity, None, rng, now)
             .unwrap_or_else(|| Protocol::Roster(Roster::new(options.strangers_max)));
         Members {
@@ -192,6 +193,7 @@ impl Members {
         let announcement = decoded.map_err(|reason| format!("announcement: {reason:?}"))?;
         let address = SocketAddr::new(from.ip(), announcement.port);
         match &mut self.protocol {
+            // Multicast also delivers a node's own announcements.
             _ if announcement.node == identity.node => {}
             Protocol::Swim(swim) => swim.handle(now, swim::Input::Announced { address, bytes: bytes.len() }),
             Protocol::Roster(_) => links.add_addresses(now, [address]),

@@ -48,6 +48,7 @@ impl Removed {
     /// longer has.
     pub(super) fn find_newly_removed(&mut self, raft: &Raft, own: NodeId, mut members: Vec<Member>) -> Vec<Event> {
         self.checked_at = Some(raft.configured_at());
+        // Forget the removed nodes that the member list no longer has.
         self.members.retain(|id, _| members.iter().any(|member| member.id == *id));
         members.retain(|member| {
             let is_missing =

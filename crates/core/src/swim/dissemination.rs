@@ -121,10 +121,12 @@ impl Swim {
         }
         self.queue.gossip_at = self.now + self.options.gossip_interval();
         for id in self.probe.order.sample(GOSSIP_MEMBERS, &mut self.rng) {
+            // A member has no direct address while another node answers there.
             let Some(to) = self.direct_address(id) else { continue };
             let priority = PriorityUpdates { to: Some(id), ..PriorityUpdates::default() };
             let (message, _) = self.compose(Body::Gossip, priority, self.options.datagram_bytes_max);
             if !message.updates.is_empty() {
+                // Gossip gets no answer, so it needs no padding.
                 self.outputs.push_back(Output::Send { to, message, bytes_min: 0 });
             }
         }
@@ -137,6 +139,7 @@ impl Swim {
         // The sizer measures the encoded parts of a datagram.
         let mut left = bytes_max.saturating_sub((self.sizer.head)(&message.body));
         let count_max = self.options.piggyback_updates_max.unwrap_or(usize::MAX);
+        // How often an update is sent before it leaves the queue. It grows with the size of the cluster.
         let limit = self.options.retransmits_max(self.present());
 
         // The limit on the number of updates does not apply to the few that come first.
@@ -147,6 +150,7 @@ impl Swim {
         if let Some((id, entry)) = priority.to.and_then(|id| Some((id, self.table.get(id)?)))
             && (priority.correct || entry.known.key.rank != MemberState::Alive)
         {
+            // The receiver knows its own record, so the update carries only the opinion.
             let update = entry.update(id, false, self.now);
             self.add(&mut message, &mut left, Update { record: None, ..update });
         }

@@ -35,6 +35,7 @@ impl Swim {
             return;
         }
         self.own.record.version += 1;
+        // `true`: the update includes the record, which names the cluster.
         self.queue.push(self.own.id, true);
         // The former foreigners may be members of the new cluster, so look for them at once.
         if before.is_some() {
@@ -53,6 +54,7 @@ impl Swim {
     /// Learns which cluster the update names. Returns true if the update is about a foreigner, and so must be ignored.
     pub(super) fn screen_for_foreigner(&mut self, update: &Update) -> bool {
         if let Some(record) = &update.record {
+            // A later record may name another cluster, so the node is judged anew.
             if self.foreigners.0.get(&update.id).is_some_and(|known| known.order < record.order()) {
                 self.foreigners.0.remove(&update.id);
             }
@@ -109,8 +111,10 @@ impl Swim {
             self.outputs.push_back(Output::Successor(id));
         }
         let record = self.table.get(id).and_then(|entry| entry.known.record.as_ref());
+        // `held` is the generation and version of the latest record that this node knows.
         let held = record.map(super::Record::order).or(self.foreigners.0.get(&id).map(|known| known.order));
         let is_outdated = held > Some(stated.order);
+        // A recovery changes the uuid too, but only a cluster that was founded separately is foreign.
         if !own.is_foreign_to(stated.cluster) || is_outdated || mutant!(ForeignersAdmitted) {
             return;
         }

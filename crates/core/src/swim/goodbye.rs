@@ -38,6 +38,7 @@ impl Swim {
     /// Tells the members to expect this node back within `time`, which is gossiped as part of the node's record.
     pub(super) fn on_restarting(&mut self, time: Duration) {
         self.own.restarting_until = Some(self.now + time.min(RESTARTING_MAX));
+        // A higher version makes the members replace their copy of the record.
         self.own.record.version += 1;
         self.say_goodbye();
     }
@@ -67,6 +68,7 @@ impl Swim {
         if goodbye.resend_at > now {
             return;
         }
+        // Pings that got no ack are repeated, for four attempts in all.
         goodbye.resend_at = now + self.options.goodbye_timeout / 4;
         let missing: Vec<NodeId> =
             goodbye.told.iter().filter(|id| !goodbye.acknowledged.contains(id)).copied().collect();
@@ -79,6 +81,7 @@ impl Swim {
             if let Some(goodbye) = &mut self.goodbye {
                 goodbye.pings.insert(seq, id);
             }
+            // `introduce` puts this node's own update into the ping, and that update has the news.
             let priority = PriorityUpdates { to: Some(id), introduce: true, ..PriorityUpdates::default() };
             self.send(to, Body::Ping { seq, target: Some((id, generation)) }, priority);
         }

@@ -27,6 +27,7 @@ impl Swim {
         if !matches!(self.own.key.rank, MemberState::Alive | MemberState::Left) {
             return Err(format!("this node considers itself {:?}", self.own.key.rank));
         }
+        // The `+ 1` is this node, which is not in its own table.
         if self.table.len() + 1 > self.options.members_max {
             return Err(format!(
                 "the member table has {} members, which is more than members_max",

@@ -36,11 +36,13 @@ impl Swim {
     pub(super) fn has_many_others(&self) -> bool {
         let takes_part = |rank| matches!(rank, MemberState::Alive | MemberState::Suspect);
         let others = self.table.iter().filter(|(_, entry)| entry.visible && takes_part(entry.known.key.rank));
+        // `take` ends the walk over a large table early.
         others.take(ISOLATION_OTHERS_MIN).count() == ISOLATION_OTHERS_MIN
     }
 
     /// The longest time that isolation and failed probes add to a suspicion.
     pub(super) fn isolation_max(&self) -> Duration {
+        // The `- 1` is the usual length of the suspicion, which is not part of the extension.
         self.options.suspicion_time() * self.options.suspicion_max_mult.saturating_sub(1)
     }
 
@@ -58,6 +60,7 @@ impl Swim {
     /// Counts a failed probe. The application learns of an isolation only if no message arrives at all. Failed probes
     /// alone are also common in a node that reaches half of its cluster.
     pub(super) fn count_failed_probe(&mut self, target: NodeId) {
+        // A member that has announced a restart is expected to be silent.
         if self.member(target).is_some_and(|member| !member.restarting) {
             self.unanswered_probes = self.unanswered_probes.saturating_add(1);
             if self.unanswered_probes == self.options.suspicion_mult {
@@ -69,6 +72,7 @@ impl Swim {
     /// Treats a member as dead without telling others.
     pub(super) fn mark_unreachable(&mut self, id: NodeId) {
         mutant!(GivenUpGossiped => return self.declare_dead(id));
+        // A member that is given up has no timer. Its suspicion starts again if it is restored.
         self.table.set_deadline(id, None);
         self.change(id, |entry| entry.unreachable = true);
     }
@@ -76,6 +80,7 @@ impl Swim {
     /// Handles any message of a member. Tells the application if it ends an isolation, and restores a sender that was
     /// given up. If all members were given up, the sender must first answer this node's request for its member table.
     pub(super) fn on_heard(&mut self, from: SocketAddr, sender: NodeId) {
+        // The count had reached the limit at which `Isolated` was reported.
         if std::mem::take(&mut self.unanswered_probes) >= self.options.suspicion_mult {
             self.outputs.push_back(Output::Event(Event::Reconnected));
         }
@@ -128,6 +133,7 @@ impl Swim {
                 self.arm_suspicion(id);
             }
             // Accusations that were sent during the isolation got lost, so the member could not refute them.
+            // Gossip the suspicion again, without the member's record (`false`).
             self.queue.push(id, false);
             if to_tell > 0 {
                 to_tell -= 1;

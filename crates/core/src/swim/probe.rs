@@ -28,6 +28,7 @@ impl ProbeOrder {
     /// Inserts a member at a random position after the cursor. At an earlier position, the member would not be probed
     /// until the next shuffle.
     pub(super) fn insert(&mut self, id: NodeId, rng: &mut Random) {
+        // The `+ 1` allows the position after the last member, too.
         let unprobed = (self.order.len() - self.cursor) as u64;
         self.order.insert(self.cursor + rng.below(unprobed + 1) as usize, id);
     }
@@ -35,6 +36,7 @@ impl ProbeOrder {
     pub(super) fn remove(&mut self, id: NodeId) {
         if let Some(at) = self.order.iter().position(|other| *other == id) {
             self.order.remove(at);
+            // The later members have moved up by one, so the cursor must follow them.
             self.cursor -= usize::from(at < self.cursor);
         }
     }
@@ -280,8 +282,10 @@ impl Swim {
             let room = relay.room;
             self.probe.relays.remove(&seq);
             // This answers a ping on behalf of another member, so pass the `Ack` on.
+            // The range is the allowed length in bytes: no padding, and at most the limit that `on_ping_req` has noted.
             self.send_within(0..=room, origin, Body::Ack { seq: origin_seq }, PriorityUpdates::default());
         } else {
+            // Each of these ignores a `seq` that is not its own.
             self.on_introduced(sender, seq);
             self.on_roll_call_ack(sender, seq);
             self.on_goodbye_ack(sender, seq);
@@ -291,6 +295,7 @@ impl Swim {
     /// A ping has reached the wrong node, or its target has restarted.
     pub(super) fn on_gone(&mut self, sender: NodeId, seq: Seq) {
         let Some(round) = self.probe.round.as_mut().filter(|round| round.seq == seq && !round.is_answered) else {
+            // The ping may have been one for another member, which then gets no `Ack`.
             self.probe.relays.remove(&seq);
             return;
         };
@@ -312,6 +317,7 @@ impl Swim {
                 }
             });
         }
+        // A `Gone` is an answer too, so it proves that this node is not isolated.
         self.on_answer();
     }
 

@@ -45,12 +45,14 @@ impl Swim {
         let Some(mut call) = self.roll_call.take().or_else(|| self.maybe_begin_roll_call()) else { return };
         let absent: Vec<CalledMember> =
             call.called.iter().filter(|it| self.is_absent(it, call.began)).copied().collect();
+        // A witness has answered directly in all rounds so far, except for at most `MISSES_MAX`.
         let is_witness = |it: &&CalledMember| it.answers > 0 && it.answers + MISSES_MAX >= call.round;
         let witnesses: Vec<CalledMember> = call.called.iter().filter(is_witness).take(WITNESSES_MAX).copied().collect();
         // The call matters only if most members are absent, because the usual probes are quick enough for a minority.
         // It also needs a witness. A useless call sends nothing, but still lasts all its rounds, so that the next one
         // does not begin at once.
         let is_useful = 2 * absent.len() > call.called.len() && (call.round == 0 || !witnesses.is_empty());
+        // The call has lasted at least twice as long as a suspicion, and ends here.
         if call.round >= ROUNDS_MIN.max(2 * self.options.suspicion_mult) {
             if is_useful {
                 absent.iter().for_each(|called| self.declare_dead_locally(called.id));
@@ -70,6 +72,7 @@ impl Swim {
         let Some(call) = &mut self.roll_call else { return };
         let Some(called) = call.called.iter_mut().find(|called| called.seq == seq) else { return };
         called.is_present = true;
+        // Only a direct answer makes a witness, and it counts once per round.
         if called.id == sender && called.answered_in < call.round {
             called.answers += 1;
             called.answered_in = call.round;
@@ -119,6 +122,8 @@ impl Swim {
     fn declare_dead_locally(&mut self, id: NodeId) {
         let Some(entry) = self.table.get(id).filter(|entry| entry.is_present()) else { return };
         let key = entry.known.key.seen_as(MemberState::Dead);
+        // `false`: the verdict is not gossiped. An earlier suspicion must leave the gossip queue too, because it would
+        // now be sent as this verdict.
         self.merge_update(&Update { id, key, record: None, age: Duration::ZERO }, false);
         self.queue.remove_member(id);
     }

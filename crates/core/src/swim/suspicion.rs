@@ -24,6 +24,7 @@ impl Swim {
         // The member may have restarted, left or died during the probe. For an isolated node, silence proves nothing.
         if key.rank == MemberState::Alive && key.generation == generation && !self.is_isolated() {
             let verdict = if mutant!(SuspicionSkipped) { MemberState::Dead } else { MemberState::Suspect };
+            // `learn` merges the verdict into the table, starts the timer of the suspicion, and gossips it.
             self.learn(&Update { id, key: key.seen_as(verdict), record: None, age: Duration::ZERO });
         }
     }
@@ -111,6 +112,7 @@ impl Swim {
             has_raised = true;
         }
         if has_raised {
+            // Gossip the new numbers, with this node's record (`true`).
             self.queue.push(self.own.id, true);
         }
     }
@@ -129,6 +131,7 @@ impl super::swim::LocalMember {
     /// Raises this node's key above `accused`: to the next incarnation if that is enough, else to the next generation.
     /// Returns false if both counters are at their limit.
     fn refute(&mut self, accused: Key) -> bool {
+        // An incarnation cannot refute Left, or an opinion about a later generation.
         let same_start = accused.generation == self.key.generation && !accused.left;
         if same_start && accused.incarnation.0 < COUNTER_MAX {
             self.key.incarnation = accused.incarnation;

@@ -196,6 +196,7 @@ impl Swim {
         let generation = if mutant!(GenerationRepeated) { Generation(1) } else { generation };
         let mut rng = Random::new(rng_seed);
         let mut queue = GossipQueue::default();
+        // The first gossip is about this node itself, with its record (`true`).
         queue.push(id, true);
         let sync_in = rng.duration(options.sync_interval / 2, options.sync_interval * 3 / 2);
         let join_wait = rng.duration(options.join_interval / 2, options.join_interval);
@@ -240,6 +241,7 @@ impl Swim {
             }
             Input::Discovered(addresses) => self.on_discovered(addresses),
             Input::Announced { address, bytes } => {
+                // `None`: an announcement has no SWIM body, so it cannot prove its address.
                 self.amplification.hear(address, bytes, None);
                 self.on_announced(address);
             }
@@ -330,6 +332,7 @@ impl Swim {
     fn on_message(&mut self, from: SocketAddr, sender: NodeId, generation: Generation, message: Message) {
         if sender == self.own.id {
             self.refused += 1;
+            // The message was sent to an address of this node, which is then no longer asked as a seed.
             self.on_own_message(&message);
             return;
         }
@@ -337,6 +340,7 @@ impl Swim {
             self.refused += 1;
             return;
         }
+        // A message from a member of another cluster ends here.
         if self.handle_foreign_message(from, (sender, generation), &message) {
             return;
         }
@@ -344,9 +348,11 @@ impl Swim {
         // Learn first, so that the answer includes the news.
         match body {
             Body::SyncResponse { seq, next, observed } => {
+                // Ignore a page that this node has not asked for, or no longer waits for.
                 if !self.expects_page(seq) {
                     return;
                 }
+                // An answer proves that this node is not isolated.
                 self.on_answer();
                 self.on_sync_response(sender, seq, next, observed, &updates);
             }
@@ -356,6 +362,7 @@ impl Swim {
 
         let known = self.table.get(sender).filter(|entry| entry.known.record.is_some());
         let known_generation = known.map(|entry| entry.known.key.generation);
+        // A stranger is unknown, or has restarted since its record. An outdated sender is an earlier process start.
         let is_stranger = known_generation.is_none_or(|known| known < generation);
         let is_outdated = known_generation.is_some_and(|known| known > generation);
         if is_stranger || self.sync.must_join() {
@@ -365,6 +372,7 @@ impl Swim {
         }
         if !is_stranger && !is_outdated {
             let now = self.now;
+            // Record the sign of life. It also restores a member that this node had given up while it was isolated.
             self.table.note(sender, |entry| entry.hear(now, from));
             self.on_heard(from, sender);
         }
@@ -405,6 +413,7 @@ impl Swim {
                 return None;
             }
             let entry = self.table.get(update.id)?;
+            // Without a request for the record (`false`), a suspect's update has one only if it announced a restart.
             let held = entry.update(update.id, false, self.now);
             let misses_restart = update.key == held.key && update.record.is_none() && held.record.is_some();
             if update.key < held.key || misses_restart { Some(held) } else { None }
@@ -442,6 +451,7 @@ impl Swim {
     }
 
     fn delay_probe(&mut self, lateness: Duration) {
+        // The last argument is the time that the probe gets at least from now, for unread answers.
         self.probe.delay(self.now, lateness, lateness.min(self.options.probe_timeout));
     }
 
@@ -449,6 +459,7 @@ impl Swim {
         if meta != self.own.record.meta {
             self.own.record.meta = meta;
             self.own.record.version += 1;
+            // `true`: the update includes the record, which has the metadata.
             self.queue.push(self.own.id, true);
         }
     }
@@ -489,6 +500,7 @@ impl Swim {
                 // Do this also if only the record is new, because it may announce a restart.
                 Some(MemberState::Suspect) => self.arm_suspicion(id),
                 Some(MemberState::Alive) => self.table.set_deadline(id, None),
+                // The member is now dead or has left. Its timer says when it is forgotten.
                 _ if changed.key => {
                     let remaining = self.options.tombstone_time.saturating_sub(age);
                     let remaining = if mutant!(TombstoneForgotten) { Duration::from_secs(1) } else { remaining };
@@ -518,6 +530,7 @@ impl Swim {
                 self.joined_last_at = self.now;
                 self.probe.order.insert(id, &mut self.rng);
                 self.start_probing();
+                // A cluster that grows fast needs an early sync, because gossip may have missed members.
                 self.sync_if_doubled();
             }
             (true, false) => self.probe.order.remove(id),
@@ -535,6 +548,7 @@ impl Swim {
 
     /// Makes room in a full table by forgetting a Dead or Left member. False if there is none.
     fn make_room(&mut self) -> bool {
+        // The `+ 1` is this node, which is not in its own table.
         if self.table.len() + 1 < self.options.members_max {
             return true;
         }
@@ -549,6 +563,7 @@ impl Swim {
         let now = self.now;
         let mut allowed = None;
         self.table.note(sender, |entry| allowed = Some(entry.rate_limit.take(now)));
+        // A sender without an entry in the table uses the limit that all strangers share.
         allowed.unwrap_or_else(|| self.strangers.take(now)) || mutant!(AnswersUnlimited)
     }
 

@@ -120,6 +120,7 @@ impl Swim {
             if let Some(exchange) = self.sync.exchanges.remove(&seq)
                 && exchange.tries > 1
             {
+                // `usize::MAX`: a retry is this node's own initiative, so its length has no limit.
                 self.request_page(usize::MAX, SyncExchange { tries: exchange.tries - 1, ..exchange });
             }
         }
@@ -200,6 +201,7 @@ impl Swim {
         seeds.retain(|seed| !present.contains(seed) && !self.is_own(*seed));
         self.rng.shuffle(&mut seeds);
         for to in seeds.into_iter().take(SEEDS_ASKED_MAX) {
+            // `None`: the id of the node at a seed address is not known yet.
             self.start_sync(to, None);
         }
     }
@@ -216,6 +218,7 @@ impl Swim {
         }
         let seq = self.next_seq();
         self.sync.introductions.insert(address, (seq, now));
+        // The ping has no target, so it accepts whichever node has this address.
         self.answer(
             address,
             Body::Ping { seq, target: None },
@@ -316,11 +319,13 @@ impl Swim {
         let body = |next| Body::SyncResponse { seq, next, observed: from };
         let mut message = Message { body: body(None), updates: Vec::new() };
         let bytes_max = self.amplification.room(from).min(self.options.datagram_bytes_max);
+        // Measure the head with an id in `next`, because the page may turn out not to be the last one.
         let head = (self.sizer.head)(&body(Some(self.own.id)));
         let Some(mut left) = bytes_max.checked_sub(head) else { return };
         // If this node's own update does not fit, the asker still learns that a node is here, and asks again.
         let is_introduced = after.is_some() || self.add(&mut message, &mut left, self.own.update(self.now));
         let asker_entry = asker.to.and_then(|id| Some((id, self.table.get(id)?)));
+        // Tell the asker if it is accused here, or uses an outdated generation, so that it can refute that.
         if is_introduced
             && let Some((id, entry)) = asker_entry
             && (asker.correct || entry.known.key.rank != MemberState::Alive)
@@ -334,6 +339,7 @@ impl Swim {
             if Some(id) != asker.to {
                 let with_record = entry.known.key.rank != MemberState::Left;
                 if !self.add(&mut message, &mut left, entry.update(id, with_record, self.now)) {
+                    // The page is full. The asker continues after the last id that has fitted.
                     message.body = body(Some(read));
                     break;
                 }
@@ -353,6 +359,7 @@ impl Swim {
         page: &[Update],
     ) {
         let Some(exchange) = self.sync.exchanges.remove(&seq) else { return };
+        // The request went to a seed address, so the sender is the member behind that seed.
         if exchange.member.is_none() && self.sync.seed_members.len() < SEEDS_MAX {
             self.sync.seed_members.insert(sender);
         }
@@ -365,6 +372,7 @@ impl Swim {
         }
         let mut has_news = false;
         for update in page {
+            // News is gossiped, except during a join: the others know those entries already.
             has_news |= self.learn_from_page(update, !exchange.is_join);
         }
         if has_news {
@@ -394,6 +402,8 @@ impl Swim {
         let told = update.key;
         if let Some(entry) = self.table.get(update.id) {
             let held = entry.known.key;
+            // Either the other table accuses a member that is present here, or this node has given up a member that the
+            // other table has as alive or suspect.
             let accuses = matches!(told.rank, MemberState::Suspect | MemberState::Dead) && told.rank != held.rank;
             let is_accused = accuses && told > held && entry.is_present();
             let is_given_up = entry.state() == MemberState::Dead && held > told && told.rank < MemberState::Dead;

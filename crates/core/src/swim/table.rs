@@ -68,6 +68,7 @@ impl Entry {
     pub(super) fn hear(&mut self, now: Instant, from: SocketAddr) {
         self.last_seen = now;
         if let Some(address) = self.address().filter(|address| address.ip() == from.ip()) {
+            // The port is kept only if it differs from the advertised one.
             self.source_port = Some(from.port()).filter(|port| *port != address.port());
         }
     }
@@ -176,6 +177,7 @@ impl Table {
     /// Merges an opinion. An unknown node gets an entry. If it is Dead or Left, the entry is only a tombstone.
     pub(super) fn merge(&mut self, now: Instant, update: &Update) -> Changed {
         if !self.entries.contains_key(&update.id) {
+            // `None`: the application had no view of this member before.
             self.touched.get_or_insert_with(update.id, || None);
             self.entries.insert(update.id, Entry::new(update, now));
             self.update_derived_fields(update.id, now);
@@ -206,6 +208,7 @@ impl Table {
     pub(super) fn change<T>(&mut self, now: Instant, id: NodeId, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.entries.get_mut(&id)?;
         self.touched.get_or_insert_with(id, || entry.view(now));
+        // `update_derived_fields` counts the entry again if it is still present.
         self.present -= usize::from(entry.is_present());
         let result = change(entry);
         self.update_derived_fields(id, now);
@@ -239,6 +242,7 @@ impl Table {
 
     pub(super) fn oldest_tombstone(&self) -> Option<NodeId> {
         let is_tombstone = |id: &NodeId| self.get(*id).is_some_and(|entry| entry.known.key.rank >= MemberState::Dead);
+        // The deadline of a tombstone is the time at which it is forgotten, so the oldest one comes first.
         self.deadlines.iter().map(|(_, id)| *id).find(is_tombstone)
     }
 
@@ -270,6 +274,7 @@ impl Table {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let is_live =
             entry.known.record.is_some() && matches!(entry.state(), MemberState::Alive | MemberState::Suspect);
+        // The member joins: it is new for the application, or comes back from the dead.
         if is_live && (!entry.visible || before.is_some_and(|view| view.state >= MemberState::Dead)) {
             entry.visible = true;
             entry.joined_at = now;

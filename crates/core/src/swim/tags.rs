@@ -31,6 +31,7 @@ impl Tags {
         if name.is_empty() || name.contains('=') || tag.contains(',') || !is_plain(&tag, usize::MAX) {
             return Err(TagError::Characters { tag });
         }
+        // The new tag comes last, so it replaces an old one of the same name.
         let all: VecMap<&str, &str> = self.iter().chain([(name, value)]).collect();
         let kept = all.into_iter().filter(|(_, value)| !value.is_empty());
         let text = kept.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",");

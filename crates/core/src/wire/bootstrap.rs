@@ -22,6 +22,7 @@ const ABANDONED_MAX: usize = 64;
 
 /// The Protobuf tags of the lists in a [`BootstrapRecord`], for the check in `lists.rs`.
 pub(super) const LISTS: Lists = Lists(&[
+    // The tags 1 to 4 are `hello`, `promises`, `abandoned` and `invitation`.
     Field::leading_to(1, HELLO_LISTS),
     Field::leading_to(2, Lists(&[Field::list(2)])),
     Field::leading_to(3, Lists(&[Field { tag: 1, is_list: true, inside: Lists(&[Field::list(2)]) }])),
@@ -178,6 +179,7 @@ impl TryFrom<BootstrapRecord> for Message {
 
 impl From<&Hello> for HelloRecord {
     fn from(hello: &Hello) -> Self {
+        // The numbers are explained at `HelloRecord::claim`. `sees` is the cluster that a fresh node could form now.
         let (claim, uuid, members) = match &hello.claim {
             Claim::Fresh { sees } => (1, sees.as_ref(), Vec::new()),
             Claim::Promised { uuid } => (2, Some(uuid), Vec::new()),
@@ -224,6 +226,7 @@ impl TryFrom<HelloRecord> for Hello {
             may_vote: !record.never_votes,
             is_leaving: record.is_leaving,
             durability: if record.ephemeral { Durability::Ephemeral } else { Durability::Fsync },
+            // Releases up to 0.1.5 send no `returns`, and so state no placement at all.
             placement: record.returns.map(|returns| Placement { zone: record.zone, returns }),
             revision: record.revision,
             claim,

@@ -129,6 +129,7 @@ enum Kind {
 fn enclose(kind: Kind, codec: Codec, envelope: &Envelope, body: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(ENVELOPE_BYTES + body.len());
     bytes.put_slice(&MAGIC);
+    // The 0 is the key id: not encrypted.
     bytes.put_slice(&[VERSION, kind as u8, 0, codec.id()]);
     bytes.put_slice(&envelope.cluster_tag);
     bytes.put_slice(&envelope.sender.to_bytes());
@@ -156,6 +157,7 @@ fn open(kind: Kind, cluster_tag: [u8; 8], bytes: &[u8]) -> Result<(Envelope, Cod
         return Err(Drop::KeyId);
     }
     let short = |_| Drop::TooShort;
+    // `rest` has the cluster tag, the sender, the generation and the checksum, as in the layout above.
     let tag: [u8; 8] = rest[..8].try_into().map_err(short)?;
     if tag != cluster_tag && !mutant!(ClusterTagNotCompared) {
         return Err(Drop::OtherCluster);
@@ -163,6 +165,7 @@ fn open(kind: Kind, cluster_tag: [u8; 8], bytes: &[u8]) -> Result<(Envelope, Cod
     let sender = NodeId::from_bytes(rest[8..24].try_into().map_err(short)?);
     let generation = u64::from_le_bytes(rest[24..32].try_into().map_err(short)?);
     let crc = u32::from_le_bytes(rest[32..36].try_into().map_err(short)?);
+    // The checksum is the last 4 bytes of the envelope, and does not cover itself.
     if crc32c::crc32c_append(crc32c::crc32c(&head[..ENVELOPE_BYTES - 4]), body) != crc {
         return Err(Drop::Checksum);
     }

@@ -58,6 +58,7 @@ pub enum FrameError {
 
 /// Cuts a message into frames, in the order to send them.
 pub fn split(codec: Codec, head: &[u8], body: &[Bytes]) -> Vec<Bytes> {
+    // The 4 bytes are the length of the head.
     let total = 4 + head.len() + body.iter().map(Bytes::len).sum::<usize>();
     let mut frames = Vec::with_capacity(total / PART_BYTES_MAX + 1);
     let mut current = begin(codec, total.min(PART_BYTES_MAX));
@@ -66,8 +67,10 @@ pub fn split(codec: Codec, head: &[u8], body: &[Bytes]) -> Vec<Bytes> {
         while !rest.is_empty() {
             let room = FRAME_BYTES_MAX - current.len();
             if room == 0 {
+                // The `+ 1` is the current frame, which is full but not yet in `frames`.
                 let left = total - (frames.len() + 1) * PART_BYTES_MAX;
                 let full = std::mem::replace(&mut current, begin(codec, left.min(PART_BYTES_MAX)));
+                // The flags say whether this is the first part, and that it is not the last one.
                 frames.push(finish(full, frames.is_empty(), false));
                 continue;
             }
@@ -82,6 +85,7 @@ pub fn split(codec: Codec, head: &[u8], body: &[Bytes]) -> Vec<Bytes> {
 
 fn begin(codec: Codec, part_bytes: usize) -> BytesMut {
     let mut frame = BytesMut::with_capacity(HEADER_BYTES + part_bytes);
+    // The key id is 0. `finish` fills in the flags and the checksum.
     frame.put_slice(&[VERSION, codec.id(), 0, 0, 0, 0, 0, 0]);
     frame
 }
@@ -160,6 +164,7 @@ impl Assembler {
 
     /// The memory that the unfinished message takes.
     pub fn held_bytes(&self) -> usize {
+        // Count the unused capacity of `rest`, too.
         self.unfinished.as_ref().map_or(0, |message| message.len() + message.rest.capacity() - message.rest.len())
     }
 
@@ -185,6 +190,7 @@ impl Assembler {
         let part = frame.slice(HEADER_BYTES..);
         let is_first = frame[3] & FIRST != 0;
         let is_last = frame[3] & LAST != 0;
+        // A first part begins a new message. A whole short one may arrive between the parts of a long one.
         let held = if is_first { 0 } else { self.unfinished.as_ref().map_or(0, Unfinished::len) };
         if held + part.len() > self.message_bytes_max {
             return Err(FrameError::MessageTooLong(self.message_bytes_max));

@@ -42,6 +42,7 @@ impl Lists {
         let mut elements = 0;
         while !message.is_empty() {
             let (tag, wire_type) = decode_key(&mut message).ok()?;
+            // `skip_field` moves `message` past the value, so `field` keeps the beginning of that value.
             let mut field = message;
             skip_field(wire_type, tag, &mut message, DecodeContext::default()).ok()?;
             let Some(known) = self.0.iter().find(|known| known.tag == tag) else { continue };

@@ -33,6 +33,7 @@ pub fn encode_peer_message(codec: Codec, message: &PeerMessage) -> Vec<Bytes> {
     let (head, runs) = to_head(message);
     let head = encode_head(codec, &head);
     match (message, runs) {
+        // The body of a piece is its raw bytes. All other bodies are the runs of the message, if it has any.
         (PeerMessage::SnapshotPiece { bytes, .. } | PeerMessage::Piece(Piece { bytes, .. }), _) => {
             split(codec, &head, std::slice::from_ref(bytes))
         }
@@ -50,6 +51,7 @@ pub fn decode_peer_message(message: Assembled) -> Result<PeerMessage, FrameError
 /// The Protobuf tags of the lists in handshakes, in bootstrap messages and in offers of snapshots, for the check in
 /// `lists.rs`.
 static LISTS: Lists = Lists(&[
+    // The tags 1, 2, 4 and 16 are those of `Kind`. Tag 12 is the field `bootstrap` of a `HelloRecord`.
     Field::leading_to(1, Lists(&[Field::leading_to(12, bootstrap::HELLO_LISTS)])),
     Field::leading_to(2, Lists(&[Field::leading_to(12, bootstrap::HELLO_LISTS)])),
     Field::leading_to(4, bootstrap::LISTS),
@@ -503,6 +505,7 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
         PeerMessage::Piece(Piece { kind, topic, is_last, .. }) => {
             let number =
                 if let message::Kind::Request(number) | message::Kind::Answer(number, _) = kind { *number } else { 0 };
+            // The position of the kind in the list is its number on the wire.
             let kind = piece_kinds(number).take_while(|other| other != kind).count() as u32;
             Kind::Piece(PieceRecord { kind, number, topic: topic.clone(), is_last: *is_last })
         }
@@ -523,6 +526,7 @@ fn change_record(group: GroupId, change: &Change) -> ChangeRecord {
         }
         Change::Remove(node) => ChangeRecord { remove: node.to_bytes().to_vec(), ..record },
         Change::Lead(node) => ChangeRecord { lead: node.to_bytes().to_vec(), ..record },
+        // Both changes use the field `replace`, and differ in `if_needed`.
         Change::DoWithout(node) => ChangeRecord { replace: node.to_bytes().to_vec(), if_needed: true, ..record },
         Change::Replace(node) => ChangeRecord { replace: node.to_bytes().to_vec(), ..record },
     }
@@ -536,6 +540,7 @@ fn change(record: &ChangeRecord) -> Option<Change> {
         (None, [], replace, [], []) if record.if_needed => node(replace).map(Change::DoWithout),
         (None, [], replace, [], []) => node(replace).map(Change::Replace),
         (None, [], [], lead, []) => node(lead).map(Change::Lead),
+        // An id has 16 bytes.
         (None, [], [], [], ids) if ids.len() <= 16 * NODES_MAX => {
             ids.chunks(16).map(node).collect::<Option<_>>().map(Change::Voters)
         }
@@ -546,12 +551,14 @@ fn change(record: &ChangeRecord) -> Option<Change> {
 fn raft_record(group: u64, message: &raft::Message) -> Kind {
     let vote = |term: Term, last: LogId, released| VoteRecord { group, term: term.0, last: last.into(), released };
     match message {
+        // A pre-vote is never `released`: only a real vote request says that the leader chose the candidate.
         raft::Message::PreVote(m) => Kind::PreVote(vote(m.term, m.last, false)),
         raft::Message::RequestVote(m) => Kind::RequestVote(vote(m.term, m.last, m.released)),
         raft::Message::PreVoteResponse(m) => {
             Kind::PreVoteResponse(VoteResponseRecord { group, term: m.term.0, asked: m.asked.0, granted: m.granted })
         }
         raft::Message::RequestVoteResponse(m) => {
+            // Only the response to a pre-vote uses `asked`.
             Kind::RequestVoteResponse(VoteResponseRecord { group, term: m.term.0, asked: 0, granted: m.granted })
         }
         raft::Message::AppendEntries(m) => Kind::AppendEntries(AppendEntriesRecord {
@@ -594,6 +601,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
     let mut runs = Vec::with_capacity(usize::from(!body.is_empty()));
     while !body.is_empty() {
         let run = Run::decode_from(&mut body).ok()?;
+        // Only the check matters: a term beyond `COUNTER_MAX` makes the message malformed.
         term(run.term().0)?;
         runs.push(run);
     }
@@ -660,6 +668,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
             let ResignRecord { group, successor, ends_tenure, .. } = m;
             raft(group, raft::Message::Resign(raft::Resign { term: term(m.term)?, successor, ends_tenure }))
         }
+        // A `Forward` carries exactly one run.
         Kind::Forward(m) => match <[Run; 1]>::try_from(runs) {
             Ok([run]) => {
                 Some(PeerMessage::Forward(Forward { run, number: m.number, answered_below: m.answered_below }))

@@ -48,6 +48,7 @@ pub(super) struct ReportRecord {
 impl From<&Report> for ReportRecord {
     fn from(report: &Report) -> Self {
         let item = |(node, hindrance): &(NodeId, Hindrance)| {
+            // The position of the hindrance in the list.
             let number = HINDRANCES.iter().take_while(|other| *other != hindrance).count() as u8;
             node.to_bytes().into_iter().chain([number])
         };

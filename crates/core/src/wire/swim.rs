@@ -40,6 +40,7 @@ pub(super) fn pad(codec: Codec, body: &mut Vec<u8>, bytes_min: usize) {
         Codec::Json => body.resize(body.len() + missing, b' '),
         // Add a field that no message has. Its length always takes two bytes, as a varint of 7 bits per byte.
         Codec::Protobuf if missing >= 3 => {
+            // The 3 bytes are the key of the field and its length.
             let length = missing - 3;
             body.extend([PADDING_KEY, length as u8 | 0x80, (length >> 7) as u8]);
             body.resize(bytes_min, 0);
@@ -63,10 +64,12 @@ pub(super) fn protobuf_head_bytes(body: &Body) -> usize {
 
 pub(super) fn protobuf_update_bytes(update: &Update) -> usize {
     let bytes = UpdateMirror::from(update).encoded_len();
+    // The key of the field, the length of the update, and the update.
     1 + prost::length_delimiter_len(bytes) + bytes
 }
 
 pub(super) fn json_head_bytes(body: &Body) -> usize {
+    // A mirror without updates omits their empty list, so add the text around them.
     json_bytes(&MessageMirror::from(body)) + r#","updates":[]"#.len()
 }
 
@@ -330,6 +333,7 @@ impl TryFrom<MessageMirror> for Message {
                 (false, None) => return Err(Drop::UnknownMessage),
                 (true, Some(_)) => return Err(Drop::Malformed),
             },
+            // `gossip` and `apart` must not come together with another message.
             _ if gossip || apart.is_some() => return Err(Drop::Malformed),
             (Some(ping), None, None, None, None, None) => {
                 let generation = Generation(counter(ping.generation)?);

@@ -113,6 +113,7 @@ impl Backlog {
     /// The log of this node holds the committed entries up to `index` durably.
     pub fn on_durable(&self, index: Index) {
         let mut state = self.lock();
+        // The replica applies only durable commands. If all were durable already, it has nothing new to do.
         let has_waited = state.last.index > state.durable;
         state.durable = state.durable.max(index);
         drop(state);
@@ -148,6 +149,7 @@ impl Backlog {
     pub(super) fn release(&self, bytes: usize) -> bool {
         let mut state = self.lock();
         state.bytes -= bytes;
+        // The backlog was full before this release.
         state.bytes + bytes >= self.bytes_max
     }
 
@@ -157,6 +159,7 @@ impl Backlog {
         mutant!(SnapshotKeptWithoutImage => if let SnapshotOrigin::Leader = origin { return true });
         let mut state = self.lock();
         let is_synced = state.synced >= command && state.image_must_include.is_none();
+        // Record the request. Only a new one must wake the replica.
         let is_new = std::mem::replace(&mut state.to_sync[origin as usize], command) != command;
         drop(state);
         if is_new {

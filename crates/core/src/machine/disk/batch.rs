@@ -38,6 +38,7 @@ impl<'a> RawBatch<'a> {
         let Some(command) = self.commands.get(self.results.len()) else { return Ok(false) };
         // Use a fresh context, so that a command gets the same random numbers if the batch is applied again.
         let cx = command.cx.again();
+        // The digest continues from the previous command, so it covers the whole history.
         let mut digest = Digest(self.bookmark().digest);
         digest.add(&cx.index.0.to_le_bytes());
         let reply = apply(&cx, &command.bytes, &mut digest)?;

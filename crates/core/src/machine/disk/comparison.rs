@@ -66,6 +66,7 @@ impl Comparison {
     /// like that of the majority.
     pub fn peers(&mut self, now: Instant, are_equal: bool) -> Vec<NodeId> {
         self.0.retain(|_, peer| now.since(peer.last_heard) < FORGOTTEN_AFTER);
+        // The latest command at which a difference began. Without any difference, every equal peer counts.
         let difference = self.0.iter().filter_map(|(_, peer)| peer.differs_at).max().unwrap_or_default();
         let is_equal = |peer: &Peer| peer.equal_at.is_some_and(|at| at >= difference);
         let is_wanted = |peer: &Peer| if are_equal { is_equal(peer) } else { peer.differs_at.is_some() };

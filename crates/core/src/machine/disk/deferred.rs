@@ -77,6 +77,7 @@ impl Machine for Deferred {
     }
 
     fn apply_run(&self, commands: &mut ToApply<'_>) -> Result<(), MachineError> {
+        // The `None` is the deadline: a machine on disk has no timers.
         self.backlog.add(|state| commands.apply_each(|cx, command| Ok((self.add(state, cx, command)?, None))))
     }
 
@@ -133,6 +134,7 @@ impl DiskBacklogs {
     /// The host continues after a snapshot in which `last` is the last command of this registered machine.
     pub fn continue_after(&self, name: &str, last: LogId) -> Result<(), MachineError> {
         let backlog = self.0.get(name).ok_or(MachineError::OtherKind { is_on_disk: false })?;
+        // `covered` is the command that the files must include, because the log will not replay it.
         backlog.change(|state| (state.covered, state.last) = (last, last));
         Ok(())
     }
@@ -142,6 +144,7 @@ impl DiskBacklogs {
     pub fn on_snapshot_begun(&self) {
         for backlog in self.0.values() {
             backlog.change(|state| {
+                // The request is a weak reference, which has a strong one only while a backup waits.
                 if state.backup_request.strong_count() > 0 {
                     // The replica pauses at this command to export the image, which is kept while the backup waits.
                     state.export_at = Some(state.last);

@@ -155,12 +155,14 @@ impl Replica {
         let was_full = match self.trouble {
             Some(Trouble::Failed(_)) => return None,
             Some(Trouble::Full(_)) if !is_due => return None,
+            // A retry after a full disk is due, so clear that trouble. It returns if the disk is still full.
             _ => self.trouble.take_if(|trouble| matches!(trouble, Trouble::Full(_))).is_some(),
         };
         let mut step = Step::default();
         // After a full disk, retry the work that has failed instead of the maintenance, which would use up the retry.
         let worked = catch_panic(|| Ok(self.work(now, is_due && !was_full, &mut step)));
         match worked.unwrap_or_else(|panic| Err(DiskError::Failed(panic.to_string()))) {
+            // The end of a full disk is news for the caller, even if there was no work.
             Ok(has_worked) => return if has_worked || was_full { Some(step) } else { None },
             Err(error) => self.on_error(now, error),
         }
@@ -192,13 +194,18 @@ impl Replica {
         } else if let Some(image) = received_image {
             self.import(image)?;
         } else if let Some(image_must_include) = image_must_include {
+            // The state is unusable until an image arrives. A newer snapshot may have raised what that image must
+            // include.
             self.backlog.lock().image_must_include = Some(image_must_include.max(covered));
             return Ok(false);
         } else if !self.is_open {
             self.open()?;
         } else if last < covered && !mutant!(MissingStateUsed) {
+            // The host has restored a snapshot with a command that the state lacks. The error leads to the fetch of an
+            // image.
             return Err(state_too_old(last, covered));
         } else if to_sync.iter().any(|command| synced < *command && *command <= last) {
+            // A snapshot waits for a command that is applied, but not yet durable.
             self.machine.sync()?;
             self.backlog.lock().synced = last;
         } else if needs_upkeep {
@@ -239,6 +246,7 @@ impl Replica {
     fn import(&mut self, image: LogId) -> Result<(), DiskError> {
         if !self.is_open || image > self.bookmark.last {
             self.is_open = false;
+            // `None`: no further image is needed, because this one replaces the state.
             self.forget_state(None);
             self.machine.before_import(image)?;
             self.machine.import()?;
@@ -264,7 +272,9 @@ impl Replica {
     fn export(&mut self) -> Result<bool, DiskError> {
         let last = self.bookmark.last;
         let mut state = self.backlog.lock();
+        // A backup needs the image after exactly its command. The request is dropped if the state is past that.
         let is_for_backup = state.export_at.take_if(|export_at| *export_at <= last) == Some(last);
+        // A peer accepts any image that includes its command.
         let is_asked = state.peer_request.take().is_some_and(|command| command <= last);
         // A machine has one image at a time. The askers try again.
         if !(is_for_backup || is_asked) || state.exported.is_some() {
@@ -286,6 +296,7 @@ impl Replica {
         let mut count = commands.iter().take_while(|command| is_included(command)).count();
         if count > 0 {
             sometimes(Situation::CommandSkippedOnDisk);
+            // The replies to skipped commands are unknown. Their callers get an answer without one.
             let own = commands[..count].iter().filter(|command| command.cx.is_own);
             step.answers.extend(own.map(|command| Answer { index: command.cx.index, reply: None }));
         } else if ready > 0 {
@@ -300,6 +311,7 @@ impl Replica {
                 ));
             }
             self.visible_through = self.bookmark.last;
+            // Keep the bookmarks, by which this node compares its state with those of its peers.
             comparison::remember(&self.backlog, batch.results.iter().map(|applied| applied.bookmark));
             let mut journal = self.journal.write().unwrap_or_else(PoisonError::into_inner);
             for applied in batch.results {
@@ -346,11 +358,13 @@ impl Replica {
                 sometimes(Situation::StateUnusable);
                 self.machine.on_damage(&reason);
                 self.is_open = false;
+                // Ask for an image that includes all commands which readers may have seen.
                 self.forget_state(Some(self.visible_through));
                 self.backlog.lock().received_image = None;
                 Trouble::Unusable(reason)
             }
             DiskError::Failed(reason) => {
+                // `None`: an image would not help, because the replica has stopped.
                 self.forget_state(None);
                 self.backlog.lock().failure = Some(reason.clone());
                 Trouble::Failed(reason)

@@ -94,6 +94,7 @@ impl BacklogState {
             if is_reserved {
                 exported.used = Some(now);
             }
+            // A strong count of 1 means that no backup and no request of a peer is reading the image.
             now.since(*exported.used.get_or_insert(now)) >= UNUSED_AFTER && Arc::strong_count(&exported.image) == 1
         })
     }
@@ -131,6 +132,8 @@ impl Backlog {
         image.read(offset, buffer).inspect_err(|error| {
             self.change(|state| {
                 let was_exported = state.exported.take_if(|exported| Arc::ptr_eq(&exported.image, image)).is_some();
+                // Damage in an image is damage in the state. An image that was given up earlier may show an older
+                // state.
                 if let (DiskError::Damaged(reason), true) = (error, was_exported) {
                     state.damage = Some(reason.clone());
                 }
@@ -142,6 +145,7 @@ impl Backlog {
     #[must_use = "the request ends when this value is dropped"]
     pub fn cut_at_next_snapshot(&self) -> Arc<ImageWish> {
         let mut state = self.lock();
+        // Backups that wait at the same time share one request.
         let request = state.backup_request.upgrade().unwrap_or_default();
         state.backup_request = Arc::downgrade(&request);
         request
@@ -151,6 +155,7 @@ impl Backlog {
     /// applied a later command.
     pub fn can_cut_at(&self, last: LogId) -> bool {
         let state = self.lock();
+        // The last item of `recent` is the bookmark of the present state. The list is empty unless that is open.
         !state.has_trouble && state.recent.back().is_some_and(|own| own.last <= last)
     }
 
@@ -200,6 +205,7 @@ impl Fetch {
 
     /// The next request. `None` if this node needs no image.
     pub fn request(&mut self) -> Result<Option<PieceRequest>, DiskError> {
+        // `wanted` is the command that the image must include.
         let Some(LogId { term, index }) = self.backlog.wanted() else {
             self.begin_anew();
             return Ok(None);
@@ -229,6 +235,7 @@ impl Fetch {
         let is_here = response.hash == self.hash;
         sometimes_if(is_here && length > 0, Situation::PieceOfImageKept);
         if !is_here {
+            // The piece does not match its length or its hash. It is requested again.
             if response.piece.len() != length || xxh3_64(&response.piece) != response.hash {
                 return Ok(Fetched::Nothing);
             }

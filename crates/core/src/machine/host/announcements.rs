@@ -100,6 +100,7 @@ impl Host {
                 || on_disk.iter().any(|(known, _)| known == name)
         };
         let gone = announced.keys().filter(|name| !is_here(name));
+        // An entry without readable commands withdraws the machine.
         unannounced.extend(gone.map(|name| entry(name, None)));
         unannounced
     }

@@ -128,6 +128,7 @@ impl Host {
     /// Asks for a sample of all states, whatever their size. Without `at`, it chooses a time that the other nodes can
     /// still be told. Returns the time.
     pub fn request_sample(&mut self, now: Instant, at: Option<LogTime>) -> LogTime {
+        // Estimate the present log time: the last known one, plus the time since then on this node's clock.
         let ClockReading { log_time, reached } = self.sampling.clock;
         *self.sampling.requested.insert(at.unwrap_or(log_time + now.since(reached) + REQUEST_ARRIVES_WITHIN))
     }
@@ -146,6 +147,7 @@ impl Host {
     /// When to call [`Host::begin_sample`] if no entry comes.
     pub fn sample_timeout(&self) -> Option<Instant> {
         let ClockReading { log_time, reached } = self.sampling.clock;
+        // With queued entries, their log times decide when the sample is due, and no timer is needed.
         if !self.queue.is_empty() {
             return None;
         }
@@ -165,6 +167,7 @@ impl Host {
         if !self.is_sample_due(now) {
             return None;
         }
+        // The log time that has come: that of the next entry, or the due time itself if the timer has ended the wait.
         let reached = self.queue.front().map_or(due, |run| run.header().log_time);
         let sampling = &mut self.sampling;
         let is_requested = sampling.requested.take_if(|at| *at <= reached).is_some();
@@ -184,6 +187,7 @@ impl Host {
             return None;
         }
         sampling.unfinished += 1;
+        // Half a period, so that the sample of the next period is not too early even if this one was late.
         sampling.earliest_next = now + sampling.period.unwrap_or_default() / 2;
         Some(self.sample(is_requested))
     }

@@ -72,6 +72,7 @@ impl Host {
     pub fn demand_snapshot(&mut self, damaged: Option<Index>) {
         self.is_snapshot_demanded = true;
         if damaged == Some(self.snapshot_at) {
+            // A snapshot is due only beyond `snapshot_at`. The reset lets a new one be written at the same index.
             self.snapshot_at = Index(0);
         }
     }
@@ -82,6 +83,7 @@ impl Host {
             return None;
         }
         self.snapshot_schedule.restart();
+        // The next sample tries the states again that were too large for it.
         self.sampling.forget_sizes();
         self.is_snapshot_demanded = false;
         self.snapshot_stage = SnapshotStage::Writing;
@@ -89,6 +91,7 @@ impl Host {
             Ok((sources, is_frozen)) => (Ok(sources), is_frozen),
             Err(error) => (Err(error), false),
         };
+        // A backup that waits gets copies of the machines on disk from this same moment.
         self.disks.on_snapshot_begun();
         let baseline = self.baseline.clone();
         let replicated = self.replicated.clone();
@@ -98,6 +101,7 @@ impl Host {
     /// Returns the source of each state for a snapshot. If every machine offers a cheap immutable copy, the sources are
     /// those copies, and the flag is true. Apply can then continue while the snapshot is written.
     fn freeze(&mut self) -> Result<(VecMap<MachineId, Source>, bool), MachineError> {
+        // The baseline is updated only when it is needed. Move it to the last applied entry.
         if let Some(run) = self.last_applied_run.take() {
             self.baseline.advance(&run).map_err(|error| unwritable(io::Error::other(error)))?;
         }
@@ -112,6 +116,7 @@ impl Host {
             };
             Ok(copy.map(|copy| (*id, copy)))
         };
+        // `None` if any machine offers no copy.
         let copies: Option<_> = sources.iter().map(copy).collect::<Result<_, _>>()?;
         let is_frozen = copies.is_some();
         Ok((copies.unwrap_or(sources), is_frozen))
@@ -145,6 +150,7 @@ impl Host {
                     matches!(self.replicated.format, LogFormat::Converted { at } if self.snapshot_at < at);
                 Some(Ok(baseline))
             }
+            // The write has failed because a newer snapshot from another node has replaced it. That is no error.
             Err(_) if self.receiving.as_ref().is_some_and(|(newer, _)| *newer > index) => None,
             Err(error) => Some(Err(format!("the snapshot at {index} is given up: {error}"))),
         }
@@ -171,6 +177,7 @@ impl Host {
         if newer > written.baseline.last.index {
             return None;
         }
+        // This returns to `AwaitingSync` if a machine has still not synced.
         self.end_snapshot(written).map(Unblocked::Taken)
     }
 
@@ -189,6 +196,7 @@ impl Host {
             Some((_, received)) => received,
             None => Received::of(&*self.snapshots, index).map_err(|error| error.to_string())?,
         };
+        // Only the next piece in order is stored. The result tells the sender which one that is.
         if let Some((number, bytes)) = piece.filter(|(number, _)| *number == received.pieces) {
             // Each piece begins with the hash of the piece before it.
             if received.is_next(&bytes) {
@@ -205,6 +213,7 @@ impl Host {
             let contents = snapshot::read(PieceReader::new(Arc::clone(&snapshot)), index);
             self.in_snapshot = contents.ok().map(|contents| contents.replicated.versions());
             self.commands_to_fetch = last_commands_on_disk(snapshot).map_err(|error| error.to_string())?;
+            // This also makes each machine on disk fetch a peer's state, if it lacks its command.
             received.awaits_disk = !self.disks.have_fetched(&self.commands_to_fetch)?;
         }
         self.receiving = Some((index, received));
@@ -248,6 +257,7 @@ impl Host {
         self.last_applied_run = None;
         // The snapshot may have another format version, which decides the encodings that the machines may write.
         self.pass_era_to_machines();
+        // All states have changed, so a new sample must be compared with the other nodes.
         self.sampling.on_all_changed(applied, self.log_time());
         // The driver tells the application which machines the snapshot has.
         self.in_snapshot = Some(self.replicated.versions());
@@ -280,11 +290,13 @@ impl Host {
         self.replicated = replicated;
         self.snapshot_schedule.state_bytes = bytes;
         self.restored_at = applied;
+        // Keep the old id if the snapshot lacks the session. The next step then reports that session as lost.
         self.own_session = self.replicated.sessions.of(self.owner, self.generation).or(self.own_session);
         for (id, info) in self.replicated.machines.iter() {
             let state = states.remove(id);
             match (self.registered.get(&info.name), state) {
                 (Some((machine, _)), state) => {
+                    // Tell a machine on disk the last command of the snapshot, which its files must include.
                     info.last_on_disk.map(|last| self.disks.continue_after(&info.name, last)).transpose()?;
                     catch_panic(|| machine.restore(state.as_ref().map(|state| state as &dyn EncodedState)))?;
                     // This comes second: a reader in between must not get the old state with the new position of the
@@ -294,6 +306,7 @@ impl Host {
                     }
                 }
                 (None, Some(state)) => {
+                    // The application has not registered this machine yet. `register` restores it later.
                     self.unregistered_states.insert(info.name.clone(), state);
                 }
                 (None, None) => {}
