@@ -222,6 +222,7 @@ pub(crate) fn starts_empty(value: Option<String>) -> Result<bool, StartError> {
 fn parse_ages(text: &str) -> Option<[u32; 3]> {
     let mut ages = [None; 3];
     for age in settings::list(&text.to_lowercase()) {
+        // `unit` is the position in `ages`: 0 for hours, 1 for days, and 2 for weeks.
         let (unit, count) = (0..3).zip(['h', 'd', 'w']).find_map(|(at, unit)| Some((at, age.strip_suffix(unit)?)))?;
         let is_repeated = ages[unit].replace(count.parse().ok()?).is_some();
         if is_repeated {

@@ -45,6 +45,7 @@ impl Backups {
     /// problem [`BackupFailed`](slimcluster::ProblemKind::BackupFailed).
     pub async fn start(self, node: ClusterBuilder) -> Result<Cluster> {
         node.with(self).start().await.map_err(|error| match error {
+            // An extension, such as this one, has failed. Return its own error, without the wrapper.
             StartError::Extension(error) => *error,
             error => error.into(),
         })
@@ -76,6 +77,8 @@ impl Extension for Backups {
             // Build the client once, only to report wrong S3 settings before the node starts.
             self.open().map_err(|error| refused(TARGET, &self.address, error))?;
             match self.restore_after {
+                // The automatic restore: empty nodes restore the cluster after `silence` without a heartbeat in the
+                // target.
                 Some(silence) => restoring::start(self, silence, node).await,
                 None if backups.starts_empty => {
                     log!(
@@ -86,6 +89,7 @@ impl Extension for Backups {
                     Ok(node.start().await?)
                 }
                 None if std::env::var_os(DEV_STARTS_EMPTY).is_some() => Ok(node.start().await?),
+                // The guard keeps an empty node from bootstrapping a cluster while the target has backups of its own.
                 None => Ok(node.with(restoring::BootstrapGuard(backups)).start().await?),
             }
         })

@@ -26,6 +26,7 @@ fn spawn_boxed(work: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) ->
     let run = move || match builder.build() {
         Ok(runtime) => {
             runtime.block_on(work());
+            // Dropping the runtime would wait for its blocking threads, which may hang on a network mount.
             runtime.shutdown_background();
         }
         Err(error) => {

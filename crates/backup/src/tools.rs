@@ -190,6 +190,7 @@ impl Backups {
             let Restore { directory, name, until, cluster_id, is_forced, replaces, progress } = restore;
             let repository = self.open_with(RetryPolicy::for_tools())?;
             thread::run(async move || {
+                // A plan names the backup to load, and the objects of the shipped log to replay after it.
                 let find_plan = async || repository.plan(name.as_deref(), until).await;
                 let is_new_directory = !directory.exists();
                 if !StagedRestore::is_blank(&directory).map_err(BackupError::local)? && !replaces {
@@ -206,6 +207,8 @@ impl Backups {
                 let prepared = async {
                     let plan = find_plan().await?;
                     let is_clone = cluster_id.as_ref().is_some_and(|id| *id != plan.manifest.origin.cluster_id);
+                    // A forced restore and a cloned cluster do not check that the original is gone, so no silence is
+                    // measured.
                     if is_forced || is_clone {
                         return Ok((plan, None));
                     }
@@ -227,6 +230,7 @@ impl Backups {
                 if let Some(silence) = silence {
                     silence.check_still_silent(&repository).await?;
                     // Claim the target for the restored cluster, so that it need not wait for the same silence again.
+                    // This tool is no node and writes only once, so the heartbeat has no address and no interval.
                     Heartbeat::write(&repository, staged.uuid().0, node, None, Duration::ZERO).await?;
                 }
                 if replaces { staged.replace() } else { staged.commit() }.map_err(BackupError::local)?;
@@ -240,6 +244,7 @@ impl Backups {
 /// Waits until the original cluster counts as gone. Nodes with expired credentials run but write no heartbeat, so this
 /// also tries the last known addresses of the voters.
 async fn confirm_loss(repository: &Repository, chosen: &Manifest) -> Result<HeartbeatWatch> {
+    // `None` selects the newest backup, which has the latest addresses. If it is unreadable, use those of `chosen`.
     let newest = repository.find(None).await;
     let is_closed = async |address: &String| match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Err(BackupError::Refused(format!(

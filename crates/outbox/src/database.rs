@@ -62,6 +62,7 @@ pub fn push<J: Serialize + DeserializeOwned>(
     queue: &str,
     job: NewJob<J>,
 ) -> Result<(), SqlError> {
+    // `None` keeps the default size limit of the queue, because there is no handle that could name another.
     tx.execute(INSERT, [param_of(&JobText::new(queue, job, None).map_err(refusal)?)]).map(drop)
 }
 

@@ -100,6 +100,7 @@ impl Sql for Driver {
         Box::pin(async move {
             let mut commits = self.commits.clone();
             while self.query(sql.clone(), params.clone()).await?.is_empty() {
+                // Wait for the next commit to the database.
                 commits.changed().await?;
             }
             Ok(())
@@ -137,6 +138,7 @@ impl LazyConnection {
         let connection = kept.take().map_or_else(|| Connection::open(&self.uri), Ok)?;
         let rows: rusqlite::Result<_> =
             connection.prepare_cached(sql)?.query_map(params_from_iter(params), |row| row.get(0))?.collect();
+        // Drop the connection after an error, so that the next call opens a new one.
         *kept = rows.is_ok().then_some(connection);
         rows
     }

@@ -57,6 +57,7 @@ pub(crate) async fn run(table: Table, queues: Queues, hold: Hold) -> Result<(), 
     let shown = Arc::clone(&stats);
     let _shown = queues.cluster().show_table(RelayStats::table(), move || vec![(name.clone(), shown.row())]);
     let relay = Relay { table, queues, hold: hold.clone(), blocked: BTreeMap::new(), stats, problem: None };
+    // The relay never returns, so the only result is the loss of the hold.
     let _ = hold.run(relay.run()).await;
     Ok(())
 }
@@ -81,6 +82,7 @@ impl Relay {
 
     /// Moves one batch for each queue that has rows, or waits until one has.
     async fn round(&mut self) -> slimcluster::Result<()> {
+        // This also catches up with the cluster, so that the round sees no row that is already deleted.
         self.table.create().await?;
         let mut waiting = self.table.waiting().await?;
         self.blocked.retain(|queue, _| waiting.iter().any(|rows| rows.queue == *queue));
@@ -125,7 +127,9 @@ impl Relay {
         }
         // Release 0.1.2 cannot read the command that forgets receipts. While a downgrade is possible, send it only if
         // the receipts become too many.
+        // `is_crowded` means that they use a large share of the queue's size limit.
         if !self.table.0.allows_downgrade().await || intake.is_crowded(&rows).await? {
+            // Only the first rows of a queue can have been pushed, so only their receipts must stay.
             intake.forget_except(self.table.tokens_of_first_rows(queue).await?).await?;
         }
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))

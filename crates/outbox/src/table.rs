@@ -115,6 +115,7 @@ impl Table {
     /// The number of rows of each queue, and the age of the oldest.
     pub async fn waiting(&self) -> Result<Vec<Waiting>> {
         let rows = "FROM slimcluster_outbox WHERE queue = name";
+        // A queue's positions have no holes, because rows are added at the end and deleted from the front.
         let count = format!("CAST((SELECT max(position) {rows}) - (SELECT min(position) {rows}) + 1 AS INTEGER)");
         let age = format!("CAST(max(0, unixepoch() - (SELECT created_at {rows} ORDER BY position)) AS INTEGER)");
         let sql = format!("{QUEUES} SELECT json_array(name, {count}, {age}) FROM queues WHERE name NOT NULL");
@@ -129,6 +130,7 @@ impl Table {
     /// The first rows of a queue: at most `rows_max`, and about [`BATCH_BYTES`].
     pub async fn batch(&self, queue: &str, rows_max: usize) -> Result<Vec<Pending>> {
         let sizes = first_rows("position, bytes", rows_max);
+        // `earlier` is the size of the rows before each one. It is 0 for the first row, so a batch is never empty.
         let sql = format!(
             "SELECT json_array(token, options, payload) FROM slimcluster_outbox WHERE queue = ?1 AND position <= (
                 SELECT max(position) FROM (

@@ -46,6 +46,7 @@ impl Database {
                 Err(CopyError::Target(reason)) => Ok(Err(Error::File { path, reason })),
             }
         };
+        // Wait until this node has every write that a query must see.
         self.catch_up().await?;
         // The first `await` waits until a query thread has begun the copy, and the second one for its end.
         let copied = self.engine.begin_long_read(self.query_time_max(), run).await?.await;
@@ -61,6 +62,8 @@ enum CopyError {
 
 impl From<rusqlite::Error> for CopyError {
     fn from(error: rusqlite::Error) -> Self {
+        // SQLite's error does not say which file has failed. A failure of the replicated file is noted on this thread,
+        // so any other error belongs to the output file.
         Fault::take_file_failure().map_or_else(|| CopyError::Target(error.to_string()), CopyError::Source)
     }
 }
@@ -90,6 +93,7 @@ fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) ->
             StepResult::Done => break,
             // The time limit of a query applies to each step, and not to the whole copy.
             StepResult::More => limits::restart().map_err(CopyError::Source)?,
+            // The step has returned `Busy` or `Locked`.
             _ => return Err(CopyError::Target("another backup writes this file".to_owned())),
         }
     }

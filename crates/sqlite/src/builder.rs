@@ -90,6 +90,7 @@ impl DatabaseBuilder {
             // This task converts a database of release 0.1.2 to the current engine. For any other database, it does
             // nothing.
             let conversion = Conversion::start(&engine).map_err(|error| refused(error.to_string()))?;
+            // These tasks report writes that hang, and note when local queries no longer need to wait for the log.
             engine.spawn(health::watch(Arc::clone(&engine)));
             engine.spawn(health::watch_catch_up(Arc::clone(&engine)));
             let migrations = Migrations::start(&engine);

@@ -94,6 +94,7 @@ impl Database {
             let reason = format!("a driver needs the database converted: run `slimcluster convert {}`", self.name());
             return Err(SqlError::new(SqlErrorKind::NotAllowed, reason).into());
         }
+        // `attached` is this database in `slimcluster-vfs`, the layer through which drivers reach its pages.
         Ok(self.engine.attached.for_drivers(self.cluster()))
     }
 
@@ -137,6 +138,7 @@ impl Database {
     /// # Errors
     /// Like [`Database::execute`]. The error of [`Command::apply`] is an [`Error::Sql`](crate::Error::Sql).
     pub async fn submit<C: Command>(&self, command: C) -> Result<C::Reply> {
+        // The type must be the registered one, and not merely another type with the same `NAME`.
         if self.engine.local.build.commands.get(C::NAME).is_none_or(|handler| handler.type_id != TypeId::of::<C>()) {
             let reason = format!("the command {:?} is unknown: name it in DatabaseBuilder::command", C::NAME);
             return Err(SubmitError::from(Refused::Codec(reason)).into());
@@ -154,6 +156,7 @@ impl Database {
     /// Waits for the migrations, and runs one write. `Body` is its content, and `Done` its reply.
     pub(crate) async fn write(&self, body: Body) -> Result<Done> {
         self.migrations.wait_until_usable(self.cluster()).await?;
+        // The hint says that a migration is still missing, which may be the reason for an SQL error.
         self.engine.write(body, &self.options).await.map_err(|error| self.migrations.add_hint(error))
     }
 }

@@ -23,6 +23,7 @@ impl OffsetTime {
     /// Reads a text, the seconds since 1970, or a Julian day.
     pub fn read(value: &Value) -> Option<OffsetTime> {
         match *value {
+            // A text that is no date may be a Julian day in digits.
             Value::Text(ref text) => OffsetTime::parse(text).or_else(|| OffsetTime::of_julian_day(text.parse().ok()?)),
             // A column of type DATETIME stores the Julian day of a noon as an integer, so this could be a Julian day or
             // seconds. Reject it instead of guessing.
@@ -35,8 +36,10 @@ impl OffsetTime {
 
     /// As in SQLite, a missing time is midnight, and a missing offset is UTC.
     pub fn parse(text: &str) -> Option<OffsetTime> {
+        // Normalize the spellings `12:00:00 +02:00` and `12:00:00 UTC`, because the parser accepts no space there.
         let mut text = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
         // Old versions of rusqlite wrote a colon before the fraction of a second.
+        // In `2024-12-31 23:59:00:250`, the colons before the seconds and before the fraction are at 16 and 19.
         if text.get(16..17) == Some(":") && text.get(19..20) == Some(":") {
             text.replace_range(19..20, ".");
         }

@@ -62,6 +62,8 @@ impl Engine {
         // SQLite.
         slimcluster_vfs::direct::count_memory();
         let local = Arc::new(LocalState::new(build));
+        // The state machine sets the flag `has_found` if its files already hold data of the page engine. `owner` is the
+        // handle that keeps the node running, and its `unowned` copies do not.
         let machine = |pages, has_found| Machine::new(Arc::clone(&local), pages, has_found);
         let (attached, owner) = Attached::new(cluster, &name, machine).await.map_err(|error| match error {
             slimcluster_vfs::Error::Attach(error) => error,
@@ -89,6 +91,7 @@ impl Engine {
             () = self.writes.watch() => {}
             () = self.machine.cluster().stopped() => {}
         }
+        // The node has stopped. Fail the waiting writes, and cancel the running queries.
         self.writes.close();
         self.pool.refuse_new_queries();
         self.pool.evict_queries();
@@ -135,6 +138,7 @@ impl Engine {
 /// Writes.
 impl Engine {
     pub async fn write(&self, body: Body, options: &CallOptions) -> Result<Done> {
+        // `legacy::write` returns `None`, and writes nothing, if the database turns out to use the page engine.
         if self.local.stage() != EngineStage::Pages
             && let Some(done) = legacy::write(self, &body, options).await?
         {
@@ -149,6 +153,7 @@ impl Engine {
         Box::pin(async move {
             let began = Instant::now();
             self.opened().await;
+            // The stages are ordered: `Closed` (files not open yet), `Blank`, `Statements`, `Converting`, `Pages`.
             while self.local.stage() <= EngineStage::Blank {
                 let may_wait = || began.elapsed() < within.max(self.machine.cluster().request_timeout());
                 let mut status = self.machine.cluster().watch_status();
@@ -204,6 +209,7 @@ impl Engine {
     async fn wait_while_blank(&self, time_max: Duration, event: impl Future) {
         tokio::select! {
             _ = timeout(time_max, event) => {}
+            // `reaches` also returns at any later stage, so this fires once either engine is chosen.
             () = self.local.reaches(EngineStage::Statements) => {}
         }
     }
@@ -227,6 +233,7 @@ impl Engine {
         Box::pin(async move {
             self.opened().await;
             let is_enough = self.local.is_current() && !self.machine.cluster().is_stopped();
+            // `local` waits until this node has applied all that it may have shown before its restart.
             if is_enough { Ok(()) } else { self.machine.local().await.map(drop) }
         })
     }
@@ -245,6 +252,7 @@ impl Engine {
 
     /// Whether the files can be read, as far as this process knows.
     pub fn is_open(&self) -> bool {
+        // `trouble` is the reason why the files of the page engine cannot be used now.
         self.pool().is_open() && (self.local.stage() != EngineStage::Pages || self.attached.pages().trouble().is_none())
     }
 
@@ -273,7 +281,8 @@ impl Engine {
         time_max: Duration,
         job: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
     ) -> Result<Pending<T>> {
-        // The job can run only once, so it waits in this slot until an attempt takes it.
+        // The job can run only once, so it waits in this slot until an attempt takes it. The permit limits the number
+        // of long jobs, so that short queries still find a thread.
         let job = Arc::new(Mutex::new(Some((job, self.pool.admit_long_job()?))));
         loop {
             let stage = self.local.stage();
@@ -293,6 +302,7 @@ impl Engine {
                 let _ = begun.send(());
                 job(view)
             });
+            // If the job has not begun, `pending` has the error. Retry only if the conversion has caused that.
             if has_begun.await.is_ok() || !legacy::has_changed_to_pages(self, stage).await {
                 return Ok(pending);
             }
@@ -316,6 +326,7 @@ pub(crate) fn unknown_outcome(machine: &OnDisk<Machine>) -> SubmitError {
     if machine.cluster().is_stopped() {
         SubmitError::NodeStopped
     } else {
+        // `Forgotten` says that the write may have been applied. No id is given, because it cannot be resubmitted.
         SubmitError::Forgotten { id: CommandId::NONE }
     }
 }

@@ -116,11 +116,13 @@ impl Events {
     /// Emits the events, or a loss marker in place of one. Every node thus emits the same number, and their event
     /// positions agree. A panic in user code is caught, so that it cannot halt the state machine.
     pub fn emit(self, build: &Build, cx: &ApplyContext) {
+        // The replay makes all events of the command in order, also the registered ones. So take one for each event.
         let mut repeated = catch_panic(|| self.recording?.replay(build)).unwrap_or_default().into_iter();
         for (name, content) in self.events {
             let repeated = repeated.next();
             let emitted = catch_panic(|| {
                 let event = match &content {
+                    // `.1` is the decoder that was registered for this event type.
                     Content::Encoded(bytes) => build.events.get(&name)?.1(bytes),
                     Content::Repeated(sum) => {
                         repeated.filter(|it| it.name() == name && fingerprint(&it.encode()) == *sum)
@@ -163,6 +165,7 @@ impl Backend for Recording {
     fn execute(&mut self, _: &str, _: &[Value]) -> Result<Executed, SqlError> {
         match self.results.pop_front() {
             Some(result) => result,
+            // `resume_unwind` skips the panic hook, so it prints no message. `replay` catches it.
             None if cfg!(panic = "unwind") => std::panic::resume_unwind(Box::new(())),
             None => Err(SqlError::invalid("the command has not run this statement")),
         }

@@ -81,10 +81,12 @@ impl Form {
             Value::Null => return SqlError::custom("it is NULL: use an Option"),
             Value::Integer(number) => number.to_string(),
             Value::Real(number) => format!("{number:?}"),
+            // Show at most 80 characters, in quotes.
             Value::Text(text) => format!("{:?}", format!("{text:.80}")),
             Value::Blob(bytes) => format!("a blob of {} bytes", bytes.len()),
         };
         let remedy = match (self.part(), value) {
+            // Only a UUID has no date parts.
             (None, _) => "is not a UUID: store a blob of 16 bytes, or a text with 32 hexadecimal digits",
             (_, Value::Integer(_) | Value::Real(_)) => {
                 "has no clear unit of time: convert it in SQL, such as with datetime(millis / 1000, 'unixepoch')"

@@ -34,6 +34,7 @@ pub(crate) async fn watch_catch_up(engine: Arc<Engine>) {
 }
 
 fn slow_call(engine: &Engine) -> Option<String> {
+    // The backlog's age is the time for which writes have waited without any commit.
     let backlog = engine.writes.backlog().filter(|backlog| backlog.age >= SLOW_AFTER)?;
     let cause = if backlog.is_running {
         "one of them is still running on this node; look for a slow statement, or for a command whose code hangs"

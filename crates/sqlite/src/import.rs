@@ -37,6 +37,7 @@ impl Database {
         loop {
             tokio::select! {
                 result = &mut imported => {
+                    // After a success, report the import as complete. The channel may not have shown that yet.
                     let total = reports.borrow().total;
                     return result.map(|_| progress(Progress { done: total, total }));
                 }

@@ -174,6 +174,7 @@ fn text(bytes: &[u8]) -> Result<String, String> {
 /// Ignoring these directives of other tools could delete data.
 fn check_directives(text: String) -> Result<String, String> {
     for line in text.lines() {
+        // Ignore spaces, case and a trailing `#` comment. The directives are those of dbmate, goose and sql-migrate.
         let bare = line.split('#').next().unwrap_or_default().split_whitespace().collect::<String>().to_lowercase();
         if ["--migrate:down", "--+goosedown", "--+migratedown"].contains(&bare.as_str()) {
             return Err(format!("has the line {line:?}, but the whole file would run: remove the down part"));
@@ -185,6 +186,7 @@ fn check_directives(text: String) -> Result<String, String> {
 /// Fails if our order by number differs from diesel's order by text. That happens when only some timestamps end with a
 /// counter such as `-0000`: those have more digits, and so would run after all others.
 fn check_order(all: &BTreeMap<u64, Migration>) -> Result<(), String> {
+    // Only diesel's layout has files named `up.sql`.
     let stamps = all.range(TIMESTAMP_MIN..).filter(|(_, migration)| migration.path.ends_with("up.sql"));
     match stamps.clone().zip(stamps.skip(1)).find(|(short, long)| short.0.to_string() > long.0.to_string()) {
         Some(((_, short), (_, long))) => Err(format!(

@@ -130,6 +130,7 @@ impl Migrator {
                 Err(error @ Error::Migration { .. }) => {
                     log!(ERROR, node, database, "{error}");
                     machine.report_problem(ProblemKind::Migration, Some(format!("in {database:?}, {error}")));
+                    // Retry only after the condition has changed. `None` means that it cannot be read now.
                     let before = self.retry_condition().await;
                     self.stage.send_replace(MigrationStage::Ended(Err(error)));
                     while self.retry_condition().await.is_none_or(|now| Some(now) == before) {
@@ -147,6 +148,7 @@ impl Migrator {
     /// The state whose change makes a failed migration worth retrying: whether the database is converted from the
     /// engine of release 0.1.2, and the applied migrations.
     async fn retry_condition(&self) -> Option<(bool, Applied)> {
+        // `true` asks for a local read, which contacts no other node.
         Some((self.engine.local.stage() == crate::machine::EngineStage::Pages, self.applied(true).await.ok()?))
     }
 
@@ -158,7 +160,8 @@ impl Migrator {
     /// Returns what the next migration waits for, if one is left.
     async fn apply_missing(&self) -> Result<Option<String>> {
         let all = &self.engine.local.build.migrations;
-        // A restarted node needs no majority if it has all migrations.
+        // Read locally (`true`) first, so that a restarted node needs no majority if it has all migrations. Otherwise
+        // the read must be linearizable (`false`), because another node may have applied some.
         let applied = match self.applied(true).await {
             Ok(applied) if all.keys().all(|number| applied.contains_key(number)) => applied,
             _ => self.applied(false).await?,
@@ -176,11 +179,13 @@ impl Migrator {
     /// Applies one migration. Returns what it waits for, if it is deferred.
     async fn apply(&self, number: u64, sql: &str) -> Result<Option<String>> {
         let engine = &self.engine;
+        // A new database chooses its engine here. The zero duration adds no wait beyond the node's request timeout.
         let has_pages = engine.uses_page_engine(Duration::ZERO).await?;
         // Each node announces the migrations of its build, as kinds of commands (*variants*) that it can apply.
         match engine.support(&variant_of_migration(number)) {
             Support::Everywhere => {}
             Support::OlderBuilds(_) => return Ok(Some("all nodes have the new build".to_owned())),
+            // These nodes have not attached the database yet. The error makes `run` retry, and calls keep waiting.
             Support::Unattached(nodes) => return Err(SubmitError::from(Refused::Unreadable { nodes }).into()),
         }
         // Release 0.1.2 could not read such a number.
@@ -212,6 +217,7 @@ impl Migrator {
             if let MigrationStage::Running(before) = stage {
                 *before = reason;
             }
+            // `false` tells the channel that nothing has changed, so it wakes no receiver.
             false
         });
     }

@@ -67,10 +67,12 @@ impl Database {
             let text = sql.to_owned();
             let timed = move |view: &View<'_>| {
                 let began = Instant::now();
+                // `Limit::Whole` collects all rows, and fails if they exceed the size limit of a result.
                 Ok((view.query(&text, &params, Limit::Whole)?, began.elapsed()))
             };
             let (rows, time) =
                 engine.read(self.query_time_max(), timed).await.map_err(|it| self.migrations.add_hint(it))?;
+            // A query that was fast here may run inline the next time.
             engine.inline.record_pool_time(sql, time);
             Ok(rows)
         })
@@ -90,6 +92,7 @@ impl Database {
     fn wait_for_row(&self, query: Statement) -> SyncBoxFuture<'_, Result<Rows>> {
         Box::pin(async move {
             self.migrations.wait_until_usable(self.cluster()).await?;
+            // `wait_for` runs this again after each change of the database, until it returns `Some`.
             let condition = |_| {
                 let query = query.clone();
                 async move {

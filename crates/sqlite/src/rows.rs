@@ -35,6 +35,7 @@ impl Rows {
         // Try the unchanged values first, and convert dates and UUIDs only if that fails. So enabling a feature never
         // changes a row that decoded before, which the replay of old logs relies on.
         let rows = self.rows.iter().map(|values| match decode(values, false) {
+            // `any_exists` is false if no feature for dates or UUIDs is on.
             Err(_) if Form::any_exists() => decode(values, true),
             decoded => decoded,
         });
@@ -176,6 +177,7 @@ impl Cell<'_> {
     /// Reads a list or a map: from JSON text, or from the bytes of a blob.
     fn nested<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
         if let Some(form) = self.form::<V>() {
+            // `visit` falls back to the closure if it cannot convert the value.
             return self.named(form.visit(self.value, visitor, |visitor| self.unchanged().nested(visitor)));
         }
         match self.value {
@@ -194,6 +196,7 @@ impl<'de> Deserializer<'de> for Cell<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, SqlError> {
         if let Some(form) = self.form::<V>() {
+            // `visit` falls back to the closure if it cannot convert the value.
             return self.named(form.visit(self.value, visitor, |visitor| self.unchanged().deserialize_any(visitor)));
         }
         self.named(match self.value {

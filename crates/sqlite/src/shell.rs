@@ -39,6 +39,7 @@ impl Wrapper for ShellWrapper {
     /// engine now. This does not wait for the migrations, because the operator may have come to repair one.
     fn prepare(&self, writes: bool) -> Boxed<'_, slimcluster::Result<()>> {
         Box::pin(async move {
+            // The zero duration adds no wait beyond the node's request timeout.
             if self.has_pages() || writes && self.0.engine.uses_page_engine(Duration::ZERO).await? {
                 return Ok(());
             }
@@ -68,6 +69,7 @@ impl Wrapper for ShellWrapper {
     /// The flag in an error says that the outcome is unknown.
     fn import<'a>(&'a self, file: &'a Path) -> Boxed<'a, Result<(), (String, bool)>> {
         Box::pin(async move {
+            // The shell shows no progress. A failed submit may have been applied, unless it says `NotCommitted`.
             self.0.import(file, |_| ()).await.map_err(|error| {
                 (error.to_string(), matches!(error, Error::Submit(it) if !matches!(it, SubmitError::NotCommitted(_))))
             })

@@ -41,6 +41,7 @@ impl Database {
         let (sender, parts) = mpsc::channel(2);
         let (taken, has_room) = std::sync::mpsc::sync_channel(1);
         let run = move |view: &View<'_>| {
+            // Returns false, which ends the query, if the caller has dropped the stream.
             let mut send = |mut part| loop {
                 // The time that the query waits for the caller must not count toward its time limit.
                 limits::restart()?;
@@ -52,6 +53,7 @@ impl Database {
                 // The timeout lets the loop notice a cancellation. In either case, it tries to send again.
                 let _ = has_room.recv_timeout(POLL_INTERVAL);
             };
+            // The query passes each full part to `send`, and returns the last, smaller one.
             let rest = view.query(&query.sql, &query.params, Limit::Parts(&mut send))?;
             send(rest).map(drop)
         };
@@ -72,6 +74,7 @@ impl<T: DeserializeOwned> RowStream<T> {
                 return Ok(Some(row));
             }
             let Some(end) = &mut self.end else { return Ok(None) };
+            // The channel closes when the query has ended. `end` then has its result.
             let Some(part) = self.parts.recv().await else {
                 let result = end.await;
                 self.end = None;

@@ -28,6 +28,7 @@ impl Leap {
     /// The longest leap that is still in doubt for a new backup at `time`: the time since the last of the `earlier`
     /// backups, or the leap that this backup has recorded, if it ended less than a week ([`GRACE`]) ago.
     pub(super) fn before(time: u64, earlier: &[BackupFacts]) -> Option<Leap> {
+        // Skip the backups that are dated after `time`, because one of the two clocks was wrong.
         let previous = earlier.iter().rfind(|it| it.time <= time)?;
         let own = Leap { from: previous.time, to: time };
         let suspected = previous.details.and_then(|it| it.leap).filter(|leap| time.saturating_sub(leap.to) < GRACE);
@@ -57,6 +58,7 @@ pub(super) fn corrected(all: &[BackupFacts]) -> Vec<BackupFacts> {
     for at in 0..all.len() {
         if (last_valid_date..=newest).contains(&all[at].time) {
             last_valid_date = all[at].time;
+            // This date is valid. The backups with wrong dates since the last valid one get it too.
             all[first_uncorrected..=at].iter_mut().for_each(|facts| facts.corrected_time = last_valid_date);
             first_uncorrected = at + 1;
         }

@@ -57,6 +57,8 @@ impl Catalog {
             if let Some(name) = Name::of_manifest(series, &path) {
                 let entry = match repository.manifest(&name).await {
                     Ok((manifest, _)) => catalog.entry(name, manifest),
+                    // A failure of the target (`Place`) or of this node says nothing about the backup. Any other error
+                    // only marks this backup as unreadable.
                     Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => return Err(error),
                     Err(error) => Entry { name, contents: Err(error), facts: None, start: None, chunks: Vec::new() },
                 };
@@ -103,6 +105,7 @@ impl Catalog {
             .for_each(|at| is_needed[at as usize] = true);
         // An unreadable manifest may list any chunk of its own or of an earlier backup, so all of those are kept.
         let newest_unreadable = self.backups.iter().rfind(|entry| entry.facts.is_none()).map(|entry| entry.name.number);
+        // Without an unreadable manifest, every number passes, because `Some` is greater than `None`.
         let is_after_unreadable =
             |path: &String| Name::of_chunk(self.series, path).is_some_and(|name| Some(name.number) > newest_unreadable);
         let unlisted = self.chunks.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed);

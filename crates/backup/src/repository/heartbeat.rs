@@ -142,6 +142,7 @@ impl HeartbeatWatch {
     /// holds for one and a half heartbeat intervals.
     pub fn may_have_foreign_writer(&self, known: &[u32]) -> bool {
         let is_foreign = self.heartbeat().and_then(|it| it.address).is_some_and(|address| !known.contains(&address));
+        // The division gives one interval. The extra half allows for a heartbeat that is a little late.
         is_foreign
             && !self.is_cluster_gone()
             && self.since.elapsed() < self.required_silence(Duration::ZERO) / MISSED_HEARTBEATS * 3 / 2
@@ -155,6 +156,7 @@ impl HeartbeatWatch {
     /// because it must not depend on a clock.
     pub fn is_cluster_gone(&self) -> bool {
         let is_old = |heartbeat: Heartbeat| unix_seconds().saturating_sub(heartbeat.time) > LONG_AGO_SECONDS;
+        // A zero duration asks for the minimum silence, which is `MISSED_HEARTBEATS` intervals.
         self.heartbeat().is_some_and(is_old) || self.is_silent_for(Duration::ZERO)
     }
 
@@ -165,6 +167,7 @@ impl HeartbeatWatch {
     /// The silence to wait for: `time`, but at least [`MISSED_HEARTBEATS`] intervals of the last writer, if the target
     /// has a heartbeat.
     pub fn required_silence(&self, time: Duration) -> Duration {
+        // The writer's own interval. Assume the longest one if its heartbeat cannot be parsed.
         let pause = self.heartbeat().map_or(INTERVAL_MAX, |it| INTERVAL_MAX.min(Duration::from_millis(it.pause_ms)));
         if self.last.is_some() { time.max(MISSED_HEARTBEATS * pause) } else { time }
     }

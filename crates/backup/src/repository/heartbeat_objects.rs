@@ -21,6 +21,7 @@ impl Repository {
     /// The newest heartbeat, or `None` if no cluster has written one.
     pub(super) async fn read_heartbeat(&self) -> Result<Option<Vec<u8>>> {
         let Some((bytes, _)) = self.store.get(PATH).await? else { return Ok(None) };
+        // The newest fallback, if there is one, is newer than the object `heartbeat`.
         let Some((_, path)) = self.fallbacks(&fallback_folder(&bytes)).await?.pop() else { return Ok(Some(bytes)) };
         let vanished = || BackupError::Place(format!("{}/{path} has vanished: try again", self.address));
         Ok(Some(self.store.get(&path).await?.ok_or_else(vanished)?.0))
@@ -28,7 +29,9 @@ impl Repository {
 
     /// Returns the store's refusal of the overwrite, if the heartbeat was written as a fallback.
     pub(super) async fn put_heartbeat(&self, bytes: Vec<u8>) -> Result<Option<BackupError>> {
+        // `replace` returns `None` after a success, and the store's refusal if it rejects the overwrite.
         let Some(refusal) = self.store.replace(PATH, bytes.clone()).await? else { return Ok(None) };
+        // If the object does not exist, the store has refused more than an overwrite, so a fallback would not help.
         let Some((frozen, _)) = self.store.get(PATH).await? else { return Err(refusal) };
         let folder = fallback_folder(&frozen);
         let mut earlier = self.fallbacks(&folder).await?;

@@ -39,6 +39,7 @@ impl Key {
     fn parse(text: &str) -> Result<Key, String> {
         let digits: Vec<u8> = text.chars().map_while(|digit| Some(digit.to_digit(16)? as u8)).collect();
         let problem = match (text.chars().count(), digits.len()) {
+            // Two hexadecimal digits make one byte.
             (64, 64) => return Ok(Key::new(&std::array::from_fn(|at| digits[2 * at] << 4 | digits[2 * at + 1]))),
             _ if text.eq_ignore_ascii_case("none") => "backups are always encrypted, so remove `none`".to_owned(),
             (64, valid) => format!("a key has only hexadecimal digits, but character {} is not one", valid + 1),
@@ -48,6 +49,7 @@ impl Key {
     }
 
     pub(super) fn new(key: &[u8; 32]) -> Key {
+        // A keyed hash for each purpose, so that the public name tells nothing about the secret.
         let derive = |purpose: &str| Blake2sMac256::new(key.into()).chain_update(purpose).finalize().into_bytes();
         let [a, b, c, d, ..]: [u8; 32] = derive("slimcluster name").into();
         Key { name: KeyName([a, b, c, d]), secret: derive("slimcluster backups").into() }

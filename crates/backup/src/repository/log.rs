@@ -82,6 +82,7 @@ impl LogPart {
         let part = LogPart { first, last, from: Date(from), to: Date(to), follows_gap, unique, bytes };
         let uuid = u128::from_str_radix(uuid, 16).ok()?;
         let has_valid_range = (1..=last).contains(&first) && last < u64::MAX;
+        // Accept only the exact spelling that `path_in` writes, because later reads rebuild the path from the part.
         let is_canonical_name = part.path_in(root, uuid) == path;
         if has_valid_range && is_canonical_name { Some((uuid, part)) } else { None }
     }
@@ -91,9 +92,11 @@ impl LogPart {
 pub(crate) fn contiguous_parts(parts: &[LogPart], mut after: u64) -> (Vec<LogPart>, &[LogPart]) {
     let mut taken = Vec::new();
     for (at, part) in parts.iter().enumerate() {
+        // The entry before this part is not covered, so there is a hole.
         if part.first - 1 > after {
             return (taken, &parts[at..]);
         }
+        // A part that lies completely within the earlier ones adds nothing.
         if part.last > after {
             after = part.last;
             taken.push(*part);
@@ -117,6 +120,7 @@ impl LogTail {
     /// Finds the end of the newest of `parts`. If there are none, the next part begins after the entry `after`.
     pub async fn find(repository: &Repository, uuid: u128, after: u64, parts: &[LogPart]) -> Result<LogTail> {
         let Some(newest) = parts.iter().max_by_key(|part| part.last) else {
+            // The log begins after `after`. The earlier entries are never shipped, so they count as a gap.
             return Ok(LogTail { uuid, last: after, chain: None, date: Date(0), follows_gap: true });
         };
         // A damaged newest part counts as a gap. Only a failure of the target or of this node is an error.
@@ -144,6 +148,8 @@ impl LogTail {
             // End the part where the clock jumps, so that the jump shows in the names.
             let mut latest = first;
             let is_steady = |run: &&Run| {
+                // `skips_to` detects a step forward of more than 3 s. `Steady` means at most 2 minutes forward, or 1 s
+                // backward. So the dates of a part also stay near its first one.
                 let skips = latest.skips_to(Date::of(run));
                 latest = latest.max(Date::of(run));
                 !skips && [first, latest].iter().all(|date| date.step_to(Date::of(run)) == DateStep::Steady)
@@ -179,6 +185,7 @@ impl LogTail {
             let marker = LogPart { to: self.date, ..part };
             repository.store.put(&marker.path_in(SETBACKS, self.uuid), SETBACKS.into()).await?;
         }
+        // Unlike the objects of a backup, a part is not read back. The shipper lists the target now and then instead.
         repository.put_unverified(&part.path(self.uuid), encoded.into()).await?;
         *self = LogTail { last: part.last, chain: Some(end.chain_end()), date: part.to, follows_gap: false, ..*self };
         Ok(Some(part))
@@ -193,6 +200,7 @@ impl Repository {
 
     /// The ranges of dates that occur twice, each with its history.
     pub(super) async fn setbacks(&self) -> Result<Vec<(u128, Date, Date)>> {
+        // The size of a marker does not matter, so it is given as 0.
         let marker =
             |object: Object| LogPart::parse(&object.path, 0).map(|(uuid, marker)| (uuid, marker.from, marker.to));
         self.store.collect(SETBACKS, &NameRange::ALL, marker).await
@@ -203,6 +211,7 @@ impl Repository {
         let folder = format!("{LOG}/{uuid:032x}");
         let part =
             |object: Object| Some(LogPart::parse(&object.path, object.bytes)?.1).filter(|part| part.last > after);
+        // A name begins with the part's last index, so a range of names is a range of indexes.
         let name = |index: u64| format!("{index:020}");
         let names = NameRange { after: Some(name(after)), before: before.map(name) };
         let mut parts = self.store.collect(&folder, &names, part).await?;
@@ -224,8 +233,10 @@ impl Repository {
         let mut chain = None;
         let fetched = stream::iter(parts).map(move |part| async move { (part, self.download_part(uuid, part).await) });
         fetched.buffered(CONCURRENT_TRANSFERS).map(move |(part, runs)| {
+            // Parts may overlap, so cut off the entries before `next`.
             let runs: Vec<Run> = runs?.iter().filter_map(|run| run.slice(next, run.last())).collect();
             for run in &runs {
+                // Each run must continue both the indexes and the hash of the run before it.
                 if run.first() != next || chain.replace(run.chain_end()).is_some_and(|it| it != run.header().chain) {
                     return Err(BackupError::Damaged(format!(
                         "{} belongs to another history, as if the cluster's disks were copied or rolled back",
@@ -250,6 +261,8 @@ impl Repository {
     /// Deletes the parts that are older than the recovery window (`reach_seconds`), and that no remaining base backup
     /// needs. `gone` are the base backups that were just deleted. The last one of `bases` is the new one.
     pub(super) async fn trim_log(&self, bases: &[BackupFacts], gone: &[BackupFacts], reach_seconds: u64) -> Result<()> {
+        // `ages::now` is no clock: it is at most the date of the second-newest base backup, so that one wrong date
+        // expires nothing. It is `None` while there is only one.
         let (Some(new), Some(now)) = (bases.last(), ages::now(bases)) else { return Ok(()) };
         // An unreadable base backup may need any part, so each part also stays for the whole recovery window.
         let old = Date::of_seconds(now.saturating_sub(reach_seconds));
@@ -260,6 +273,7 @@ impl Repository {
             *index = base.index.min(*index);
         }
         let outdated = |Object { path, .. }| {
+            // The temporary files that crashes have left expire like parts. The size does not matter, so it is 0.
             let (uuid, part) = LogPart::parse(path.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(&path), 0)?;
             let is_needed = needed_after.get(&uuid).is_some_and(|index| part.last > *index);
             // A part with a date in the future would not get old for years, so it goes with its base.

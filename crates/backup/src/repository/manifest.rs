@@ -158,6 +158,7 @@ impl Name {
     pub fn parse(series: Series, text: &str) -> Option<Name> {
         let (number, rest) = text.split_once('-')?;
         let (date, unique) = rest.split_once("Z-")?;
+        // The date before the `Z` has 15 characters, such as `20270101T030000`.
         let is_ours = date.len() == 15 && unique.len() == 8 && unique.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_ours {
             return None;

@@ -60,6 +60,7 @@ impl Repository {
 
     pub(super) async fn find_name(&self, wanted: Option<&str>) -> Result<Name> {
         let is_meant = |name: &Name| wanted.is_none_or(|it| it == name.as_str() || it.parse() == Ok(name.number));
+        // Numbers repeat between backups and bases, so the search among the bases accepts only a full name.
         let name = match self.backup_or_base_names().await?.into_iter().rfind(is_meant) {
             None => self.names(Series::Bases).await?.into_iter().find(|name| wanted == Some(name.as_str())),
             found => found,

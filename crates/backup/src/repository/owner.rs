@@ -88,7 +88,10 @@ impl OwnershipCheck {
         // the record.
         let newest = names.last().filter(|name| name.series == Series::Backups);
         let last = recorded.and_then(|backup| Name::parse(Series::Backups, &backup.name));
+        // Names sort by their numbers, and `None` sorts first. So a target without backups is lost too, if one is
+        // recorded.
         let is_lost = newest < last.as_ref();
+        // The usual case needs no download. `is_made_by` is false for the record that a restored cluster has inherited.
         if newest.is_some() && newest == last.as_ref() && recorded.is_some_and(|backup| backup.is_made_by(uuid)) {
             return Ok(TargetState { ownership: Ownership::Owner, is_lost: false });
         }
@@ -96,12 +99,14 @@ impl OwnershipCheck {
             let ownership = if newest > last.as_ref() { Ownership::Unrecorded } else { Ownership::Owner };
             return Ok(TargetState { ownership, is_lost });
         }
+        // The target is empty or belongs to a predecessor, so the heartbeat decides.
         let now = HeartbeatWatch::start(repository).await?;
         if now.uuid() == Some(uuid) {
             return Ok(TargetState { ownership: Ownership::Claimed, is_lost });
         }
         let (ownership, silence) = match earlier {
             Some(earlier) if !now.has_same_heartbeat(&earlier) => (Ownership::Rival(now.node()), now),
+            // The first call, or an unchanged heartbeat. Keep the earlier watch, which has measured the silence so far.
             earlier => {
                 let silence = earlier.unwrap_or(now);
                 (if silence.is_cluster_gone() { Ownership::Free } else { Ownership::Waiting }, silence)
@@ -127,6 +132,7 @@ impl HeartbeatWriter {
         self.foreign_heartbeats += u32::from(earlier.as_ref().is_some_and(|it| !now.has_same_heartbeat(it)));
         // Keep the earlier watch while the heartbeat is unchanged, because it measures the silence.
         let last_read = self.last_read.insert(earlier.filter(|it| now.has_same_heartbeat(it)).unwrap_or(now));
+        // The last writer is a member, or has been silent for long enough. So forget the changes counted so far.
         if !last_read.may_have_foreign_writer(members) {
             *self = HeartbeatWriter::new();
             return Ok(None);
@@ -162,6 +168,7 @@ impl HeartbeatWriter {
             && is_new_leader
         {
             let now = HeartbeatWatch::start(repository).await?;
+            // A clone has the same uuid. `poll` detects the heartbeats of other clusters.
             self.foreign_heartbeats += u32::from(!now.has_same_heartbeat(&last) && now.uuid() == Some(uuid));
             if self.foreign_heartbeats > FOREIGN_HEARTBEATS_MAX {
                 return Ok(Some(now.node()));
@@ -175,6 +182,7 @@ impl HeartbeatWriter {
 impl Repository {
     /// Fails unless this cluster may write. The newest backup must open with its keys.
     pub async fn check_owner(&self, uuid: u128) -> Result<()> {
+        // `None` leaves the record out. It only tells `Owner` from `Unrecorded`, and both may write.
         match OwnershipCheck::default().poll(self, uuid, None).await?.ownership {
             Ownership::Owner | Ownership::Unrecorded | Ownership::Claimed => Ok(()),
             _ => Err(BackupError::Refused(format!(
@@ -193,6 +201,8 @@ impl Repository {
                 read => read?.0.origin,
             };
             let [own, theirs] = [own, uuid].map(ClusterUuid);
+            // `a.succeeds(b)` means that the cluster `a` was restored or recovered from `b`, or is a later copy of the
+            // same original.
             let problem = if theirs == own || own.succeeds(theirs) {
                 return Ok(theirs == own);
             } else if theirs.succeeds(own) {

@@ -88,6 +88,7 @@ impl StartPoint {
     fn contradicts(&self, run: &Run) -> bool {
         let index = Index(self.index);
         match self.lineage {
+            // `chain_at` is the hash of the log up to that entry, or `None` if the run does not tell it.
             Some(lineage) => run.chain_at(index).is_some_and(|chain| chain != lineage.chain),
             None => self.has_exact_date && (run.first()..=run.last()).contains(&index) && Date::of(run) != self.date,
         }
@@ -137,6 +138,7 @@ impl Repository {
         verifies: bool,
     ) -> Result<Vec<RecoveryLine>> {
         let Some(&StartPoint { uuid, index, .. }) = starts.first() else { return Ok(Vec::new()) };
+        // Subtract one to include the part that ends exactly at the first start. `is_contradicted` may need its hash.
         let all = self.parts_between(uuid, index.saturating_sub(1), before).await?;
         let mut lines: Vec<RecoveryLine> = Vec::new();
         for start in starts {
@@ -153,6 +155,7 @@ impl Repository {
                 continue;
             }
             let mut line = RecoveryLine { first: start.clone(), shortcuts: Vec::new(), parts: Vec::new(), flaw: None };
+            // A start that the shipped log contradicts gets a line without parts.
             if is_on_log {
                 let beyond;
                 (line.parts, beyond) = contiguous_parts(&all, start.index);
@@ -169,6 +172,7 @@ impl Repository {
     /// Whether the shipped log differs from `start` at its last entry. An unreadable part contradicts nothing here; a
     /// restore that needs it reports the damage.
     async fn is_contradicted(&self, start: &StartPoint, parts: &[LogPart]) -> Result<bool> {
+        // `first - 1` counts too, because a part also has the hash of the log before its first entry.
         let Some(part) = parts.iter().find(|part| (part.first - 1..=part.last).contains(&start.index)) else {
             return Ok(false);
         };
@@ -200,6 +204,7 @@ impl Repository {
 /// shipper has recorded a gap, or the disks were rolled back to a time before the oldest part.
 fn loss_before(next: &LogPart, line: &RecoveryLine, starts: &[StartPoint]) -> Option<BackupError> {
     let own = &line.first;
+    // A start with a higher index that was made earlier shows that the indexes have gone back.
     let is_rolled_back = starts.iter().any(|start| start.index > own.index && start.is_older_than(own));
     if next.follows_gap || is_rolled_back && next.from < own.date {
         return None;

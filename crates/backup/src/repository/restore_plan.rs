@@ -92,6 +92,8 @@ impl Repository {
                 .try_next()
                 .await
                 .map_err(|error| with_restorable_range(error, manifest.date(), reached.time.into()))?;
+            // The last part may go on after `last`, so cut its runs (groups of consecutive entries with one date)
+            // there.
             let cut = |run: &Run| run.slice(run.first(), run.last().min(Index(*last)));
             let runs: Vec<Run> = runs.iter().flatten().filter_map(cut).collect();
             if let Some(run) = runs.last() {
@@ -105,6 +107,8 @@ impl Repository {
 
     async fn plan_to_date(&self, name: Option<&str>, at: Date) -> Result<RestorePlan> {
         let (mut starts, mut flaws) = self.starts().await?;
+        // A start of the oldest manifest format lacks the date of its last entry (`has_exact_date`), so it cannot be
+        // compared with `at`.
         starts.retain(|start| start.is_complete && start.has_exact_date);
         if name.is_some() || starts.is_empty() {
             // Without any start point, `find` gives the right error: an empty target, or a wrong backup key.
@@ -120,9 +124,13 @@ impl Repository {
         for is_thorough in [false, true] {
             let mut lines = Vec::new();
             for history in starts.chunk_by(|a, b| a.uuid == b.uuid) {
+                // If the clock was set back across `at`, that date may occur anywhere in the history. So list all of
+                // it.
                 let repeats =
                     setbacks.iter().any(|&(uuid, from, to)| uuid == history[0].uuid && (from..=to).contains(&at));
                 let (near, before) = if is_thorough || repeats { (history, None) } else { narrow_search(history, at) };
+                // `before` is the entry at which the list of parts ends. `false` trusts that list, and does not verify
+                // each part by downloading it.
                 lines.extend(self.lines(near, before, false).await?);
             }
             // The narrow pass sees only a part of the log. The dates of all starts and setbacks still let it recognize
@@ -133,6 +141,7 @@ impl Repository {
                 setback_ranges.extend(setbacks.iter().map(|&(_, from, to)| (from, to)));
             }
             match Timeline::new(&lines, known_ranges, setback_ranges).locate(at) {
+                // Exactly one stretch has the date.
                 Location::In(stretch) => {
                     return self.plan_on(stretch.line, self.position(stretch, at).await?.entry).await;
                 }
@@ -145,6 +154,8 @@ impl Repository {
                     return Err(ambiguous(&format!("the moment {at}"), &choices));
                 }
                 Location::Nowhere => {
+                    // No stretch has the date. A line that began before it may have ended early at a flaw, which
+                    // explains why.
                     let before = lines.iter().filter(|line| !line.parts.is_empty() && line.first.date <= at);
                     flaws.extend(before.filter_map(|line| line.flaw.clone()));
                 }
@@ -162,6 +173,7 @@ impl Repository {
     async fn position<'a>(&self, stretch: &Stretch<'a>, at: Date) -> Result<Position<'a>> {
         let line = stretch.line;
         let first_later_part = stretch.parts.clone().find(|position| line.parts[*position].to > at);
+        // `after(n)` is the last entry and the date after the first `n` parts of the line.
         let (mut entry, mut date) = line.after(first_later_part.unwrap_or(stretch.parts.end));
         // A part that begins later is not needed, and may be the damaged one.
         if let Some(part) = first_later_part.map(|position| &line.parts[position]).filter(|part| part.from <= at) {
@@ -179,6 +191,7 @@ impl Repository {
         let Manifest { name, index, .. } = self.find(Some(name)).await?;
         let (mut starts, _) = self.starts().await?;
         starts.retain(|start| start.name.as_str() == name);
+        // `None` lists the log to its end, and `false` does not verify its parts. One start gives at most one line.
         let line = self.lines(&starts, None, false).await?.pop();
         let last = line.as_ref().map_or(index, |line| line.end().0);
         match line {
@@ -199,6 +212,7 @@ impl Repository {
         starts.retain(|start| start.uuid == newest.uuid && (start.is_complete || start.name == newest.name));
         // Usually the log goes on from the newest start, and then no other line can be newer. That needs the start's
         // `lineage`, whose hash proves that the log belongs to it.
+        // Here and below, `None` lists the log to its end, and `false` does not verify its parts.
         let mut lines = self.lines(std::slice::from_ref(&newest), None, false).await?;
         let passes_all_starts =
             |line: &RecoveryLine| !line.parts.is_empty() && starts.iter().all(|start| start.index <= line.end().0);
@@ -215,6 +229,7 @@ impl Repository {
 
     /// The newest backup, or a later base of its cluster. Fails if the newest manifest cannot be read.
     pub(super) async fn newest_start(&self) -> Result<StartPoint> {
+        // `true` assumes that all chunks exist. Only the order of the starts matters here.
         let read = async |name: &Name| Ok(StartPoint::of(name.clone(), &self.manifest(name).await?.0, true));
         let backup = read(&self.find_name(None).await?).await?;
         for name in self.names(Series::Bases).await?.iter().rev() {
@@ -237,6 +252,7 @@ impl Repository {
     /// Plans to the entry `last` of a line, from the nearest start before it.
     async fn plan_on(&self, line: &RecoveryLine, last: u64) -> Result<RestorePlan> {
         let start = line.start_for(last);
+        // The positions of the parts that have the first entry to replay (the one after the start), and the last one.
         let [first, end] = [start.index + 1, last].map(|entry| line.parts.partition_point(|part| part.last < entry));
         let parts = if last > start.index { line.parts[first..=end].to_vec() } else { Vec::new() };
         Ok(RestorePlan { manifest: self.manifest(&start.name).await?.0, parts, last })
@@ -254,8 +270,11 @@ fn narrow_search(history: &[StartPoint], at: Date) -> (&[StartPoint], Option<u64
     }
     // Begin at the last start that is before the date even if the clocks of two leaders differ a little.
     let first = history.iter().rposition(|start| start.date.0.saturating_add(SKEW_MICROS) <= at.0).unwrap_or(0);
+    // `end` is the position of the first start after the date.
     let end = history.iter().rposition(|start| start.date <= at).map_or(0, |last| last + 1);
-    // The part with the date may reach beyond the next start, but not beyond a pause after the date.
+    // `beyond` finds the first start that is more than two minutes (a `Pause`) after the date. The search needs the log
+    // up to that start. But a list omits the part that reaches its bound, so the bound is one start further (`+ 1`).
+    // Without such a start, the list has no bound.
     let beyond = history[end..].iter().position(|start| at.step_to(start.date) == DateStep::Pause);
     (&history[first..end], beyond.and_then(|beyond| history.get(end + beyond + 1)).map(|start| start.index))
 }
@@ -265,11 +284,14 @@ pub(super) fn latest<'a>(lines: &'a [RecoveryLine], newest: &StartPoint) -> Resu
     let lines = || lines.iter().filter(|line| line.first.uuid == newest.uuid);
     let own = lines().find(|line| line.has(newest));
     let own = Position::end_of(own.ok_or_else(|| BackupError::damaged(newest.name.as_str(), "is incomplete"))?);
+    // The highest index that the shipped log of this history has.
     let shipped = lines().filter_map(|line| Some(line.parts.last()?.last)).max();
     let may_be_later = |other: &Position<'_>| {
-        // A living cluster may have made a further start while the target was read.
+        // A living cluster may have made a further start while the target was read. `precedes` is `None` if the order
+        // of two starts is unknown.
         let is_new = other.line.starts().any(|start| newest.precedes(start) == Some(true));
         // The disks may have gone back to a time before the newest start, and after the last shipped entry.
+        // `Setback` means that the other line ends with a later date than this one, by more than clocks may differ.
         let is_shipped_later = Some(other.entry) == shipped && other.date.step_to(own.date) == DateStep::Setback;
         // Before format version 3, backups and base backups have no common order, so a rollback and a wrong date look
         // the same.

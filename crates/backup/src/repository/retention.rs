@@ -77,9 +77,11 @@ impl Retention {
     /// Completes the details of a new backup of the cluster `uuid` with the values that later retention needs.
     pub(super) fn complete_details(self, details: Details, uuid: u128, earlier: &[BackupFacts]) -> Details {
         let now = details.date.seconds();
+        // A *leap* is a suspected forward jump of the clock. It adds to no backup's age for a week.
         let details = Details { leap: Leap::before(now, earlier), ..details };
         match self {
             Retention::Backups { settings, .. } => {
+                // If the previous backup has the same settings, take over the time since which they have applied.
                 let same = earlier.last().filter(|it| it.is_made_with(uuid, settings));
                 let since = same.map_or(now, |it| it.settings_since().min(now));
                 // A clock in the past must not shorten the week of grace, so that begins no earlier than the last
@@ -98,6 +100,7 @@ impl Retention {
     /// backup.
     pub(super) fn outdated(self, all: &[BackupFacts]) -> Vec<usize> {
         let all = &ages::corrected(all)[..];
+        // `now` is at most the date of the second-newest backup, so that one wrong date expires nothing.
         let (Some(new), Some(now)) = (all.last(), ages::now(all)) else { return Vec::new() };
         // Backups of an unrelated cluster are never deleted.
         let ours = (0..all.len()).filter(|at| new.descends_from(all[*at].uuid));
@@ -119,12 +122,14 @@ impl Retention {
                     |among: &[usize], at| among.iter().filter(|it| **it > at && all[**it].is_complete).count();
 
                 // Unscheduled backups expire separately, so that they never push out a scheduled one.
+                // They follow the default ages if the policy has only a count.
                 let mut outdated = expired_by_age(all, &unscheduled, keep.ages.or(Keep::DEFAULT.ages), now);
                 let is_recent = |at: usize| {
                     now.saturating_sub(all[at].corrected_time) < GRACE
                         && count_newer(&unscheduled, at) < UNSCHEDULED_MAX
                 };
                 outdated.retain(|at| count_newer(&candidates, *at) >= keep.newest && !is_recent(*at));
+                // Only a scheduled backup makes scheduled ones expire.
                 if new.is_scheduled() {
                     // Delete the newest expired ones first, so that the history gets thinner before it gets shorter.
                     let old = expired_by_age(all, &scheduled, keep.ages, now).into_iter().rev();
@@ -153,6 +158,7 @@ impl BackupFacts {
 
     /// Whether the cluster's disks were rolled back to a time before the `earlier` backup.
     fn follows_rollback_of(&self, earlier: &BackupFacts) -> bool {
+        // Without the number of a branch, an index that has gone back shows the rollback.
         self.branch().zip(earlier.branch()).map_or(self.index < earlier.index, |(own, other)| own != other)
     }
 
@@ -181,6 +187,7 @@ fn expired_by_age(all: &[BackupFacts], among: &[usize], ages: Option<[u32; 3]>, 
         let BackupFacts { time, corrected_time, uuid, is_complete, .. } = all[at];
         let earlier = || among.iter().take_while(|it| **it < at).map(|it| &all[*it]).filter(|it| it.is_complete);
         let is_kept_by = |(count, period): (u32, u64)| {
+            // The backup's period is the current one, or one of the `count` before it.
             let is_young = count > 0 && corrected_time / period + u64::from(count) >= now / period;
             is_young && !earlier().any(|it| it.time / period == time / period)
         };
@@ -194,6 +201,7 @@ fn expired_by_age(all: &[BackupFacts], among: &[usize], ages: Option<[u32; 3]>, 
 /// Whether the cluster or the settings of `backups[0]` were replaced less than a week ago.
 fn is_in_grace(backups: &[BackupFacts], now: u64) -> bool {
     let Some((own, later)) = backups.split_first() else { return false };
+    // A manifest of format version 1 has no settings, so those of the next backup with details stand in.
     let settings = backups.iter().find_map(|it| it.details).map_or(0, |details| details.settings);
     later
         .iter()

@@ -59,6 +59,7 @@ impl Repository {
         let mut starts = Vec::new();
         // Backups of format version 1 lack the date of their last entry, so no span can begin at them.
         for start in listed.into_iter().filter(|start| start.is_complete && start.has_exact_date) {
+            // Reading a backup checks all its chunks. The closure discards their bytes.
             let verify = async { self.read(&self.manifest(&start.name).await?.0, |_| Ok(())).await };
             match if verifies && start.name.series == Series::Bases { flaw(verify.await)? } else { None } {
                 None => starts.push(start.clone()),
@@ -68,6 +69,7 @@ impl Repository {
             }
         }
         let mut lines = Vec::new();
+        // A *history* is the log of one cluster uuid, and `starts` is sorted by it. `None` lists its log to the end.
         for history in starts.chunk_by(|a, b| a.uuid == b.uuid) {
             lines.extend(self.lines(history, None, verifies).await?);
         }
@@ -87,6 +89,8 @@ impl Repository {
             base: line.first.name.to_string(),
             bytes: line.parts.iter().filter(|part| part.from <= to && part.to >= from).map(|part| part.bytes).sum(),
         };
+        // `Timeline` finds the ranges in which each date means one state. The lines have the whole log, so it needs no
+        // further ranges of dates, and both lists are empty.
         Ok(StoredLog {
             spans: Timeline::new(&lines, Vec::new(), Vec::new()).spans().into_iter().map(span).collect(),
             flaws,
@@ -95,6 +99,7 @@ impl Repository {
 
     /// Describes the restorable times, as advice within an error message.
     pub async fn describe_restorable_times(&self) -> Result<String> {
+        // `false` only lists the objects, and does not read them.
         let spans = self.stored_log(false).await?.spans;
         let text = |span: &Span| format!("from {} to {}", Date::from(span.from), Date::from(span.to));
         let newest: Vec<String> = spans[spans.len().saturating_sub(NAMED_MAX)..].iter().map(text).collect();

@@ -61,6 +61,7 @@ impl<'a> Timeline<'a> {
         lines.iter().for_each(|line| timeline.add(line));
         let Timeline { known_ranges, setbacks, skips, .. } = &mut timeline;
         known_ranges.extend(setbacks.iter().chain(&[(SystemTime::now().into(), Date(u64::MAX))]));
+        // `Steady` means that the two dates are at most two minutes apart.
         setbacks.retain(|(from, to)| from.step_to(*to) == DateStep::Steady);
         skips.retain(|skip| overlaps_any(setbacks, *skip));
         timeline
@@ -87,6 +88,7 @@ impl<'a> Timeline<'a> {
         // The answer can change only at these dates.
         let ends = self.stretches.iter().flat_map(|stretch| [stretch.from, stretch.to]);
         let ends = ends.chain(self.skips.iter().flat_map(|&(from, to)| [from, to]));
+        // The ranges include their ends, so the answer may also change one microsecond after each.
         let mut borders: Vec<Date> = ends.flat_map(|date| [date, Date(date.0.saturating_add(1))]).collect();
         borders.sort_unstable();
         borders.dedup();
@@ -95,10 +97,12 @@ impl<'a> Timeline<'a> {
             let (from, to) = (pair[0], Date(pair[1].0 - 1));
             let Location::In(stretch) = self.locate(from) else { continue };
             match spans.last_mut() {
+                // This range directly continues the last span on the same line, so extend that.
                 Some((line, _, end)) if std::ptr::eq(*line, stretch.line) && end.0 + 1 == from.0 => *end = to,
                 _ => spans.push((stretch.line, from, to)),
             }
         }
+        // A backup without any log covers a single moment, which is no span.
         spans.retain(|(line, ..)| !line.parts.is_empty());
         spans
     }
@@ -111,10 +115,13 @@ impl<'a> Timeline<'a> {
             // Skip the first date of a part that overlaps the previous one. It would look like a backward jump.
             // `line.after(at).0` is the last entry before this part.
             let overlaps = part.first <= line.after(at).0;
+            // A *skip* is a step forward of more than 3 s, but of at most two minutes, which would be a pause.
             if !overlaps && steady.to.skips_to(part.from) && steady.to.step_to(part.from) == DateStep::Steady {
                 self.skips.push((steady.to, part.from));
             }
             for date in [part.from, part.to].into_iter().skip(overlaps.into()) {
+                // `Pause` is a step forward of more than two minutes, and `Setback` a step backward of more than a
+                // second. Both end the steady stretch.
                 let step = steady.to.step_to(date);
                 match step {
                     DateStep::Steady => steady.to = steady.to.max(date),

@@ -112,6 +112,7 @@ impl Repository {
         // Collect garbage first, because the chunks of failed attempts may fill the target. If that fails, the last
         // step reports it.
         let shared: Vec<Chunk> = parent_chunks.values().cloned().collect();
+        // No backup has expired yet, so the list of outdated ones is empty. The parent's chunks must stay.
         let _ = self.delete(catalog.garbage(&[], &shared)).await;
 
         let Exported { index, date, chain, sections } = source.export().await?;
@@ -121,6 +122,7 @@ impl Repository {
         // The first backup in a target counts as scheduled. The first one after a restore counts as unscheduled, so
         // that it makes no scheduled backup expire.
         let is_scheduled = all.last().is_none_or(|previous| is_scheduled && previous.uuid == uuid);
+        // Names sort by their numbers. So this is true unless the target has a backup that is newer than the parent.
         let knows_previous = entries.last().map(|entry| &entry.name) <= parent.as_ref();
         // An unknown previous backup means that the disks were rolled back, which begins a new *branch*: retention then
         // keeps the last backup of the old one. The exception is a node that lost the lock between its manifest and the
@@ -135,6 +137,7 @@ impl Repository {
         let details = Details { version: VERSION_MAX, date, is_scheduled, lineage, ..Details::default() };
         let details = Some(retention.complete_details(details, uuid, &all));
         all.push(BackupFacts { uuid, time, corrected_time: time, index, details, is_complete: true });
+        // Retention runs before the upload, because `may_skip_verification` must know which backups will be deleted.
         let outdated: Vec<&Entry> = retention.outdated(&all).into_iter().map(|at| entries[at]).collect();
         let store_chunk = async |(number, bytes): (usize, Result<Vec<u8>>)| {
             let bytes = bytes?;
@@ -144,6 +147,7 @@ impl Repository {
                 if is_scheduled && is_recently_verified && catalog.may_skip_verification(chunk, &outdated) {
                     return Ok(chunk.clone());
                 }
+                // Read the parent's chunk back. It is shared only if it still has these bytes.
                 if let Some(checked) = self.check(chunk, &bytes, time).await? {
                     return Ok(checked);
                 }
@@ -173,6 +177,7 @@ impl Repository {
         source.confirm().await?;
         self.put_manifest(&name, &manifest).await?;
         let Contents { name, bytes, sent_bytes, .. } = manifest.contents();
+        // The catalog is from before this backup, so add one for it.
         let kept = catalog.count_complete_without(&outdated) as u64 + 1;
         source
             .record(&CompletedBackup { name, time, bytes, sent_bytes, kept, index, history: Some(history_of(uuid)) })
@@ -187,9 +192,11 @@ impl Repository {
         source.confirm().await?;
         let (entries, all): (Vec<_>, Vec<_>) = catalog.readable().unzip();
         let recorded = entries.iter().position(|entry| Some(entry.name.as_str()) == request.parent);
+        // Delete nothing unless the recorded backup is complete. Retention ignores later ones, which were not recorded.
         let Some(recorded) = recorded.filter(|at| all[*at].is_complete) else { return Ok(()) };
         let outdated: Vec<_> =
             request.retention.outdated(&all[..=recorded]).into_iter().map(|at| entries[at]).collect();
+        // The catalog already has the recorded backup, so there are no `new` chunks to protect.
         self.remove(&catalog, &all, &outdated, &[], request.retention).await
     }
 
@@ -264,6 +271,7 @@ impl Repository {
     async fn chunks_by_digest(&self, parent: Option<Name>) -> Result<BTreeMap<String, Chunk>> {
         let Some(parent) = parent else { return Ok(BTreeMap::new()) };
         match self.manifest(&parent).await {
+            // The flag says whether the parent is encrypted with the current backup key.
             Ok((manifest, true)) => Ok(manifest.chunks.into_iter().map(|it| (it.digest.clone(), it)).collect()),
             Ok((_, false)) => Ok(BTreeMap::new()),
             Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),

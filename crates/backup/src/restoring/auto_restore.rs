@@ -51,6 +51,7 @@ impl AutoRestore {
     async fn attempt(&self) -> Result<Option<StagedRestore>> {
         let AutoRestore { cluster, repository, .. } = self;
         let newest = self.newest().await;
+        // `UNKNOWN` tells the other nodes that this one waits too, but has not opened a backup.
         let tag = if let Ok(Some(manifest)) = &newest { tag_of(manifest) } else { UNKNOWN };
         cluster.tag(TAG, tag).map_err(BackupError::local)?;
         let Some(manifest) = newest? else { return Ok(None) };
@@ -73,12 +74,14 @@ impl AutoRestore {
 
         let node = cluster.node_name();
         let staged = async {
+            // Without a name and without an end, the plan reaches the latest state.
             let plan = repository.plan(None, None).await?;
             // This node has watched the members during the whole silence. So the restore is forced: the restored node
             // need not ask its seeds for the original cluster.
             let directory = self.directory.clone();
             let target = RestoreDestination { directory, node: node.to_owned(), cluster_id: None, is_forced: true };
             let progress = |done: u64, total: u64| {
+                // Report in steps of 10 %, because each new text is logged.
                 let tenths = 10 * done / total.max(1);
                 self.report(&format!(
                     "it downloads the backup {}, and has {} % of it",
@@ -100,6 +103,7 @@ impl AutoRestore {
         // Claim the target with a heartbeat. If another group of empty nodes does the same, the later claim replaces
         // the earlier one, and the earlier group gives up.
         let pause = Heartbeat::interval(Some(self.silence));
+        // `staged.uuid()` is the new uuid of the restored cluster. `None` leaves out the hash of a leader's address.
         let claim = Heartbeat::write(repository, staged.uuid().0, node, None, pause).await?;
         sleep(pause).await;
         self.check_conditions(&manifest, &claim).await?;
@@ -112,6 +116,7 @@ impl AutoRestore {
         if has_no_backup(&self.repository).await? {
             return Ok(None);
         }
+        // `None` selects the newest backup.
         let manifest = self.repository.find(None).await?;
         let theirs = &manifest.origin.cluster_id;
         if theirs != self.cluster.cluster_id() {
@@ -175,7 +180,8 @@ fn tag_of(manifest: &Manifest) -> &str {
 impl Drop for AutoRestore {
     fn drop(&mut self) {
         self.cluster.report_problem(ProblemKind::Restoring, None);
-        // A node that has joined has data. The tag of the node that restores stays until its restart.
+        // A node that has joined has data, so an empty value removes its tag. The tag of the node that restores stays
+        // until its restart.
         if super::startup::has_joined(&self.cluster.status()) {
             let _ = self.cluster.tag(TAG, "");
         }

@@ -70,6 +70,7 @@ pub(crate) async fn stage(
     let written = blocking(move || {
         let export = ChunkReader { chunks, current: Cursor::default() };
         let log = std::iter::from_fn(|| runs.blocking_recv());
+        // `unforced` is like `with_log`, and also makes the restored node ask its seeds for the original cluster.
         let stage = if is_forced { StagedRestore::with_log } else { StagedRestore::unforced };
         stage(&directory, &node, cluster_id.as_deref(), export, log).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => BackupError::Damaged(format!(
@@ -94,6 +95,7 @@ struct ChunkReader {
 impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.current.position() == self.current.get_ref().len() as u64 {
+            // After the last chunk, the channel is closed. The empty cursor then reads as the end of the file.
             self.current = Cursor::new(self.chunks.blocking_recv().unwrap_or_default());
         }
         self.current.read(buffer)

@@ -40,6 +40,7 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     let repository = backups.open()?;
     let starts_as_usual = thread::run(async move || {
         // The start itself reports a directory that cannot be used.
+        // A directory is *blank* if it has no data of a cluster.
         let is_blank = !directory.exists() || StagedRestore::is_blank(&directory).unwrap_or(false);
         let is_target_empty = async { repository.backup_or_base_names().await.is_ok_and(|names| names.is_empty()) };
         Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_target_empty).await == Ok(true))
@@ -48,9 +49,11 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
         return Ok(node.start().await?);
     }
 
+    // The first handle has moved to the thread above.
     let repository = backups.open()?;
     let cluster = joining.start().await?;
     let search = {
+        // An unowned handle does not keep the node running.
         let cluster = cluster.unowned();
         thread::run(async move || Ok(poll_own_backup(&cluster, &repository).await))
     };
@@ -117,6 +120,7 @@ async fn own_backup(
 ) -> Result<Option<String>, BackupError> {
     let Some(newest) = repository.backup_or_base_names().await?.pop() else { return Ok(None) };
     *listed = Some(newest.to_string());
+    // `None` selects the newest backup.
     match repository.find(None).await {
         Ok(manifest) => Ok((manifest.origin.cluster_id == cluster_id).then_some(manifest.name)),
         Err(error @ (BackupError::Place(_) | BackupError::Local(_))) => Err(error),

@@ -37,6 +37,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     let checked = directory.clone();
     let starts_as_usual = thread::run(async move || {
         let is_target_empty = async { has_no_backup(&repository).await == Ok(true) };
+        // A directory is *blank* if it has no data of a cluster.
         let is_blank = StagedRestore::is_blank(&checked).map_err(BackupError::local)?;
         Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_target_empty).await == Ok(true))
     });
@@ -55,6 +56,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
         let Some(founders) = founders else {
             let text = "this node only joins. If its cluster is lost, start the nodes without SLIMCLUSTER_JOIN";
             let _shown = cluster.show_problem(Problem::new(ProblemKind::Restoring, text.to_owned()));
+            // This node never restores. It waits until the other branch of the `select!` below sees that it has joined.
             return pending().await;
         };
         let reported = Default::default();
@@ -75,6 +77,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
     #[cfg(feature = "http")]
     let outcome = cluster.serve_ops_during(outcome);
     let Outcome::Restart(staged) = outcome.await? else {
+        // The node no longer waits for a restore. An empty value removes the tag.
         cluster.tag(TAG, "")?;
         return Ok(cluster);
     };
@@ -92,6 +95,7 @@ pub(crate) async fn start(backups: &Backups, silence: Duration, node: ClusterBui
 /// expected to only join.
 fn warn_if_only_joining(node: &ClusterBuilder) {
     let never_votes = settings::variable("SLIMCLUSTER_NO_VOTE").is_some_and(|text| settings::flag(&text) == Ok(true));
+    // This runs on a clone, because only the result matters: `None` means that the node is configured to only join.
     if node.clone().forbid_founding().is_none() && !never_votes {
         log!(
             WARN,

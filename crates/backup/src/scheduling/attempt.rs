@@ -69,6 +69,7 @@ pub(super) async fn run(
         addresses: voters.flat_map(|member| member.http.into_iter().chain([member.address.to_string()])).collect(),
         cluster_id: cluster.cluster_id().to_owned(),
         uuid: context.uuid()?,
+        // Count missing voters too, because an automatic restore waits for a majority of this number.
         voters: status.voters.len().max(status.voters_wanted),
         node: cluster.node_name().to_owned(),
     };
@@ -100,6 +101,8 @@ pub(super) fn check_downgrade_stays_possible(cluster: &Cluster) -> Result<()> {
 
 impl BackupSource for Attempt<'_> {
     async fn confirm(&self) -> Result<()> {
+        // `Claimed` is the least access that allows writing: this cluster has made the newest backup, or has at least
+        // written the last heartbeat.
         if !self.context.has_access(Access::Claimed) {
             return Err(BackupError::Refused(
                 "this cluster has lost the target: check that no other cluster uses it".to_owned(),
@@ -113,7 +116,8 @@ impl BackupSource for Attempt<'_> {
         let cluster = &self.context.cluster;
         check_downgrade_stays_possible(cluster)?;
         let export = cluster.export().await.map_err(BackupError::local)?;
-        // Read the last exported entry, for its date.
+        // Read the last exported entry, for its date. The read begins after the given index, and a limit of 0 bytes
+        // gives the smallest possible result.
         let last = cluster.committed_log(export.index.prev(), 0).await.map_err(BackupError::local)?;
         // A node with a full disk compacts that entry at once. The current time then replaces its date.
         let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));

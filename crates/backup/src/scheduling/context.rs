@@ -57,6 +57,7 @@ impl Context {
     /// Whether this node is ready. If not, it reports its own health problem, and the backup tasks wait.
     pub fn is_node_ready(&self) -> bool {
         let status = self.cluster.status();
+        // `waiting` is the reason why the node waits or has stopped, such as a missing leader.
         status.ready && status.waiting().is_none()
     }
 
@@ -82,6 +83,7 @@ impl Context {
     /// emptied.
     pub async fn check_target_has_last_backup(&self, repository: &Repository) -> Result<()> {
         let last = self.last_recorded(Series::Backups);
+        // A fresh check suffices, because only `is_lost` matters here, and not the silence of another cluster.
         let target = OwnershipCheck::default().poll(repository, self.uuid()?, last.as_ref()).await?;
         match last {
             Some(last) if target.is_lost => Err(self.lost_backup_error(&last)),

@@ -89,6 +89,7 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
         let Some(now) = monitor.inputs() else { continue };
         // A new leader, or an operator's dismissal of a rival, restarts the search for a cloned cluster's heartbeats.
         match &last_inputs {
+            // The first check: start the clocks only now that the node has a cluster.
             None => (monitor.began, monitor.heartbeats) = (Instant::now(), HeartbeatWriter::new()),
             Some(then) if (then.leads_in, &then.rival) != (now.leads_in, &now.rival) => {
                 monitor.heartbeats = HeartbeatWriter::new();
@@ -101,6 +102,8 @@ pub(super) async fn run(context: &Context, repository: &Repository, report: impl
             monitor.owner_confirmed_at = None;
         }
         let outcome = monitor.check_once(&now).await;
+        // The target belongs to another cluster, has lost its backups, or has another backup key. A mere outage leaves
+        // the access as it is.
         if let Err(BackupError::Refused(_) | BackupError::Key(_)) = outcome {
             context.access.send_replace(Access::Denied);
         }
@@ -160,6 +163,7 @@ impl OwnershipMonitor<'_> {
         let cluster = &self.context.cluster;
         let mut members = cluster.members();
         members.retain(|member| member.state == MemberState::Alive);
+        // A heartbeat has a hash of its writer's address. A cloned cluster usually has other addresses.
         let address = |member: &Member| crc32c::crc32c(member.address.to_string().as_bytes());
         // A cloned cluster would see itself as the owner too. So watch the heartbeat once before the first write.
         if matches!(ownership, Ownership::Owner | Ownership::Unrecorded) && !self.has_checked_for_clone {
@@ -171,6 +175,8 @@ impl OwnershipMonitor<'_> {
         // A cluster that has just claimed the target is new, so it has no clone yet.
         self.has_checked_for_clone |= ownership == Ownership::Claimed;
         let own = members.iter().find(|member| member.id == cluster.node_id()).map(address);
+        // Only the leader writes a heartbeat, and not while another cluster may still be alive (`Waiting`). `beat`
+        // returns the name of a node if it finds that a cloned cluster writes heartbeats too.
         let rival = match &ownership {
             _ if !leads => None,
             Ownership::Waiting => None,
@@ -197,15 +203,19 @@ impl OwnershipMonitor<'_> {
             self.keys.request(&cluster.kv(), Cause::Unscheduled).await.map_err(BackupError::local)?;
         }
         let (access, wait) = match ownership {
-            // A cloned cluster may have made that backup. Change nothing until the leader had the time to detect one.
+            // `Unrecorded`: the target has a newer backup with this cluster's uuid than the cluster knows. A cloned
+            // cluster may have made it. Change nothing until the leader had the time to detect one.
             Ownership::Unrecorded if self.began.elapsed() < MISSED_HEARTBEATS * self.heartbeat_interval => {
                 (*self.context.access.borrow(), Some(self.heartbeat_interval))
             }
             Ownership::Owner | Ownership::Unrecorded => {
                 self.owner_confirmed_at = last_listed.or(Some(Instant::now()));
+                // A follower writes no heartbeats, so it checks again only when its inputs change.
                 (Access::Owner, leads.then_some(self.heartbeat_interval))
             }
             Ownership::Claimed => (Access::Claimed, Some(self.heartbeat_interval)),
+            // `Free`: no other cluster is alive there. The leader has just written its heartbeat, and the next check
+            // finds the target `Claimed`.
             Ownership::Free | Ownership::Waiting | Ownership::Rival(_) => {
                 (Access::Denied, Some(UNCLAIMED_POLL_INTERVAL))
             }

@@ -86,6 +86,7 @@ impl ProgressKeys {
             kv.get_local(&self.request).map(|entry| Request { revision: entry.revision, waiting_since: time(&entry) });
         let record = kv.get_local(&self.record).and_then(|entry| serde_json::from_slice(&entry.value).ok());
         let record: Record = record.unwrap_or_default();
+        // A marker counts only if it was written after the request that the last backup has served.
         let waits = |key| kv.get_local(key).is_some_and(|entry| entry.revision > record.served);
         let cause = match [&self.by_operator, &self.unscheduled].map(|key| waits(key)) {
             [true, _] => Cause::Operator,
@@ -103,6 +104,7 @@ impl ProgressKeys {
 
     /// Returns the revision of the request.
     pub async fn request(&self, kv: &Kv, cause: Cause) -> Result<u64, WriteError> {
+        // A repeated request keeps the time of the first one that still waits.
         let request_only =
             || kv.put(&self.request, self.read_local(kv).due_since().unwrap_or_else(unix_seconds).to_string());
         let write = match cause {
@@ -118,6 +120,7 @@ impl ProgressKeys {
     }
 
     pub async fn write(&self, kv: &Kv, record: &Record) -> Result<u64, WriteError> {
+        // The format pads the JSON with spaces to `RECORD_BYTES`.
         kv.put(&self.record, format!("{:RECORD_BYTES$}", serde_json::json!(record).to_string())).await
     }
 

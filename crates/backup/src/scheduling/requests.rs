@@ -38,6 +38,7 @@ pub(super) async fn after_growth(context: &Context) {
     loop {
         sleep(MEASURE_EVERY).await;
         let progress = keys.read_local(&cluster.kv());
+        // Request a backup only if no other one was made or requested since that measurement.
         if outgrown.is_some() && progress.is_idle_since(&outgrown) {
             // After a failure, the next round tries again.
             let _ = keys.request(&cluster.kv(), Cause::Unscheduled).await;
@@ -73,6 +74,7 @@ pub(super) async fn answer(context: Context, action: Action) -> slimcluster::Res
 /// problem that prevents a backup.
 async fn outcome(context: &Context, request: u64, healthy_at: &mut Instant) -> Option<Value> {
     let cluster = &context.cluster;
+    // A node holds this lock while it makes a backup.
     let is_backup_running = cluster.lock(NAME).holders().await.is_ok_and(|holders| !holders.is_empty());
     let record = context.progress_keys(Series::Backups).read_local(&cluster.kv()).record;
     // Requests are numbered by their revisions, and `served` is the one that the last backup has fulfilled.
@@ -86,5 +88,6 @@ async fn outcome(context: &Context, request: u64, healthy_at: &mut Instant) -> O
         *healthy_at = Instant::now();
         return None;
     };
+    // A running attempt may still succeed, so give up only between attempts.
     (!is_backup_running && healthy_at.elapsed() > FAILS_AFTER).then(|| json!({ "error": problem.text }))
 }

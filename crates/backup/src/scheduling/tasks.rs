@@ -51,6 +51,7 @@ pub(crate) fn start(settings: Backups, cluster: &Cluster) -> slimcluster::Result
         let context = of_schedule.clone();
         // An operator can trigger the schedule with `slimcluster run`.
         let cause = if tick.is_requested() { Cause::Operator } else { Cause::Schedule };
+        // The schedule only marks the backup as due. Any node may then make it.
         async move { Ok(context.request(&tick.kv(), cause).await.map(drop)?) }
     })?;
     let tasks = Tasks { context: context.clone(), repository, failures: RefCell::default() };
@@ -70,6 +71,8 @@ impl Tasks {
         let _shown = shown.with_actions(move |action| requests::answer(context.clone(), action));
         let bases = async {
             let Some(window) = settings.recovery_window else { return pending().await };
+            // Base backups wait until the cluster is the `Owner` of the target, which it becomes with its first backup.
+            // So backups themselves need only `Claimed`: the cluster's heartbeat in the target.
             self.run_series(Retention::Bases { reach_seconds: window.as_secs() }, Access::Owner).await;
         };
         let report = |error: Option<BackupError>| {
@@ -108,6 +111,8 @@ impl Tasks {
             }
             if let Err(error) = self.attempt_under_lock(retention, &progress).await {
                 pause = (2 * pause).clamp(PAUSE_MIN, PAUSE_MAX);
+                // Read the record again: the attempt may have recorded its backup, and failed only to delete old ones.
+                // That change must not look like the success of another node.
                 failed = Some((Progress { record: keys.read_local(&kv).record, ..progress }, Instant::now()));
                 let text = format!("the {} has failed: {error}", series.noun());
                 log!(WARN, node = self.context.cluster.node_name(), "{text}");
@@ -137,6 +142,7 @@ impl Tasks {
         if progress.record != seen.record {
             return Ok(());
         }
+        // Writes through `guard.kv()` fail once the lock is lost, and `guard.run` then cancels the attempt.
         let attempt = attempt::run(&self.context, guard.kv(), progress, &self.repository, retention);
         guard.run(attempt).await.map_err(|_| BackupError::local("this node has lost touch with the cluster"))?
     }

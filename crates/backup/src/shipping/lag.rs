@@ -88,6 +88,7 @@ impl ShippingLag {
         loop {
             match timeout(POLL_INTERVAL, messages.next()).await {
                 Ok(None) => return,
+                // The subscription ends when the node has stopped.
                 Ok(Some(Message::Heard { bytes, .. })) => {
                     let age = serde_json::from_slice(&bytes).ok().map(Duration::from_millis);
                     age.and_then(|age| Instant::now().checked_sub(age)).into_iter().for_each(|at| self.advance(at));
@@ -110,6 +111,8 @@ impl ShippingLag {
         let (lag, has_report) = {
             let mut stats = self.stats();
             let own = stats.safe_until.elapsed();
+            // Until a shipper reports, the lag includes the time from `since` to this node's start. `own` is the time
+            // after that start, which `lag` adds itself.
             if let Some(lag_before_start) = &mut stats.lag_before_start {
                 *lag_before_start = Duration::from_secs(now.saturating_sub(since.unwrap_or(now))).saturating_sub(own);
             }

@@ -42,24 +42,30 @@ pub(super) async fn run(context: &Context, repository: &Repository, deadline: In
 /// timeout.
 async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Option<u64>>) -> Result<()> {
     let uuid = context.uuid()?;
+    // `Claimed` is the least access that allows writing to the target.
     if !context.has_access(Access::Claimed) {
         return Err(BackupError::local("this node has not confirmed that its cluster owns the backup target"));
     }
+    // A restored cluster inherits the records of its predecessor, whose indexes belong to another log.
     let index_of = |series| Some(context.last_recorded(series).filter(|backup| backup.is_made_by(uuid))?.index);
     let [base, backup] = [Series::Bases, Series::Backups].map(index_of);
     // A restore begins at the newer of the two, so only the entries after it are required.
     let start = base.max(backup).ok_or_else(|| BackupError::local("the first backup is not finished"))?;
+    // List the parts from the base's last entry on. The bound is exclusive, so it is one below that entry.
     let (.., parts) = tokio::try_join!(
         context.check_target_has_last_backup(repository),
         repository.check_owner(uuid),
         repository.parts(uuid, base.unwrap_or(start).saturating_sub(1))
     )?;
+    // `contiguous_after` is the entry after which the parts have no hole. A replay from `start` must not meet one.
     if contiguous_after(&parts) > Some(start) {
         return Err(BackupError::local("the shipped log has a gap, and no base backup after it"));
     }
+    // The *tail* is the end of the shipped log, at which new parts are appended.
     let mut tail = LogTail::find(repository, uuid, start, &parts).await?;
     loop {
         shipped.set(Some(tail.last));
+        // `None` means that log compaction has discarded the next entry.
         let log = context.cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?;
         // The entries are compacted, but a backup covers them. Continue after that backup.
         if log.is_none() && tail.last < start {
@@ -85,6 +91,7 @@ async fn ship_rest(context: &Context, repository: &Repository, shipped: &Cell<Op
 async fn check_same_log(context: &Context, repository: &Repository, parts: &[LogPart]) -> Result<()> {
     let last = context.cluster.status().applied_index;
     let Some(part) = parts.iter().find(|part| (part.first..=part.last).contains(&last.0)) else { return Ok(()) };
+    // The read begins after the given index, and a limit of 0 bytes gives the smallest possible result.
     let own = context.cluster.committed_log(last.prev(), 0).await.map_err(BackupError::local)?;
     let hash_in = |runs: &[Run]| runs.iter().find_map(|run| run.chain_at(last));
     match own.and_then(|log| hash_in(&log.runs)) {

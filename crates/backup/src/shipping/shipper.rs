@@ -103,6 +103,7 @@ impl<'a> Shipper<'a> {
         // After this linearizable read, the node has applied every entry that an earlier shipper has uploaded. So a
         // target that is still ahead has another log.
         self.context.progress_keys(Series::Bases).read_linearizable(&cluster.kv()).await.map_err(BackupError::local)?;
+        // If the target has no parts, shipping begins after the base, or after the last applied entry without one.
         let after = self.base().map_or(cluster.status().applied_index.0, |base| base.index);
         let tail = LogTail::find(self.repository, self.uuid, after, &parts).await?;
         if tail.last > cluster.status().commit_index.0 {
@@ -119,10 +120,12 @@ impl<'a> Shipper<'a> {
     async fn ship(&self, tail: &mut LogTail, hold: &Hold) -> Result<(), TurnEnd> {
         let cluster = &self.context.cluster;
         let mut shipped = Instant::now();
+        // `Claimed` is the least access that allows writing to the target.
         while self.context.has_access(Access::Claimed) && hold.is_held() {
             let began = Instant::now();
             let Some(log) = cluster.committed_log(Index(tail.last), PART_BYTES).await.map_err(BackupError::local)?
             else {
+                // Log compaction has discarded the next entry.
                 self.skip_compacted(tail)?;
                 continue;
             };
@@ -134,6 +137,7 @@ impl<'a> Shipper<'a> {
                 )
                 .into());
             }
+            // `is_idle` means that the entries only renew the leases of locks, and change no data.
             let is_due = !log.is_idle || log.has_more || shipped.elapsed() >= IDLE_EVERY;
             for part in tail.append(self.repository, if is_due { &log.runs } else { &[] }).await? {
                 shipped = began;
@@ -149,6 +153,7 @@ impl<'a> Shipper<'a> {
                 if self.base().is_some_and(|base| self.coverage.borrow().is_contiguous_since(&base)) {
                     self.lag.announce(cluster, began);
                 }
+                // The sleep ends early if the hold is lost, and so does the loop.
                 let _ = hold.run(sleep(SHIP_EVERY.saturating_sub(began.elapsed()))).await;
             }
         }
@@ -158,10 +163,12 @@ impl<'a> Shipper<'a> {
     /// Handles entries that this node's log compaction has discarded before they were shipped. The first time, it ends
     /// the turn, so that other nodes can try. If the same entry is still missing in its next turn, it leaves a gap.
     fn skip_compacted(&self, tail: &mut LogTail) -> Result<(), TurnEnd> {
+        // A tail that already follows a gap has no log to continue, so no other node needs to try.
         if self.compacted_after != Some(tail.last) && !tail.follows_gap() {
             return Err(TurnEnd::Compacted(tail.last));
         }
         let cluster = &self.context.cluster;
+        // Skip to the base if that is ahead, and otherwise to the last applied entry. Always skip at least one entry.
         let at_base = self.base().map(|base| base.index).filter(|index| *index > tail.last);
         let (first, last) = (tail.last + 1, at_base.unwrap_or(cluster.status().applied_index.0).max(tail.last + 1));
         let cause = "were discarded by log compaction before they were shipped, so you cannot restore to a time in \
@@ -198,6 +205,7 @@ impl<'a> Shipper<'a> {
                 audited = Instant::now();
                 self.unaudited.take();
                 self.has_unaudited_writes.take();
+                // The last entry in the target. An entry beyond this node's commit index must be from another log.
                 let end = self.audit().await?.iter().map(|part| part.last).max().unwrap_or(0);
                 if end > cluster.status().commit_index.0 {
                     return Err(self.repository.diverged_log_error());
@@ -228,6 +236,7 @@ impl<'a> Shipper<'a> {
             }
             parts = repository.parts(uuid, base.index).await?;
         }
+        // No part follows the base, or there is no base. List the whole log (0), to find its end.
         if parts.is_empty() {
             parts = repository.parts(uuid, 0).await?;
         }

@@ -54,6 +54,7 @@ async fn take_turns(context: &Context, repository: &Repository, lag: &ShippingLa
     let mut compacted_after = None;
     loop {
         sleep(POLL_INTERVAL).await;
+        // `Claimed` is the least access that allows writing to the backup target.
         if !(context.is_node_ready() && context.has_access(Access::Claimed)) {
             continue;
         }
@@ -65,6 +66,7 @@ async fn take_turns(context: &Context, repository: &Repository, lag: &ShippingLa
             Err(TurnEnd::Compacted(index)) => compacted_after = Some(index),
             Err(TurnEnd::Failed(error)) => {
                 drop(guard);
+                // Log only the first failure in a row. Progress of the shipping clears the reason.
                 if lag.stats().reason.replace(error.to_string()).is_none() {
                     log!(WARN, node = cluster.node_name(), "the log cannot be shipped: {error}");
                     if error == repository.diverged_log_error() {
@@ -87,9 +89,11 @@ async fn base_after_start(context: &Context) {
     loop {
         sleep(BASE_AFTER_START).await;
         let progress = keys.read_local(&cluster.kv());
+        // A base backup from after this start exists, perhaps on the request of another node.
         if progress.record.last.as_ref().is_some_and(|base| base.index >= started.applied_index.0) {
             return;
         }
+        // `can_go_back` says that a downgrade to an older version of a state machine is still possible.
         if !progress.is_due() && cluster.status().machines.iter().all(|machine| !machine.can_go_back) {
             // After a failure, the next round tries again.
             let _ = keys.request(&cluster.kv(), Cause::Schedule).await;

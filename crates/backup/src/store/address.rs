@@ -28,6 +28,7 @@ impl TargetAddress {
         let text = settings::clean(text);
         // Collecting the components drops a trailing slash, so that each folder has one spelling.
         let folder = |path: &str| Ok(TargetAddress::Folder(settings::path(path)?.components().collect()));
+        // A colon after a slash is a part of a path, and not the end of a scheme.
         let Some((scheme, rest)) = text.split_once(':').filter(|(scheme, _)| !scheme.contains('/')) else {
             return if text.is_empty() { Err(FORMS.to_owned()) } else { folder(text) };
         };

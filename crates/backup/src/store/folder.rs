@@ -95,6 +95,7 @@ impl TargetStore for Folder {
     fn get<'a>(&'a self, path: &'a str) -> LocalBoxFuture<'a, Result<Option<(Vec<u8>, u32)>>> {
         Box::pin(async move {
             let open = |path: &Path| if_present(File::open(path).and_then(|file| Ok((file.metadata()?, file))));
+            // Open the file first, because the timeout of the read depends on its size.
             let Some((metadata, file)) = self.call(path, 0, open).await? else { return Ok(None) };
             let length = metadata.len().min(OBJECT_BYTES_MAX);
             let mut bytes = Vec::with_capacity(length as usize);

@@ -105,6 +105,7 @@ impl S3 {
                 Ok(Err(error)) => (status_of(&error), self.with_remedy(&error)),
                 Err(timeout) => (None, timeout),
             };
+            // An error without an HTTP status is a timeout or a network error.
             let may_retry = status.map_or(self.has_answered.load(Ordering::Relaxed), is_transient);
             if !may_retry {
                 return Err(error);
@@ -117,6 +118,7 @@ impl S3 {
     /// remedy.
     fn with_remedy(&self, error: &Error) -> BackupError {
         let mut text = error.to_string();
+        // The client's message may omit the innermost cause, such as a refused connection. Append it.
         let cause = std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
         text.extend(cause.filter(|cause| !text.contains(cause)).map(|cause| format!(": {cause}")));
         let remedy = REMEDIES.iter().find(|(words, _)| words.iter().any(|word| text.contains(word)));
@@ -135,6 +137,7 @@ impl S3 {
 
 impl TargetStore for S3 {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
+        // For a new object, the store's refusal is an error like any other.
         Box::pin(async move { self.replace(path, bytes).await?.map_or(Ok(()), Err) })
     }
 
@@ -143,6 +146,7 @@ impl TargetStore for S3 {
         let payload = PutPayload::from(bytes);
         Box::pin(self.with_retries(async move || {
             match with_timeout(&self.url, length, self.write(&Path::from(path), &payload)).await? {
+                // The store works, but refuses this write. The trait returns that as a value.
                 Err(error) if status_of(&error).is_some_and(|status| !is_transient(status)) => {
                     Ok(Ok(Some(self.with_remedy(&error))))
                 }

@@ -51,6 +51,7 @@ impl Bucket {
     pub(super) fn clients(&self) -> Result<[AmazonS3; 2], BoxError> {
         let mut builder = AmazonS3Builder::new();
         for name in self.variables.keys() {
+            // `object_store` knows its settings by the lower-case names of the variables. Other variables are skipped.
             if let (Ok(setting), Some(value)) = (name.to_ascii_lowercase().parse(), self.variable(name)) {
                 check_value(name, setting, value)?;
                 builder = builder.with_config(setting, value);

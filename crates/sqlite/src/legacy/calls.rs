@@ -65,6 +65,7 @@ pub(crate) fn write<'a>(
         }
         let fenced = options.hold.as_ref().map(|hold| engine.machine.fenced(hold));
         match fenced.as_ref().unwrap_or(&engine.machine).submit_within(options.within, Write::Sql(body.clone())).await {
+            // The page engine was chosen before this entry, so the write has changed nothing.
             Ok(Ok(Done::OtherEngine)) => Ok(None),
             // The conversion has finished meanwhile, and some node no longer accepts SQL commands.
             Err(SubmitError::NotCommitted(Refused::Unreadable { .. }))
@@ -77,6 +78,7 @@ pub(crate) fn write<'a>(
             Err(SubmitError::Reply(_)) if engine.local.stage() == EngineStage::Pages => {
                 Err(unknown_outcome(&engine.machine).into())
             }
+            // The two errors are that of the submission, and that of the SQL.
             reply => Ok(Some(reply??)),
         }
     })

@@ -63,6 +63,7 @@ impl OldEngine {
         let synced = files::read_synced_bookmarks(folder)?;
         if is_converting {
             store.open(folder, CONVERTED_FILE)?;
+            // `is_imported` says that the final commit of the conversion has been applied.
             if self.pages.is_imported() {
                 // The conversion was complete, but a crash came before the rename.
                 return files::replace_by_converted(store, folder).map(|()| Some((EngineStage::Pages, store.bookmark)));
@@ -76,6 +77,7 @@ impl OldEngine {
         let [old_synced, store_synced] = synced.unwrap_or_default();
         check_includes(MAIN_FILE, bookmark, old_synced)?;
         check_includes(CONVERTED_FILE, store.bookmark, store_synced)?;
+        // The default bookmark means that the old file has applied no entry.
         let stage = match (bookmark == Bookmark::default(), is_converting) {
             (true, true) => return Err(DiskError::Damaged(format!("{MAIN_FILE} is lost"))),
             (true, false) => EngineStage::Blank,
@@ -86,6 +88,7 @@ impl OldEngine {
             self.sync_both(store)?;
         }
         self.local.legacy.pool.open(Source::File(self.local.main_file()));
+        // `last` is the index with its term. The later of the two bookmarks is that of the whole state.
         Ok(Some((stage, if bookmark.last() > store.bookmark.last() { bookmark } else { store.bookmark })))
     }
 
@@ -99,7 +102,9 @@ impl OldEngine {
                 }
                 Ok(())
             }
+            // The old file is still open, so a conversion is running.
             (Engine::Pages, &mut Some(Replica { bookmark, .. })) => self.convert(bookmark.index(), store, batch),
+            // The old file is closed, so a blank database has just chosen the page engine.
             (_, None) => store.apply(&self.local.build, batch),
         }
     }
@@ -125,9 +130,12 @@ impl OldEngine {
 
     /// Installs an image from another node that contains a file of the statement engine.
     pub fn import(store: &mut PageStore, path: &Path, file: &Path) -> Result<(), DiskError> {
+        // `path` is the database's folder, and `file` the image. An image from the middle of a conversion is split into
+        // two files. Any other is simply the old file.
         if !image::split(file, path)? {
             return folder::rename_to_main_file(path, file);
         }
+        // The closure would move the image into place. `split` has already written it under its final name.
         store.store.import(&*StdFolder::open(path)?, &StdFile::open(&path.join(CONVERTED_FILE))?, || Ok(()))
     }
 
@@ -150,8 +158,10 @@ impl OldEngine {
         let engine = match batch.apply_next(|_, command, _| Err(Peek::For(engine_of(stage, &command)))) {
             Err(Peek::For(engine)) => engine,
             Err(Peek::Node(error)) => return Err(error),
+            // The batch has no command, so the choice does not matter.
             Ok(_) => Engine::Statements,
         };
+        // The conversion may be waiting for a consistent copy of the old file, which is possible between two batches.
         let request = lock(&self.local.legacy.wants_snapshot).take();
         if let (Some(request), Some(replica)) = (request, &mut self.replica) {
             // The send fails if the conversion has given this attempt up.
@@ -174,6 +184,7 @@ impl OldEngine {
                 store.open(self.local.folder(), MAIN_FILE)?;
                 self.local.stage.send_replace(EngineStage::Pages);
             }
+            // The command is `Write::Convert`, which begins the conversion.
             (EngineStage::Statements, Engine::Pages) => {
                 store.open(self.local.folder(), CONVERTED_FILE)?;
                 self.local.stage.send_replace(EngineStage::Converting);
@@ -197,6 +208,7 @@ impl OldEngine {
     fn convert(&mut self, last: Index, store: &mut PageStore, batch: &mut Batch<'_, Machine>) -> Result<(), DiskError> {
         store.store.apply(|draft| {
             let mut is_pause = false;
+            // The closure decides whether a commit with this note is accepted.
             PageStore::apply_next(&self.local.build, draft, batch, |note| {
                 is_pause = matches!(note, Note::Pause);
                 match *note {
@@ -208,6 +220,7 @@ impl OldEngine {
                     _ => Ok(true),
                 }
             })?;
+            // Near its end, the conversion asks each node to hold its writes back for a moment.
             if is_pause && draft.has_accepted() {
                 self.local.legacy.pause();
             }

@@ -38,6 +38,7 @@ impl DiskStateMachine for Machine {
     /// The kinds of commands that this build can apply. The cluster refuses a command until all nodes list its kind.
     fn variants(&self) -> Vec<String> {
         let build = &self.local.build;
+        // A build can apply each version of a command up to its own.
         let commands = build.commands.iter().flat_map(|(name, handler)| {
             (1..=handler.version).map(move |version| wire::variant_of_command(name, version))
         });
@@ -60,6 +61,7 @@ impl DiskStateMachine for Machine {
         self.local.folder.get_or_init(|| path.to_owned());
         (self.bookmark, self.pages.bookmark) = Default::default();
         let stage;
+        // `OldEngine::open` returns `None` if the folder has only files of the page store.
         (stage, self.bookmark) = match self.old.open(&mut self.pages)? {
             Some(found) => found,
             None => (EngineStage::Pages, self.pages.open(path, MAIN_FILE)?),
@@ -91,11 +93,13 @@ impl DiskStateMachine for Machine {
     }
 
     fn export(&mut self) -> Result<Option<Arc<dyn Image>>, DiskError> {
+        // An image has the files of each engine that is open, so both during a conversion.
         let pages = self.store().map(Store::export).transpose()?;
         self.old.export(pages)
     }
 
     fn import(&mut self, path: &Path, file: &Path) -> Result<(), DiskError> {
+        // Local queries must wait until the new files are open and have caught up.
         self.local.set_current(false);
         // Close the files, which the image replaces.
         self.pages.store.give_up();
@@ -105,6 +109,7 @@ impl DiskStateMachine for Machine {
         if bytes_in_image(&image)?.is_none() {
             return OldEngine::import(&mut self.pages, path, file);
         }
+        // The store unpacks the rest of the image, and then calls the closure to move the file into place.
         self.pages.store.import(&*StdFolder::open(path)?, &image, || folder::rename_to_main_file(path, file))
     }
 
@@ -130,6 +135,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         match self.old.close().and(self.pages.store.close()) {
+            // The marker lets local queries run without a wait after the next start.
             Ok(()) if self.local.is_current() => folder::write_shutdown_marker(self.local.folder(), self.bookmark),
             Ok(()) => {}
             Err(error) => {

@@ -33,6 +33,7 @@ impl PageStore {
         // The other notes belong to a conversion, which is over.
         let admits = |note: &Note| Ok(matches!(note, Note::Events(_)));
         self.store.apply(|draft| {
+            // A draft has a size limit. The remaining commands come with the next batch.
             while PageStore::apply_next(build, draft, batch, admits)? && draft.has_room() {}
             Ok(batch.bookmark())
         })?;
@@ -54,6 +55,7 @@ impl PageStore {
                 // An SQL command is for the engine of release 0.1.2. The reply makes its sender repeat the write with
                 // this engine.
                 Write::Sql(_) => return Ok(Ok(Done::OtherEngine)),
+                // `OldEngine` has already begun the conversion, or that is over. So nothing is left to do.
                 Write::Convert => return Ok(Ok(Done::Nothing)),
             };
             let note = Some(&command.note).filter(|it| !it.is_empty()).and_then(|it| MessagePack.decode(it).ok());
@@ -61,6 +63,7 @@ impl PageStore {
                 draft.refuse(&command);
                 return Ok(Ok(Done::Nothing));
             }
+            // `digest` is the hash by which the nodes compare their states.
             draft.apply(command, Some(digest))?;
             // The store refuses some commits, such as one that is based on outdated pages. Their events never happened.
             if let Some(Note::Events(all)) = note

@@ -60,6 +60,7 @@ impl InlineQueries {
         };
         let mut reader = idle.unwrap_or_else(|| Reader::new(&self.source, CACHE_KIB));
         let began = Instant::now();
+        // `None` means that no waiting task can cancel the query, so only `TIME_MAX` ends it early.
         let rows = reader.read(now, TIME_MAX, None, |view| view.query(sql, params, Limit::Whole)).ok();
         let is_fast = rows.is_some() && began.elapsed() < TIME_MAX;
         let mut state = lock(&self.state);

@@ -122,6 +122,7 @@ impl Pool {
     pub fn close(&self) {
         self.refuse_new_queries();
         self.evict_queries();
+        // The write lock is granted only once no query holds its read lock.
         drop(self.0.running.write());
     }
 
@@ -192,7 +193,9 @@ impl Shared {
                 .stack_size(STACK_BYTES)
                 .spawn(move || shared.work())
             {
+                // The new thread counts as idle and woken until it reaches the queue.
                 Ok(_) => (queue.threads, queue.idle, queue.woken) = (queue.threads + 1, 1, 1),
+                // An existing thread will take the job later.
                 Err(_) if queue.threads > 0 => {}
                 Err(_) => queue.jobs.drain(..).for_each(|job| job(Err(Fault::transient("no thread can be started")))),
             }

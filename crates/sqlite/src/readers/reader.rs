@@ -84,7 +84,8 @@ impl Reader {
         #[allow(unused_mut, reason = "the hooks need it from rusqlite 0.41 on")]
         let mut connection = match (&mut self.storage, self.connection.take()) {
             (Storage::Pages(pages), last) => {
-                // `begin` returns whether the previous connection can be reused.
+                // A read takes no write lock, so the wait and the flag for essential writes do not matter. `begin`
+                // returns whether the previous connection can be reused.
                 match (pages.begin(Intent::Read, Duration::ZERO, false).map_err(Fault::transient)?, last) {
                     (true, Some(last)) => return Ok(last),
                     _ => pages.connect(access)?,
@@ -93,6 +94,7 @@ impl Reader {
             (Storage::File(_), Some(last)) => return Ok(last),
             (Storage::File(path), None) => add_functions_and_limits(legacy::connect(path, access)?)?,
         };
+        // A negative size is in KiB, and not in pages.
         connection.pragma_update(None, "cache_size", -self.cache_kib)?;
         connection.authorizer(Some(authorize)).checked()?;
         Ok(connection)
@@ -121,6 +123,7 @@ impl View<'_> {
         // Triggers and views of an imported file may use "double quotes" for strings.
         let result = double_quotes::allow_in_schema(self.connection, sql, |sql| {
             let mut statement = versions::prepare_one(self.connection, sql)?;
+            // `EXPLAIN` of a write only shows its plan, so it is allowed.
             if !statement.readonly() && statement.is_explain() == 0 {
                 return Err(not_allowed("a query cannot write: execute this statement").into());
             }
@@ -132,6 +135,7 @@ impl View<'_> {
                 _ => slow_log::timed(sql, || results::collect(&mut statement, limit)),
             }
         });
+        // `explain` names the limit that has ended the query, if any. This authorizer notes no reason, hence `None`.
         result.map_err(|failure| limits::explain(failure, None))
     }
 }

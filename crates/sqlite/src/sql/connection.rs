@@ -65,6 +65,7 @@ impl PagedFile {
         if self.file.begin(intent, wait, is_essential)? {
             return Ok(true);
         }
+        // The header of an SQLite file has 100 bytes.
         let mut header = [0; 100];
         self.file.with(|it| it.read(0, &mut header))?;
         Ok(std::mem::replace(&mut self.layout, LAYOUT.map(|at| header[at])) == self.layout)

@@ -29,6 +29,7 @@ pub(crate) fn allow_in_schema<T>(
 }
 
 fn is_unknown_column(failure: &Failure) -> bool {
+    // `Unknown` is rusqlite's name for the generic `SQLITE_ERROR`.
     match failure {
         Failure::Sqlite(
             Error::SqliteFailure(code, Some(message)) | Error::SqlInputError { error: code, msg: message, .. },
@@ -44,6 +45,7 @@ fn with_backticks(mut sql: &str) -> String {
         let token;
         (token, sql) = sql.split_at(slimcluster_script::token_length(sql));
         match token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            // Undo the escaping of double quotes, and escape backticks instead.
             Some(name) => strict.extend(["`", &name.replace("\"\"", "\"").replace('`', "``"), "`"]),
             None => strict.push_str(token),
         }

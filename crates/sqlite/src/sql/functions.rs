@@ -37,6 +37,7 @@ const UNARY: [(&str, Unary); 20] = [
 
 const BINARY: [(&str, Binary); 5] = [
     ("atan2", f64::atan2),
+    // `log(B, X)` is NULL unless the base is above 1, as in SQLite.
     ("log", |base, x| positive(x).ln() / positive(base.ln())),
     ("mod", |x, y| x % y),
     ("pow", f64::powf),

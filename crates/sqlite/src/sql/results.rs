@@ -65,6 +65,7 @@ pub(crate) fn bind(statement: &mut rusqlite::Statement<'_>, params: &[Value]) ->
     for place in places {
         let meant = dollar_number(statement, place).map(|number| number - first).filter(|at| *at < params.len());
         let twice = || SqlError::invalid("two parameters would get the same value: number all of them, from $1 on");
+        // A parameter without such a number takes the value at its own place, which counts from 1.
         versions::bind(statement, place, unused[meant.unwrap_or(place - 1)].take().ok_or_else(twice)?)?;
     }
     Ok(())
@@ -87,6 +88,7 @@ pub(crate) fn collect(statement: &mut rusqlite::Statement<'_>, mut limit: Limit<
             bytes += value.size();
             let bytes_max = match limit {
                 Limit::Bytes(bytes_max) => bytes_max,
+                // The first row may be larger, so that each stored row can be read.
                 Limit::Whole if !result.rows.is_empty() => RESULT_BYTES_MAX,
                 _ => ROW_BYTES_MAX,
             };
@@ -108,6 +110,7 @@ pub(crate) fn collect(statement: &mut rusqlite::Statement<'_>, mut limit: Limit<
         }
     }
     drop(found);
+    // A result without rows still has the names of its columns.
     if result.columns.is_empty() {
         result.columns = names(statement);
     }

@@ -21,6 +21,7 @@ static REFUSES_SEVERAL: LazyLock<bool> = LazyLock::new(|| {
 pub(crate) fn prepare_one<'a>(connection: &'a Connection, sql: &str) -> Result<CachedStatement<'a>, Failure> {
     let sql = sql.trim();
     let may_be_empty = text::first_word(sql).is_empty();
+    // Count the statements by compiling them, but only if the text may have none or an unnoticed second one.
     if may_be_empty || (!*REFUSES_SEVERAL && sql.trim_end_matches(';').contains(';')) {
         match statements(connection, sql).try_fold(0_usize, |count, statement| statement.map(|_| count + 1))? {
             0 => return Err(SqlError::invalid("the SQL has no statement").into()),

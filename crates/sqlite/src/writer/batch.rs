@@ -52,8 +52,10 @@ pub(super) fn run(worker: &Worker, file: DirectFile) {
         let is_reusable = match session.begin(LOCK_WAIT, worker.is_next_large()) {
             Ok(()) => run_batch(worker, &mut session, &file),
             Err(error) => {
+                // No call was taken yet. This only notes the failure, which explains the timeouts of the waiting calls.
                 worker.put_back(Vec::new(), Some(error));
                 std::thread::sleep(PAUSE);
+                // Nothing has run, so the connection stays usable.
                 true
             }
         };
@@ -73,14 +75,18 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
         Err(BatchAborted(error)) => {
             // The last call may have left partial changes. It gets the error, and the others run again in a new batch.
             calls.last().inspect(|culprit| culprit.answer(Err(error)));
+            // `put_back` skips the call that was just answered. `None` says that the cluster has caused no failure.
             worker.put_back(calls, None);
             return false;
         }
     };
     let note = if events.is_empty() { Vec::new() } else { Note::Events(events).encode() };
+    // With a fence, the commit applies only while that hold lasts.
     let machine = fence.map_or_else(|| worker.queue.machine.clone(), |fence| fence.machine);
     let sent = calls.clone();
-    // `Hidden` keeps other transactions from seeing the commit while it is pending.
+    // `Hidden` keeps other transactions from seeing the commit while it is pending, because the log may still reject
+    // it, for example for its fence. The closure submits it to the Raft log, and `commit` blocks until the log has
+    // decided.
     match file.commit(Kind::Hidden, calls.len(), note, |command| commit::submit(machine, command, sent)) {
         Ok(()) => {
             worker.on_committed();
@@ -89,6 +95,7 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
         }
         // The commit may still be applied, so these calls must not run again.
         Err(PageError::Unknown(_)) => commit::answer_unknown_outcome(&worker.queue.machine, &calls),
+        // Any other error proves that the commit was not applied, so the calls run again.
         Err(error) => worker.put_back(calls, Some(error)),
     }
     false

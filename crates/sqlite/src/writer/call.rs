@@ -51,8 +51,10 @@ impl Call {
     pub fn new(task: Task, options: &CallOptions, timeout: Duration, answer: oneshot::Sender<Result<Done>>) -> Self {
         let size = |it: &Statement| it.sql.len() + it.params.iter().map(Value::size).sum::<usize>();
         let (is_large, bytes) = match &task {
+            // A script is the output of `sqlite3 .dump`, or a `VACUUM`.
             Task::Write(Body::Statements(all)) => (script::is_script(all), all.iter().map(size).sum()),
             Task::Write(Body::Typed { bytes, .. }) => (false, bytes.len()),
+            // A migration or an import.
             _ => (true, 0),
         };
         Call {

@@ -34,12 +34,15 @@ pub(super) fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>
     let applied = if !recorded.is_empty() {
         // This crate already has a history. Take only timestamps from the other one, because the two may use the same
         // small numbers for different migrations.
+        // `split_off` returns the numbers from that bound on.
         listed.split_off(&schema::TIMESTAMP_NUMBER_MIN)
     } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
+        // The other tool has listed only migrations of this build, so its list can be trusted.
         listed
     } else if origin == Origin::Import || !listed.is_empty() || counted != 0 {
         applied_by_schema(file, migrations, counted)?
     } else {
+        // No other tool has migrated this database.
         return Ok(());
     };
     for (number, sql) in migrations.iter().filter(|(it, _)| applied.contains(it) && !recorded.contains_key(it)) {

@@ -41,8 +41,10 @@ impl Import {
         }
         // The running program relies on these migrations, so the imported data must get them too.
         let required_migrations = before.internal(schema::applied_migrations)?;
+        // SQLite's schema version, by which connections notice a changed schema. It is raised at the end.
         let version = script::schema_version(&before)?;
         drop(before);
+        // Empty the file. That changes only private pages until the commit.
         session.pages.file.resize(0).map_err(Fault::transient)?;
         // From here on, an SQL error is a fault of the imported file.
         let of_file = |fault| match fault {
@@ -50,6 +52,7 @@ impl Import {
             fault => fault.into(),
         };
         match self.read_dump()? {
+            // `Author::Dump` also lets the script create this crate's own tables.
             Some(dump) => script::run(&session.connect()?, Author::Dump, &dump).map_err(of_file)?,
             None => {
                 // This checks the file, and may copy it into a temporary folder, which lives as long as `_folder`.

@@ -155,6 +155,7 @@ impl WriteQueue {
     /// One round of the watchdog. Returns false if nothing is left to watch.
     fn poll(self: &Arc<Self>, now: Instant) -> bool {
         let mut state = lock(&self.state);
+        // Only the last call of the batch is running. The earlier ones have finished, and go back to the queue.
         if let (Some(call), Some(since)) = (state.running.last(), state.running_since)
             && now.saturating_duration_since(since) > call.hangs_after().saturating_add(GRACE)
         {
@@ -162,6 +163,7 @@ impl WriteQueue {
             state.dismiss_thread();
             if state.threads >= THREADS_MAX {
                 let name = self.machine.name();
+                // No further thread may start. This reports `NeedsRestart`, which fails the liveness probe.
                 self.machine.report_stuck(format!("{THREADS_MAX} writes to {name:?} hang in their code"));
             }
         }
@@ -170,6 +172,7 @@ impl WriteQueue {
         if state.file.is_none() && state.waiting.is_empty() {
             state.busy_since = None;
         }
+        // Keep polling while calls wait, or while the writer thread is busy.
         state.is_watched = !state.waiting.is_empty() || (state.file.is_some() && !state.is_asleep);
         state.is_watched
     }
@@ -179,11 +182,13 @@ impl WriteQueue {
         let failure = state.failure.clone();
         // This node is refusing writes because it is slow, which lasts for seconds at least. Fail the calls now, so
         // that their callers can go to another node.
+        // `slow_copy` is the error for such a refusal. Large calls, such as migrations, are exempt from it.
         let is_too_slow_to_write =
             failure == Some(PageError::slow_copy()) && self.attached.pages().figures().is_refusing;
         let mut error = None;
         state.end_waits(|call| {
             let is_over = is_too_slow_to_write && !call.is_large || call.is_late(now) || call.has_stopped_waiting();
+            // Compute the error once, and only if a call needs it.
             is_over.then(|| error.get_or_insert_with(|| refused(self.timeout_reason(failure.as_ref()))).clone())
         });
     }
@@ -213,6 +218,7 @@ impl WriteQueue {
             Some(PageError::Unavailable(reason) | PageError::Unknown(reason)) => {
                 Refused::NoLeader { reason: reason.clone() }
             }
+            // No other cause is known, so the call has probably waited too long behind other writes.
             _ => Refused::Overloaded,
         }
     }
@@ -248,6 +254,7 @@ impl State {
     }
 
     fn put_back(&mut self, calls: Vec<Arc<Call>>) {
+        // Go backward, so that the calls keep their order at the front of the queue.
         for call in calls.into_iter().rev().filter(|call| !call.has_stopped_waiting()) {
             self.waiting_bytes += call.bytes;
             self.waiting.push_front(call);

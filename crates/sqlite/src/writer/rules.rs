@@ -85,6 +85,7 @@ impl GuardedConnection {
         let author = self.set_author(Author::Library);
         let result = run(self).map_err(Failure::from);
         self.set_author(author);
+        // `explain` names the limit that has ended the statement, if any. `None`: the authorizer has denied nothing.
         result.map_err(|failure| limits::explain(failure, None))
     }
 
@@ -104,6 +105,7 @@ impl Deref for GuardedConnection {
 impl Rules {
     fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
         use AuthAction as A;
+        // A temporary table, view or trigger would be visible to later calls.
         self.is_altered |= context.database_name == Some("temp");
         match context.action {
             _ if self.author == Author::Library => Authorization::Allow,

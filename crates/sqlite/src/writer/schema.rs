@@ -35,6 +35,7 @@ pub(crate) fn applied_migrations(connection: &Connection) -> rusqlite::Result<BT
 
 /// Applies and records a migration. If it is already applied, this only checks that its text is unchanged.
 pub(super) fn migrate(connection: &GuardedConnection, number: u64, sql: &str) -> Result<(), Fault> {
+    // The first applied migration from this number on.
     match connection.internal(applied_migrations)?.range(number..).next() {
         Some((found, hash)) if *found == number => return Ok(text::check_migration(sql, hash)?),
         Some((later, _)) if number < TIMESTAMP_NUMBER_MIN => {
@@ -45,6 +46,7 @@ pub(super) fn migrate(connection: &GuardedConnection, number: u64, sql: &str) ->
     let has_only_seeds = connection.internal(has_only_seeds)?;
     script::run(connection, Author::User, sql)?;
     connection.internal(|it| {
+        // If all rows were seed rows before, those that exist now are too. `i64::MAX` counts all of them.
         if has_only_seeds && let (rows @ 1.., hash) = fingerprint(it, i64::MAX)? {
             store(it, "seed rows", rows)?;
             store(it, "seed hash", hash)?;

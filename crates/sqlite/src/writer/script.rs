@@ -21,6 +21,7 @@ pub(super) fn is_script(statements: &[Statement]) -> bool {
         return all.next().is_some_and(|it| Kind::of(it.sql) == Kind::Vacuum) && all.next().is_none();
     }
     // The output of `sqlite3 .dump` begins with this pragma.
+    // `nth(1)` requires a second statement, so that the pragma alone is no script.
     text::begins_with(text::without_comments(first), "PRAGMA foreign_keys") && all.nth(1).is_some()
 }
 
@@ -36,6 +37,7 @@ pub(super) fn run(connection: &GuardedConnection, author: Author, sql: &str) -> 
 pub(super) fn run_all(connection: &GuardedConnection, texts: &[Statement]) -> Result<Vec<Executed>, Fault> {
     within_call(connection, Author::User, |script, call| {
         let all = texts.iter().map(|text| call.run(script, &text.sql, &text.params)).collect::<Result<_, _>>()?;
+        // `check_whole` fails if the script has a `BEGIN` without its `COMMIT`.
         script.check_whole::<ScriptCall<'_>>().map(|()| all)
     })
 }
@@ -51,8 +53,12 @@ fn within_call<'a, T>(
     connection.set_prepared_statement_cache_capacity(0);
     let mut call =
         ScriptCall { work: CallTransaction::begin(connection)?, count: 0, params: &[], last: Executed::default() };
+    // `Origin::Program` requires that the foreign keys hold at the end, even if the script has switched them off.
     let mut script = Script::new(Origin::Program);
+    // `finish` runs the checks of the schema and of the foreign keys that the script has put off.
     let result = run(&mut script, &mut call).and_then(|value| script.finish(&mut call).map(|()| value));
+    // `end` commits or rolls back. Its outer error is one that aborts the whole batch, and the inner one is the
+    // script's.
     Ok(call.work.end(result)??)
 }
 
@@ -99,6 +105,7 @@ impl Connection for ScriptCall<'_> {
             Switch::ForeignKeys(is_on) => (DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on),
             Switch::NotDefensive => (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false),
         };
+        // The outer `internal` fails if the call is already broken, and the inner one lifts the authorizer's rules.
         self.work.internal(|connection| connection.internal(|it| it.set_db_config(setting, is_on).map(drop)))
     }
 
@@ -129,6 +136,7 @@ pub(super) fn schema_version(connection: &GuardedConnection) -> Result<i32, Faul
 /// Makes all connections load the schema again, also those that know a version up to `known`.
 pub(super) fn raise_schema_version(connection: &GuardedConnection, known: i32) -> Result<(), Fault> {
     let next = schema_version(connection)?.max(known).wrapping_add(1);
+    // Defensive mode ignores a write to `schema_version`.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
     connection.internal(|it| it.pragma_update(None, "schema_version", next))
 }

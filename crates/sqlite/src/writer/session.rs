@@ -48,6 +48,7 @@ impl Session {
 
     /// Takes the write lock for a batch. A slow node may refuse that, unless the batch `is_essential`.
     pub fn begin(&mut self, wait: Duration, is_essential: bool) -> Result<(), PageError> {
+        // `false` means that an import has changed the page size or the encoding, which SQLite reads only once.
         if !self.pages.begin(Intent::Write, wait, is_essential)? {
             self.connection = None;
         }
@@ -83,6 +84,7 @@ impl Session {
     fn try_run(&mut self, call: &Arc<Call>, now: WallTime) -> Result<Result<Effect>, BatchAborted> {
         let aborted = |fault: Fault| BatchAborted(fault.into());
         let connection = self.connection.take().map_or_else(|| self.connect(), Ok).map_err(aborted)?;
+        // The limits end the call's SQL if it takes too much time or memory, or if its caller stops waiting.
         let limits = || Limits::set(call.time_max, Some(Arc::clone(call) as _));
         if call.is_large {
             let _limits = limits();
@@ -103,6 +105,7 @@ impl Session {
                 "internal error: a migration or an import was run as an ordinary write; please report this bug",
             )),
         };
+        // Lift the limits first, so that they cannot interrupt the commit or the rollback.
         drop(limits);
         let effect = work.end(effect).map_err(aborted)?;
         // With `OR FAIL`, SQLite commits the part of a statement before its error. Only aborting the batch undoes that.
@@ -158,8 +161,10 @@ impl Session {
         let mut tx = Transaction::new(&mut recorder, handler.version, now);
         let applied = catch_unwind(AssertUnwindSafe(|| (handler.apply)(command, &mut tx)));
         let applied = applied.map_err(|panic| panicked(&*panic).with_context(format_args!("command {name:?}")))?;
+        // The outer error says that the command cannot be decoded, and the inner one is its own.
         let reply = applied.map_err(SqlError::invalid)??;
         let emitted = tx.events;
+        // 0 means that the command has not asked for its index, so nothing needs to be stored.
         let index = recorder.index.take().unwrap_or(Ok(0))?;
         if index > 0 {
             recorder.work.internal(|connection| schema::store_index(connection, index))?;
@@ -206,6 +211,7 @@ impl Backend for Recorder<'_, '_> {
             let applied = self.file.with(|it| it.bookmark()).map_err(Fault::transient)?.index();
             Ok(schema::last_index(connection)?.max(self.file.cluster().recovery_base() + applied.0) + 1)
         };
+        // A failure is kept in `self.index`, and fails the command at its end. The 0 is only a placeholder.
         Index(self.index.get_or_init(|| self.work.internal(next)).clone().unwrap_or(0))
     }
 }

@@ -60,6 +60,7 @@ impl<'a> CallTransaction<'a> {
     }
 
     pub fn execute(&mut self, sql: &str, params: &[Value]) -> Result<Executed, SqlError> {
+        // Fail at once if the transaction is broken, or the call has exceeded a limit.
         self.internal(|_| limits::check())?;
         rules::check_text(sql)?;
         let connection = self.connection;
@@ -109,6 +110,7 @@ impl<'a> CallTransaction<'a> {
 
     /// Decides how much a failure undoes, and returns the error for the caller.
     fn classify(&self, failure: Failure) -> SqlError {
+        // The reason, if the authorizer has denied the statement.
         let refusal = self.connection.take_refusal();
         if let Some(fault) = Fault::take_file_failure().or_else(|| limits::exceeded_limit(&failure)) {
             return self.mark_broken(Broken::Batch(fault));
@@ -120,6 +122,7 @@ impl<'a> CallTransaction<'a> {
         match limits::explain(failure, refusal) {
             fault @ Fault::Node(_) => self.mark_broken(Broken::Batch(fault)),
             fault if is_malformed => self.mark_broken(Broken::Batch(fault)),
+            // Autocommit mode means that no transaction is open any more, so the call cannot go on.
             Fault::Sql(error) if is_result_too_large || self.connection.is_autocommit() => {
                 self.mark_broken(Broken::Call(error))
             }

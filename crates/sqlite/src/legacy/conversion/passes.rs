@@ -42,11 +42,13 @@ pub(super) async fn take_turn(conversion: &Arc<Conversion>) {
     };
     match tokio::task::spawn_blocking(move || copier.run()).await.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(()) => log!(INFO, database = machine.name(), "the conversion to pages is done"),
+        // Another node has finished the conversion.
         Err(_) if conversion.engine.local.stage() == EngineStage::Pages => {}
         Err(error) => {
             if let Some(DiskError::Damaged(reason)) = error.downcast_ref() {
                 machine.report_damage(reason);
             }
+            // Log an error only if it differs from the previous one.
             let progress = format!("the conversion tries again: {error}");
             if lock(&conversion.progress).replace(progress.clone()).as_ref() != Some(&progress) {
                 log!(WARN, database = machine.name(), "{progress}");
@@ -84,10 +86,14 @@ impl Copier {
             self.commit_and_continue(&Note::Pause)?;
             std::thread::sleep(WRITES_ARRIVE_WITHIN);
             let snapshot = self.snapshot(&Note::Pause)?;
+            // `after` is the last log entry that the copy includes.
             let after = snapshot.index.0;
             self.copy(snapshot, &Note::Pause)?;
+            // Commit the rest of the copy, so that a refusal of the final commit loses no pages.
             self.commit_and_continue(&Note::Pause)?;
             let version = self.file.with(|it| it.version());
+            // `Kind::Import` marks the page store as complete. Each node switches to the page engine when it applies
+            // this.
             match self.commit(Kind::Import, &Note::Converted { after }) {
                 // A write came after the snapshot, so the commit was refused.
                 Err(PageError::Displaced) => self.continue_at(version)?,
@@ -118,6 +124,7 @@ impl Copier {
             image.read(offset, &mut old)?;
             // The old engine ends each page with a checksum of its own, which the page store does not use.
             old[PAGE_BYTES - CHECKSUM_BYTES..].fill(0);
+            // A short read means that the page store does not have this page yet.
             if self.file.with(|it| it.read(offset, &mut new))? < PAGE_BYTES || old != new {
                 self.file.write(offset, &old)?;
             }
@@ -127,6 +134,7 @@ impl Copier {
                 *lock(&self.conversion.progress) = Some(format!("{} of {} MiB are sent", sent >> 20, bytes >> 20));
             }
         }
+        // Give the copy exactly the size of the old file.
         Ok(self.file.resize(bytes)?)
     }
 
@@ -144,6 +152,7 @@ impl Copier {
     }
 
     fn begin(&self) -> Result<(), BoxError> {
+        // End the previous transaction, if there is one.
         self.file.end();
         // Take the write lock, and read only committed pages. `true` keeps a slow node from refusing the write.
         self.file.begin(Intent::WriteSettled, WAIT_MAX, true)?;
@@ -155,6 +164,8 @@ impl Copier {
 
     fn commit(&self, kind: Kind, note: &Note) -> Result<(), PageError> {
         let machine = self.conversion.engine.machine.clone();
+        // The 1 is the number of callers whose writes the commit combines. The closure submits it to the Raft log, and
+        // reports each failure as an unknown outcome.
         self.file.commit(kind, 1, note.encode(), move |command| async move {
             let result = machine.submit_within(WAIT_MAX, command.into()).await;
             result.map(drop).map_err(|error| PageError::Unknown(error.to_string()))

@@ -51,6 +51,7 @@ impl Conversion {
             progress: Default::default(),
             is_due: Default::default(),
         });
+        // Enter the database's tokio runtime, because `answer` runs its handler on the current one.
         let _runtime = engine.attached.runtime().enter();
         let asked = Arc::clone(&conversion);
         engine.machine.cluster().answer(&conversion.topic(), move |_, question| {
@@ -63,6 +64,7 @@ impl Conversion {
 
     /// Begins the conversion, unless it has begun. Returns whether it is done.
     pub async fn ensure_started(&self) -> Result<bool> {
+        // A linearizable read, because another node may have begun the conversion.
         self.engine.machine.latest().await?;
         if self.engine.local.stage() < EngineStage::Converting {
             self.begin(IS_READY).await?;
@@ -105,7 +107,9 @@ impl Conversion {
         // Each node announces whether its build has the command that begins a conversion.
         match self.engine.support(CONVERT) {
             Support::Everywhere => {}
+            // A node has not attached the database yet, so its build is unknown. Keep the times.
             Support::Unattached(_) => return false,
+            // A node has the old release, so the day begins anew.
             Support::OlderBuilds(_) => {
                 *day = None;
                 let _ = fs::remove_file(path);
@@ -116,6 +120,7 @@ impl Conversion {
             let [since, seen] = serde_json::from_slice::<[u64; 2]>(&fs::read(&path).ok()?).ok()?.map(WallTime);
             (since <= seen && seen <= now && now <= seen + STOP_MAX).then_some(since)
         };
+        // `WallTime(0)` makes the next step write the file at once.
         let [since, seen] = day.get_or_insert_with(|| [stored().unwrap_or(now), WallTime(0)]);
         if now >= *seen + SAVE_EVERY {
             *seen = now;
@@ -158,6 +163,7 @@ impl Conversion {
     pub async fn answer_operator(&self) -> slimcluster::Result<ActionAnswer> {
         let progress = || lock(&self.progress).clone().unwrap_or_else(|| "a node sends its file".to_owned());
         match self.ensure_started().await {
+            // `Whole` ends the operator's command, here without a text. `Running` says that the work goes on.
             Ok(true) => Ok(ActionAnswer::Whole(Vec::new())),
             Ok(false) => Ok(ActionAnswer::Running(progress())),
             Err(Error::Sql(refusal)) => Err(ExtensionError::not_applied(409, refusal).into()),
@@ -182,6 +188,8 @@ impl Conversion {
         // Only the statement engine has this WAL file.
         let old = folders.filter(|folder| folder.join(WAL).exists());
         let bytes: u64 = old.flat_map(|folder| folder.join(MAIN_FILE).metadata()).map(|file| file.len()).sum();
+        // The copies, plus spare room of twice their size or `SPARE_BYTES_MAX`. Rounding up to 64 MiB keeps the text
+        // the same while the files grow a little, so that it is not logged again.
         let needed = (bytes + SPARE_BYTES_MAX.min(2 * bytes)).next_multiple_of(64 << 20);
         let disk = rustix::fs::statvfs(&file).ok()?;
         (disk.f_bavail.saturating_mul(disk.f_frsize) < needed)

@@ -24,6 +24,7 @@ pub(super) fn command(
     digest: &mut Digest,
 ) -> Result<Result<Done, SqlError>, Broken> {
     let mut events = Vec::new();
+    // The log index at which an unfinished import began. Such an import blocks all other writes.
     let import = work.import();
     let reply = match body {
         Body::BeginImport => begin_import(&mut work, import.is_some(), cx.index().0),
@@ -36,10 +37,13 @@ pub(super) fn command(
             // The log index goes back after a restore or a recovery. Adding the recovery base keeps the number rising.
             let mut backend = CommandBackend { work: &mut work, index: Index(cx.recovery_base() + cx.index().0) };
             let mut tx = Transaction::new(&mut backend, version, cx.wall_time());
+            // A handler also runs the older versions of its command.
             let handler = build.commands.get(name.as_str()).filter(|handler| version <= handler.version);
             let unknown = || format!("this build does not have version {version} of it");
             let applied = handler.ok_or_else(unknown).and_then(|handler| (handler.apply)(&bytes, &mut tx));
             events = tx.events;
+            // Other nodes may be able to run this command, so an error reply would make the nodes differ. `Failed`
+            // stops this node's database instead.
             let unreadable = |reason| {
                 let index = cx.index();
                 DiskError::Failed(format!(
@@ -86,6 +90,7 @@ fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, Sql
     let number = Value::Integer(number.cast_signed());
     let next = "SELECT number, hash FROM _slimcluster_migrations WHERE number >= ? ORDER BY number LIMIT 1";
     match work.internal(next, std::slice::from_ref(&number))?.optional::<(i64, String)>()? {
+        // The migration has already run, so only check that its text is the same.
         Some((found, hash)) if Value::Integer(found) == number => check_migration(sql, &hash)?,
         Some((later, _)) => {
             return Err(SqlError::invalid(format!("migration {later} has run: give it a higher number")));
@@ -104,6 +109,7 @@ fn migrate(work: &mut Execution<'_>, number: u64, sql: &str) -> Result<Done, Sql
 fn begin_import(work: &mut Execution<'_>, is_unfinished: bool, index: u64) -> Result<Done, SqlError> {
     // This turns off foreign keys and SQLite's defensive mode.
     work.allow_import()?;
+    // Shadow tables hold the data of a virtual table, and are dropped with it.
     let objects = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' AND type <> 'shadow' ORDER BY name";
     let mut objects: Vec<(String, String)> = work.internal(objects, &[])?.decode()?;
     objects.retain(|(name, _)| !name.starts_with(OWN_PREFIX) && !name.starts_with("sqlite_"));
@@ -127,7 +133,9 @@ fn import_step(work: &mut Execution<'_>, step: ImportStep) -> Result<Done, SqlEr
             let names = columns.iter().map(|column| quoted(column)).collect::<Vec<_>>().join(", ");
             let table = quoted(&table);
             let marks = vec!["?"; columns.len()].join(", ");
-            // An empty table may not exist: SQLite creates `sqlite_sequence` only when it needs it.
+            // A new table may already have rows: a virtual table fills its shadow tables when it is created, and
+            // inserts fill `sqlite_sequence`. The rows of the file replace those. Skip this if the file has none,
+            // because `sqlite_sequence` may not exist then.
             if is_first && !rows.is_empty() {
                 work.internal(&format!("DELETE FROM {table}"), &[])?;
             }

@@ -61,6 +61,7 @@ pub(super) fn apply(writer: &mut Writer, local: &LocalState, batch: &mut Batch<'
                 ));
             }
         }
+        // The rollback has undone the whole batch, so begin again with its first command.
         batch.rewind();
     }
 }
@@ -72,15 +73,19 @@ fn try_batch(
     plan: &RetryPlan,
 ) -> Result<(), BatchStop> {
     writer.begin(batch.is_stopping())?;
+    // Only a try without known results limits the growth of the file. A retry repeats commands that stayed within the
+    // limit.
     writer.limit_growth(plan.succeeded.is_none().then_some(GROWTH_BYTES_MAX))?;
     let mut count = 0;
-    // Full-text search writes after the end of a command, so the next savepoint or the commit has its errors.
+    // Handles an error after `count` commands. Full-text search writes after the end of a command, so the next
+    // savepoint or the commit has its errors.
     let after_commands = |count: usize, broken| match (broken, count.checked_sub(1)) {
         (Broken::Node(error), _) => BatchStop::Node(error),
         // The commands themselves stayed within the growth limit. Run them again without it.
         (Broken::GrowthLimit, Some(_)) if plan.succeeded.is_none() => {
             BatchStop::Again(RetryPlan { succeeded: Some(count), ..RetryPlan::default() })
         }
+        // Blame the last command, unless this try has already left it out.
         (broken, Some(last)) if plan.failure.is_none() || plan.succeeded != Some(last) => {
             BatchStop::Again(RetryPlan { succeeded: Some(last), failure: Some(broken.reply()), ..RetryPlan::default() })
         }
@@ -99,6 +104,7 @@ fn try_batch(
                 log!(WARN, "entry {} is skipped, as {SKIP_VARIABLE} asks", cx.index());
                 return Ok(Err(SqlError::invalid("an operator has skipped this write")));
             }
+            // The health check names this entry if it takes too long.
             local.legacy.set_running_entry(Some(cx.index()));
             if plan.succeeded == Some(count)
                 && let Some(failure) = &plan.failure
@@ -111,8 +117,10 @@ fn try_batch(
                     return Err(BatchStop::End);
                 }
                 writer.limit_growth(None)?;
+                // A stale connection ends the batch after this command.
                 writer.mark_stale();
             }
+            // A command that has succeeded before must not be interrupted now, so it gets the larger budget too.
             let has_extended_budget = plan.has_extended_budget || plan.succeeded.is_some();
             let work = Execution::begin(writer, cx, body.is_large(), has_extended_budget);
             let work = work.map_err(|broken| after_commands(count, broken))?;
@@ -120,6 +128,7 @@ fn try_batch(
         });
         match applied {
             Ok(true) => count += 1,
+            // `false` means that the batch has no further command.
             Ok(false) | Err(BatchStop::End) => break,
             Err(stop) => return Err(stop),
         }

@@ -30,6 +30,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
+    /// Notes a row that SQLite's update hook has reported.
     pub(super) fn on_row(&mut self, action: Action, table: &str, rowid: i64) {
         self.count += 1;
         self.add(xxh3_64_with_seed(table.as_bytes(), rowid.cast_unsigned()) ^ action as u64);
@@ -39,9 +40,12 @@ impl Changes {
         }
     }
 
-    /// SQLite does not report the rows of a table without rowids. The parameters of the statement stand for them.
+    /// Notes a statement that has changed more rows than SQLite's update hook has reported. The hook skips tables
+    /// without rowids, for example, and such rows cannot be read again by a rowid. So the digest takes the number of
+    /// changed `rows`, and the statement's parameters in place of their contents.
     pub(super) fn on_unreported(&mut self, rows: u64, params: &[Value]) {
         self.add(rows);
+        // Each parameter is hashed alone, from the seed 0.
         params.iter().for_each(|param| self.add(hash(0, param.borrowed())));
     }
 
@@ -50,7 +54,8 @@ impl Changes {
     pub(super) fn add_to(mut self, digest: &mut Digest, connection: &Connection) {
         let written = std::mem::take(&mut self.written);
         for rows in written.chunk_by(|one, other| one.0 == other.0) {
-            // The mark is an SQL comment that keeps this crate's cached statements apart from those of users.
+            // `INTERNAL_MARK` is an SQL comment that gives this statement its own entry in the statement cache. A
+            // user's statement with the same text would otherwise reuse it, and bypass the authorizer.
             let sql = [INTERNAL_MARK, "SELECT * FROM ", &quoted(&rows[0].0), " WHERE _rowid_ = ?"].concat();
             let Ok(mut query) = connection.prepare_cached(&sql) else { continue };
             for (_, rowid) in rows {

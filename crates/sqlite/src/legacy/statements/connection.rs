@@ -27,9 +27,11 @@ pub(crate) fn connect(path: &Path, access: OpenFlags) -> rusqlite::Result<Connec
 }
 
 pub(crate) fn bookmark(connection: &Connection) -> Result<Bookmark, DiskError> {
-    // The mark is an SQL comment that keeps this crate's cached statements apart from those of users.
+    // `INTERNAL_MARK` is an SQL comment that gives this statement its own entry in the statement cache. A user's
+    // statement with the same text would otherwise reuse it, and bypass the authorizer.
     let query = connection.prepare_cached(&[INTERNAL_MARK, "SELECT bookmark FROM _slimcluster_state"].concat());
     let bytes: Option<Vec<u8>> =
         query.and_then(|mut query| query.query_row([], |row| row.get(0))).map_err(node_error)?;
+    // The column is NULL until the first command is applied.
     bytes.map_or(Ok(Bookmark::default()), |bytes| Bookmark::from_bytes(&bytes))
 }

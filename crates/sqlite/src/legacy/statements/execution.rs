@@ -62,6 +62,8 @@ impl Broken {
 
     /// The error of a statement of this crate.
     pub(super) fn of(error: rusqlite::Error) -> Self {
+        // A really full disk becomes `Fault::Node`. Otherwise, this code means that `max_page_count` or another size
+        // limit is reached.
         let is_full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
         match Fault::from(error) {
             Fault::Node(error) => Broken::Node(error),
@@ -93,6 +95,8 @@ impl<'a> Execution<'a> {
     ) -> Result<Self, Broken> {
         writer.run("SAVEPOINT command").map_err(Broken::of)?;
         let steps_max = if is_large { STEPS_OF_A_MIGRATION_MAX } else { STEPS_MAX };
+        // The arguments are the seed of `random()`, which is equal on all nodes, and the count of all steps at which
+        // the command is interrupted. That is normally 5 % above the limit.
         writer.begin_command(
             cx.rng().next(),
             if has_extended_budget { steps_max * EXTENDED_BUDGET_FACTOR } else { steps_max + steps_max / 20 },
@@ -114,6 +118,8 @@ impl<'a> Execution<'a> {
 
     /// Runs one statement of this crate, which may do everything.
     pub(super) fn internal(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
+        // The mark is an SQL comment. It keeps users from reusing this cached statement, which would bypass the
+        // authorizer.
         Ok(self.run_cached(Author::Library, &format!("{INTERNAL_MARK}{sql}"), params)?.returned)
     }
 
@@ -137,6 +143,8 @@ impl<'a> Execution<'a> {
             };
             let Some((steps, result)) = writer.as_author(Author::Migration, run) else { break };
             self.classify(steps, result).map_err(|error| error.with_context(format_args!("statement {number}")))?;
+            // SQLite ignores `PRAGMA foreign_keys` within a transaction. So the authorizer notes its value, and it is
+            // applied here.
             if let Some(is_on) = writer.take_foreign_keys() {
                 self.configure(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on)?;
                 is_unchecked |= !is_on;
@@ -163,6 +171,7 @@ impl<'a> Execution<'a> {
 
     fn configure(&mut self, setting: DbConfig, is_on: bool) -> Result<(), SqlError> {
         let result = self.writer.connection.set_db_config(setting, is_on);
+        // A setting takes no steps.
         self.classify(0, result.map(drop).map_err(Failure::Sqlite))
     }
 
@@ -177,6 +186,8 @@ impl<'a> Execution<'a> {
             Err(failure) => (0, Err(failure)),
         });
         let returned = self.classify(steps, result)?;
+        // This returns the number of changed rows. The parameters go into the digest for rows that SQLite does not
+        // report.
         let changes = writer.end_statement(before, params);
         Ok(Executed { changes, last_insert_rowid: writer.connection.last_insert_rowid(), returned })
     }
@@ -184,6 +195,7 @@ impl<'a> Execution<'a> {
     /// Decides what the result of a statement means, alike on all nodes.
     fn classify<T>(&mut self, steps: u64, result: Result<T, Failure>) -> Result<T, SqlError> {
         self.steps += steps;
+        // The reason, if the authorizer or a function has denied the statement.
         let refusal = self.writer.take_refusal();
         let code = result.as_ref().err().and_then(Failure::code);
         let is_interrupted = code == Some(ErrorCode::OperationInterrupted);
@@ -200,8 +212,11 @@ impl<'a> Execution<'a> {
                 SqlErrorKind::NotAllowed,
                 format!("the rowid {} is refused, because SQLite would choose the next ones at random", i64::MAX),
             )),
+            // Autocommit mode means that SQLite has rolled back the transaction of the whole batch.
             (Err(Fault::Sql(error)), _) if self.writer.connection.is_autocommit() => Broken::Reply(error),
             (Err(Fault::Sql(error)), _) => {
+                // SQLite has undone only this statement, so the command may go on. `on_rollback` marks the connection
+                // for replacement if it may remember a setting that was undone.
                 self.writer.on_rollback();
                 return Err(error);
             }

@@ -100,6 +100,7 @@ impl Files {
     /// Moves the pages of the WAL into the main file, if it is time for that.
     pub(super) fn limit_wal(&mut self, writer: &Writer) -> Result<(), DiskError> {
         let pages = writer.wal_pages();
+        // The WAL has shrunk, so SQLite has started it anew.
         if pages < self.checkpointed_at {
             self.checkpointed_at = 0;
         }
@@ -132,6 +133,7 @@ impl Files {
         self.end_image();
         if !self.checkpoint(writer, "FULL")? {
             let now = Instant::now();
+            // Count from the first blocked export, unless the last one was so long ago that this is a new request.
             let since =
                 self.export_blocked.filter(|(_, last)| now - *last < IMAGE_WITHIN).map_or(now, |(first, _)| first);
             self.export_blocked = Some((since, now));
@@ -215,6 +217,7 @@ impl Image for MainFileImage {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        // Checksums cover whole pages, so read from the start of the first page to the end of the last one.
         let skipped = offset % PAGE;
         let pages = self.main.pages(offset - skipped, (skipped + buffer.len() as u64).next_multiple_of(PAGE));
         // This comes after the read, because a checkpoint may have begun meanwhile.

@@ -64,6 +64,8 @@ fn read(path: &Path, parts: &mpsc::Sender<Part>) -> Result<(), Failure> {
     let file = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
     file.execute_batch("BEGIN")?;
     // A virtual table creates its own shadow tables. They get the rows of those in the file.
+    // `wr` says whether a table is WITHOUT ROWID. `sqlite_sequence` comes last, because inserts into other tables
+    // change it.
     let objects = "SELECT s.name, coalesce(t.type, s.type), s.sql, coalesce(t.wr, 0) FROM sqlite_schema s
                    LEFT JOIN pragma_table_list t ON s.type = 'table' AND t.schema = 'main' AND t.name = s.name
                    WHERE s.sql NOT NULL AND s.name NOT LIKE 'sqlite_stat%' ORDER BY s.name = 'sqlite_sequence', s.rowid";
@@ -159,6 +161,7 @@ impl SchemaObject {
                     format!("a row of {:?} has {size} bytes, and at most {ROW_BYTES_MAX} fit", self.name).into()
                 );
             }
+            // Send the collected rows at the end of the table, or before they exceed the size of a command.
             if row.is_none() || bytes + size > PART_BYTES {
                 let table = self.name.clone();
                 let columns = columns.clone();
@@ -181,8 +184,10 @@ impl SchemaObject {
         let is_rowid = "SELECT EXISTS (SELECT 1 FROM pragma_table_xinfo(?1) WHERE pk)
                         AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')";
         let needs_rowid = self.has_rowid && !file.query_row(is_rowid, [&self.name], |row| row.get::<_, bool>(0))?;
+        // The rowid has three names, and a column may hide each of them. Take the first one that is free.
         let is_free = |name: &&str| needs_rowid && !all.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
         let rowid = ["_rowid_", "rowid", "oid"].into_iter().find(is_free).map(str::to_owned);
+        // Hidden columns, such as generated ones, cannot be inserted.
         Ok(rowid.into_iter().chain(all.into_iter().filter(|(_, is_hidden)| !is_hidden).map(|(name, _)| name)).collect())
     }
 }

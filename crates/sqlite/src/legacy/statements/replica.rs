@@ -78,6 +78,7 @@ impl Replica {
             return Ok(Err("a backup or another node reads the database"));
         }
         let Some(image) = self.export()? else { return Ok(Err("a long query reads the database")) };
+        // `take_written` returns the pages written since the previous snapshot, and `true` keeps that tracking on.
         Ok(Ok(Snapshot { image, index: self.bookmark.index(), changed: vfs::take_written(true) }))
     }
 

@@ -91,6 +91,7 @@ impl Rules {
 fn changes_schema(action: AuthAction<'_>) -> bool {
     use AuthAction as A;
     match action {
+        // The tables `sqlite_stat*` hold the statistics of the query planner, so a write to them may change plans.
         A::Insert { table_name } | A::Update { table_name, .. } | A::Delete { table_name } => {
             begins_with(table_name, "sqlite_stat")
         }

@@ -56,6 +56,7 @@ pub(super) struct CommandTime(());
 
 impl CommandTime {
     pub(super) fn set(time: WallTime) -> Self {
+        // `time` is in microseconds since 1970.
         NOW.set(Some(EPOCH + (time.0 / 1_000).cast_signed()));
         SORTED_BYTES.set(0);
         CommandTime(())
@@ -79,6 +80,7 @@ fn temporary_path() -> [u8; PATH_BYTES] {
     let path = DATABASE.with_borrow(|database| database.with_file_name(name));
     let mut bytes = [0; PATH_BYTES];
     let path = path.as_os_str().as_encoded_bytes();
+    // The last 8 bytes always stay zero.
     if let Some(beginning) = bytes[..PATH_BYTES - 8].get_mut(..path.len()) {
         beginning.copy_from_slice(path);
     }
@@ -182,6 +184,7 @@ fn system() -> *mut ffi::sqlite3_vfs {
             xCurrentTimeInt64: Some(current_time),
             ..*system
         };
+        // The 0 keeps this layer from becoming the default of the process.
         ffi::sqlite3_vfs_register(Box::into_raw(Box::new(ours)), 0);
         // This is the only hook for the time zone. It serves the whole process, and changes nothing outside commands.
         // With the argument 2, this test control makes SQLite call our function instead of `localtime`.
@@ -218,6 +221,7 @@ unsafe extern "C" fn open(
     unsafe {
         let system = system();
         let layer = file.byte_add(offset_of_layer((*system).szOsFile)).cast::<Layer>();
+        // SQLite passes no name for a temporary file, and would choose a system folder.
         if name.is_null() {
             let path = &raw mut (*layer).path;
             path.write(MaybeUninit::new(temporary_path()));
@@ -236,6 +240,7 @@ unsafe extern "C" fn open(
         (*layer).methods = methods;
         (*layer).system = (*file).pMethods;
         (*layer).flags = flags;
+        // `methods` is the first field, so `read` and `write` find the whole `Layer` through this pointer.
         (*file).pMethods = layer.cast();
         ffi::SQLITE_OK
     }
@@ -291,6 +296,7 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, buffer: *const c_void, 
     let (layer, mut bytes) =
         unsafe { (&*(*file).pMethods.cast::<Layer>(), slice::from_raw_parts(buffer.cast::<u8>(), length as usize)) };
     let mut page: [u8; PAGE_BYTES];
+    // Only a write of exactly one page gets a checksum. The others are headers in the WAL.
     if layer.flags & (ffi::SQLITE_OPEN_MAIN_DB | ffi::SQLITE_OPEN_WAL) != 0
         && let Ok(whole) = bytes.try_into()
     {

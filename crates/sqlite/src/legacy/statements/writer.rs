@@ -104,6 +104,8 @@ impl Writer {
         let on_steps = move || {
             let mut shared = lock(&of_steps);
             shared.steps_left = shared.steps_left.saturating_sub(STEPS_PER_CHECK.into());
+            // Returning true interrupts the statement. Statements outside a command, such as the commit, are never
+            // interrupted.
             shared.rules.is_in_statement && (shared.steps_left == 0 || shared.is_stopping.load(Ordering::Relaxed))
         };
         connection.progress_handler(STEPS_PER_CHECK.into(), Some(on_steps)).checked()?;
@@ -139,6 +141,8 @@ impl Writer {
 
     /// Call this after a statement, a command or a batch was rolled back.
     pub(super) fn on_rollback(&self) {
+        // Full-text search in SQLite before 3.55 remembers a setting that was rolled back. Only a new connection
+        // forgets it.
         if self.leaks.undone_settings {
             self.mark_stale();
         }
@@ -173,6 +177,7 @@ impl Writer {
     pub(super) fn limit_growth(&self, bytes: Option<u64>) -> Result<(), DiskError> {
         let pages = match bytes {
             Some(bytes) => self.query_number("PRAGMA page_count")? + bytes / PAGE_BYTES as u64,
+            // No limit: SQLite lowers this to the largest page count that it supports.
             None => u32::MAX.into(),
         };
         self.query_number(&format!("PRAGMA max_page_count = {pages}")).map(drop)
@@ -180,6 +185,8 @@ impl Writer {
 
     /// Commits the batch together with its bookmark, the position of its last log entry.
     pub(super) fn commit(&self, bookmark: Bookmark) -> Result<(), Broken> {
+        // `INTERNAL_MARK` is an SQL comment. It keeps users from reusing this cached statement, which would bypass the
+        // authorizer.
         let store =
             self.connection.prepare_cached(&[INTERNAL_MARK, "UPDATE _slimcluster_state SET bookmark = ?"].concat());
         store
@@ -194,6 +201,7 @@ impl Writer {
         if !self.connection.is_autocommit() && self.run("ROLLBACK").is_err() {
             self.mark_stale();
         }
+        // Discard the file error of the failed batch, so that it is not blamed on the next one.
         take_file_error();
     }
 }
@@ -222,7 +230,7 @@ impl Writer {
         result
     }
 
-    /// The rows that the connection has changed, and those of them that SQLite has reported.
+    /// The rows that the connection has changed, and those that SQLite's update hook has reported in this command.
     pub(super) fn count_changes(&self) -> (u64, u64) {
         (self.connection.total_changes(), lock(&self.shared).changes.count)
     }
@@ -234,6 +242,8 @@ impl Writer {
         let reported = shared.changes.count - before.1;
         // After other statements than INSERT, UPDATE and DELETE, SQLite still names the changes of an earlier one.
         let own = if all > 0 && !shared.rules.has_changed_schema { self.connection.changes() } else { 0 };
+        // The update hook misses some rows, such as those of a table without rowids. The digest, by which nodes compare
+        // their changes, then takes their number and the parameters in place of their contents.
         if all > reported {
             shared.changes.on_unreported(own, params);
         }
@@ -244,6 +254,8 @@ impl Writer {
     pub(super) fn add_changes_to(&self, digest: &mut Digest) -> Result<(), DiskError> {
         let changes = std::mem::take(&mut lock(&self.shared).changes);
         changes.add_to(digest, &self.connection);
+        // `add_to` ignores the errors of its queries. A failure of a file must still be reported, or the digest would
+        // be wrong.
         take_file_error().map_or(Ok(()), Err)
     }
 
