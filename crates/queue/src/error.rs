@@ -108,6 +108,7 @@ pub(crate) fn check_range<T: PartialOrd + Debug>(
 pub(crate) fn check_name(option: &'static str, name: &str, bytes_max: usize) -> Result<(), QueueError> {
     if name.is_empty() || name.len() > bytes_max {
         let remedy = format!("give it 1 to {bytes_max} bytes");
+        // The message reads, for example, "the key of 600 bytes is refused". It leaves out the name, which may be huge.
         return Err(QueueError::option(option, format_args!("of {} bytes", name.len()), remedy));
     }
     Ok(())

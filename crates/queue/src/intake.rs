@@ -96,6 +96,7 @@ impl JobText {
         if queue.contains('\0') {
             return Err(QueueError::option("the queue name", queue, "SQL needs a name without NUL"));
         }
+        // The queue's size limit goes into the row, too, because the push of this row must carry it.
         let options = serde_json::to_string(&(&job.options, bytes_max)).map_err(unreadable)?;
         let push = job.encoded(bytes_max)?;
         // A job that never fits would block all later rows of its queue. The limit is half of the queue, because
@@ -128,6 +129,7 @@ impl Intake {
     /// `source` names the outbox. The cluster rejects all commands of this handle once `hold` is lost, so a former
     /// relay cannot push a row again.
     pub fn new(queues: &Queues, queue: &str, source: &str, hold: &Hold) -> Result<Self, QueueError> {
+        // `fenced` returns a handle whose commands depend on `hold`.
         let [plain, with_receipts] = [&queues.plain, &queues.with_receipts].map(|machine| hold.fenced(machine));
         Ok(Intake { queue: queues.queue(queue)?, plain, with_receipts, prefix: format!("{source}/") })
     }
@@ -137,9 +139,11 @@ impl Intake {
     pub async fn push(&self, rows: &[Pending]) -> (usize, Option<QueueError>) {
         let mut queued = 0;
         let all = async {
+            // This fails while a node is near its memory limit.
             self.queue.service.check_memory()?;
             while queued < rows.len() {
                 for reply in self.submit_all(self.next_commands(&rows[queued..])?).await {
+                    // A duplicate counts as queued. A refusal, such as a full queue, ends the push.
                     Pushed::from_reply(reply?)?;
                     queued += 1;
                 }
@@ -188,6 +192,7 @@ impl Intake {
         let mut commands = Vec::new();
         let mut ordered_keys = BTreeSet::new();
         for row in rows {
+            // An invalid row ends the batch. It is reported once it comes first, when all rows before it are queued.
             let push = match row.checked() {
                 Ok(push) if !push.ordered || ordered_keys.insert(push.content.key()) => push,
                 Err(error) if commands.is_empty() => return Err(error),
@@ -204,6 +209,7 @@ impl Intake {
     }
 
     async fn submit_all(&self, commands: Vec<Command>) -> Vec<Result<Reply, SubmitError>> {
+        // Plain pushes use the usual codec, so that they also work while a node has release 0.1.2.
         let is_plain = commands.iter().all(|command| matches!(command, Command::Push(_)));
         let commands: Vec<_> = commands.into_iter().map(|command| (self.queue.name().to_owned(), command)).collect();
         (if is_plain { &self.plain } else { &self.with_receipts }).submit_all(commands).await

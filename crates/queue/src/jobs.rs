@@ -54,6 +54,7 @@ impl<J> Jobs<J> {
     where
         J: Serialize + DeserializeOwned,
     {
+        // `encoded` validates the job. Its argument `None` selects the default size limit of a queue.
         Pushed::from_reply(self.change(cx, Command::Push(job.into().encoded(None)?)))
     }
 
@@ -113,6 +114,8 @@ impl<J: 'static> Queue<J> {
     ) -> Result<Self, QueueError> {
         let full_name = format!("{}/{name}", machine.name());
         let own_name = full_name.clone();
+        // The adapter hides the type of the user's machine. `find` shows a reader this one queue under its full name,
+        // and `command` ignores the queue's name, because there is no other.
         let store = MachineAdapter {
             machine: machine.clone(),
             find: move |state: &S, visit: ReadFn<'_>| visit(&(own_name.as_str(), &jobs(state).backlog)),

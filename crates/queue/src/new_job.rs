@@ -164,6 +164,7 @@ impl Options {
             check_range("the rate", starts, &RATE)?;
             check_range("the period of the rate", per, &PERIOD)?;
         }
+        // A date is not checked here: `apply` compares it with the leader's clock, and replies `TooLate`.
         if let Due::After(delay) = due
             && delay > DELAY_MAX
         {
@@ -201,6 +202,8 @@ impl Pushed {
             Reply::AllFull => Err(QueueError::AllFull),
             Reply::TooManyQueues => Err(QueueError::TooManyQueues),
             Reply::TooLate => {
+                // The message reads "the date of the job is refused". `format_args!` avoids the quotes that a string
+                // would get.
                 Err(QueueError::option("the date", format_args!("of the job"), "give one within 366 days"))
             }
             // These answer other commands, so the closures of `Queue::within` have returned a wrong reply.

@@ -71,6 +71,7 @@ impl<J> Queue<J> {
         if self.change(Command::Retry(id)).await? {
             return Ok(true);
         }
+        // Look first, so that a call that would change nothing does not raise the format.
         if self.job(id).await?.is_none_or(|job| job.state != JobState::Delayed) {
             return Ok(false);
         }
@@ -110,6 +111,7 @@ impl<J> Queue<J> {
         if filter.state == Some(JobState::Running) {
             return Err(QueueError::option("the state", "running", "cancel or release each running job instead"));
         }
+        // Look first, so that a call that would change nothing does not raise the format.
         if !self.has_jobs_to_clear(filter).await? {
             return Ok(0);
         }
@@ -183,10 +185,12 @@ impl<J> Queue<J> {
         let mut is_complete = false;
         while !is_complete {
             let mut fill = |queues: &dyn Backlogs| {
+                // `Backlog::fill` scans a bounded number of jobs, and returns true once the page is full or no job is
+                // left.
                 is_complete = queues.get(&self.name).is_none_or(|queue| queue.fill(&mut page, filter));
                 true
             };
-            // `fill` always returns true, so this is one linearizable read, without a wait.
+            // The closure always returns true, so this is one linearizable read, without a wait.
             self.service.store.wait_for(&mut fill).await?;
             tokio::task::yield_now().await;
         }

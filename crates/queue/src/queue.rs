@@ -41,6 +41,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
     /// whether the job may have been added. Give it an [idempotency key](NewJob::idempotency_key) to push it again in
     /// that case.
     pub async fn push(&self, job: impl Into<NewJob<J>>) -> Result<Pushed, QueueError> {
+        // `encoded` validates the options, and writes the payload as JSON. `from_reply` turns a refusal into an error.
         let push = job.into().encoded(self.bytes_max)?;
         Pushed::from_reply(self.submit(Command::Push(push)).await?)
     }
@@ -59,6 +60,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         let encode = |job: NewJob<J>| job.encoded(self.bytes_max).map(|push| commands.push(Command::Push(push)));
         let checked: Vec<Result<(), QueueError>> = jobs.into_iter().map(Into::into).map(encode).collect();
         let mut replies = self.service.push_all(&self.name, commands).await.into_iter();
+        // Each command has one reply, so `NoReply` is only a fallback.
         let mut next = || Pushed::from_reply(replies.next().unwrap_or(Err(QueueError::NoReply))?);
         checked.into_iter().map(|checked| checked.and_then(|()| next())).collect()
     }
@@ -87,6 +89,7 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         let digest = xxhash_rust::xxh3::xxh3_128(name.as_bytes());
         self.cluster().schedule(name, cron, move |tick| {
             let (queue, mut job): (_, NewJob<J>) = (queue.clone(), job(tick.due()).into());
+            // The due time, in microseconds since 1970, makes the key the same on every node that pushes this job.
             let key = format!("slimcluster/schedule/{digest:x}/{}", wall_time(tick.due()).0);
             job.options.idempotency.get_or_insert((key, SCHEDULE_KEY_TTL));
             async move { Ok(queue.push(job).await.map(drop)?) }
@@ -127,6 +130,7 @@ impl<J> Queue<J> {
     /// Submits a command. Returns false if the job or queue was not in the state that the command requires.
     pub(crate) async fn change(&self, command: Command) -> Result<bool, QueueError> {
         match self.submit(command).await? {
+            // `Pause` creates a queue that does not exist, so it can hit this limit.
             Reply::TooManyQueues => Err(QueueError::TooManyQueues),
             reply => Ok(reply == Reply::Done),
         }

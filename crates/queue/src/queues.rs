@@ -48,7 +48,8 @@ impl Queues {
 
     fn attach_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<Queues, QueueError>> {
         Box::pin(async move {
-            // This must come first: a node announces only the codec of its first attach to the cluster.
+            // Attach the same machine twice, once for each codec. This one must come first: a node announces only the
+            // codec of its first attach, and the log admits `WithReceipts` only once all nodes have announced it.
             let with_receipts = cluster.replicate_with::<Machine, _>(Machine::NAME, WithReceipts).await?;
             // MessagePack, because JSON would write each byte of a payload as a number.
             let machine = cluster.replicate_with::<Machine, _>(Machine::NAME, MessagePack).await?;
@@ -59,6 +60,8 @@ impl Queues {
                 command: |queue: &str, command: Command| (queue.to_owned(), command),
                 reply: Some,
             };
+            // The name becomes part of the rescuer's lock. The last argument says that the queues are in this crate's
+            // own machine, and not in one of the user.
             let service = QueueService::new(Arc::new(store), "queues", Some(machine.clone()));
             Ok(Queues {
                 service,

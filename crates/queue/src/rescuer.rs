@@ -26,6 +26,7 @@ pub(crate) async fn run(store: Arc<dyn QueueStore>, lock: String) {
     let lock = store.cluster().lock(lock);
     let rescuing = async {
         loop {
+            // Wait until a worker exists. Then act as the rescuer, or wait for that role, until no worker is left.
             wait_for_workers(&*store, true).await;
             let as_rescuer = async {
                 if let Ok(guard) = lock.acquire().await {
@@ -87,6 +88,7 @@ async fn retire(store: Arc<dyn QueueStore>, queue: String, worker: WorkerId) {
 async fn free_jobs(store: &(dyn QueueStore + 'static), queue: &str, worker: WorkerId) -> Result<(), QueueError> {
     let verdicts = store.read(|queues| queues.get(queue).map(|queue| queue.verdicts_after_death(worker))).await?;
     for command in verdicts.into_iter().flatten().chain([Command::Retire(worker)]) {
+        // No hold fences the command (`None`). The worker has stopped for good, so even a former rescuer may say so.
         store.submit(queue, command, None).await?;
     }
     Ok(())
@@ -96,6 +98,7 @@ async fn free_jobs(store: &(dyn QueueStore + 'static), queue: &str, worker: Work
 async fn workers(store: &dyn QueueStore) -> (BTreeMap<WorkerId, String>, BoxFuture<'static, ()>) {
     loop {
         let mut workers = BTreeMap::new();
+        // The closure's result is not used: `read_and_subscribe` reads only once.
         let mut visit = |queues: &dyn Backlogs| {
             for (name, queue) in queues.all() {
                 workers.extend(queue.workers().map(|worker| (worker, name.to_owned())));

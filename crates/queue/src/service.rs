@@ -40,6 +40,7 @@ impl QueueService {
         let warnings = tokio::spawn(warnings::run(Arc::clone(&store), Arc::clone(&size_limits), own_machine.is_some()))
             .abort_handle();
         let shown = Arc::clone(&store);
+        // The metrics and the dashboard call this closure whenever they need the current rows.
         let table = store.cluster().show_table(table(), move || rows(&*shown));
         // The dashboard's actions need a weak reference to the service. It is unused without the feature `http`.
         Arc::new_cyclic(|_service| QueueService {
@@ -71,6 +72,7 @@ impl QueueService {
         {
             return Ok(reply);
         }
+        // The last argument is a hold that would fence the command. These commands need none.
         self.store.submit(queue, command, None).await
     }
 
@@ -119,6 +121,8 @@ fn not_committed(error: ReadError) -> SubmitError {
         ReadError::Overloaded => Refused::Overloaded,
         ReadError::ShuttingDown => Refused::ShuttingDown,
         ReadError::Failed { reason } => Refused::Failed { reason },
+        // The usual case is `ReadError::Behind`, which has no counterpart. `NoLeader` also tells the caller to try
+        // again.
         _ => Refused::NoLeader { reason: "this node has not caught up".to_owned() },
     })
 }
@@ -141,6 +145,7 @@ fn table() -> Table {
 fn rows(store: &dyn QueueStore) -> Vec<(String, Vec<u64>)> {
     let now = store.cluster().wall_time();
     let mut rows = Vec::new();
+    // The closure must return a `bool`, which only `wait_for` uses.
     let _ = store.read_local(&mut |queues: &dyn Backlogs| {
         for (name, queue) in queues.all() {
             let Counts { delayed, ready, oldest, running, slots, dead, finished, failed, bytes, is_paused } =

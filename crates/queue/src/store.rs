@@ -77,6 +77,8 @@ where
 
     fn read_and_subscribe<'a>(&'a self, visit: ReadFn<'a>) -> BoxFuture<'a, Result<BoxFuture<'static, ()>, ReadError>> {
         Box::pin(async move {
+            // `apply` emits `WorkersChanged` when a worker comes or goes. No event between the read and the
+            // subscription is lost.
             let read = self.machine.read_and_subscribe::<WorkersChanged, _>(|state| (self.find)(state, visit));
             let (_, mut events) = read.await?;
             // After an error, events may be missing. So that counts as a change, too.
@@ -89,6 +91,7 @@ impl dyn QueueStore {
     /// A linearizable read.
     pub async fn read<T: Send>(&self, read: impl Fn(&dyn Backlogs) -> T + Send + Sync) -> Result<T, ReadError> {
         let mut value = None;
+        // The closure returns true at its first call, so `wait_for` reads once and does not wait.
         let mut visit = |queues: &dyn Backlogs| {
             value = Some(read(queues));
             true

@@ -51,8 +51,10 @@ pub(crate) async fn run(store: Arc<dyn QueueStore>, sizes: Arc<SizeLimits>, has_
     let cluster = store.cluster();
     // Each warning shows a health problem while the last `update` has reported a value near its limit.
     let [mut queue_count, mut all_bytes, mut bytes, mut workers] = <[LimitWarning; 4]>::default();
+    // The timeout is the pause between two rounds. The loop ends when `stopped` completes first.
     while timeout(POLL_INTERVAL, cluster.stopped()).await.is_err() {
-        // A node that cannot read its state keeps the last warnings.
+        // A node that cannot read its state keeps the last warnings. The closure must return a `bool`, which only
+        // `wait_for` uses.
         let _ = store.read_local(&mut |queues: &dyn Backlogs| {
             let all = queues.all();
             if has_own_machine {

@@ -64,6 +64,7 @@ impl Endpoint {
 
     pub(crate) async fn connect(&self) -> Result<Client, BoxError> {
         let scheme = if self.ca.is_some() { "https://" } else { "http://" };
+        // The scheme is optional. If the URL has the wrong one, it stays in `address`, and is refused below.
         let address = self.url.strip_prefix(scheme).unwrap_or(&self.url);
         if address.contains(',') {
             return Err("the URL is a list: give the URL of only one server".into());
@@ -107,6 +108,7 @@ impl Endpoint {
 
 /// Opens a TLS connection. An error names the cause of a failed handshake.
 async fn connect_tls(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
+    // A URL has an IPv6 address in brackets.
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned())?;
     let connect = || async {
@@ -114,10 +116,12 @@ async fn connect_tls(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<Tc
         stream.set_nodelay(true)?;
         tls.connect(name.clone(), stream).await
     };
+    // An I/O error may wrap an error of rustls, for which `explain` gives the cause and the remedy.
     let cause = |error: io::Error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it));
     // In TLS 1.3, a server refuses our certificate only after the handshake, and tonic would report just a broken pipe.
     // So a throwaway connection first reads one byte, which reveals the server's TLS alert.
     let mut probe = connect().await.map_err(cause)?;
+    // The greeting makes an HTTP/2 server answer. If the write fails, the read below has the better error.
     let _ = probe.write_all(HTTP2_GREETING).await;
     probe.read_u8().await.map_err(cause)?;
     Ok(TokioIo::new(connect().await.map_err(cause)?))

@@ -133,6 +133,7 @@ impl<'a> Copying<'a> {
             let (last_revision, _) = self.size_of_source().await?;
             let last_revision = last_revision.max(1);
             self.step.revision = last_revision;
+            // The target continues far above this revision, so that clients of the source read all keys again.
             let revision = self.send().await?;
             let leases = self.leases.values().filter(|exists| **exists).count() as u64;
             Ok(Imported {
@@ -176,6 +177,7 @@ impl<'a> Copying<'a> {
         if let Some(exists) = self.leases.get(&id) {
             return Ok(*exists);
         }
+        // This call also returns the full TTL. The target starts that anew, so the remaining time is not needed.
         let request = TimeToLiveRequest { id, keys: false };
         let ttl = self.call_source::<LeaseResponse>("/etcdserverpb.Lease/LeaseTimeToLive", request).await?.granted_ttl;
         // etcd reports no granted TTL for a lease that does not exist.
@@ -202,10 +204,12 @@ impl<'a> Copying<'a> {
         let is_last = self.step.revision != 0;
         let sent = self.target.call("/slimcluster.Etcd/Import", std::mem::take(&mut self.step)).await;
         let ImportResponse { header, id } = sent.map_err(|status| match status.code() {
+            // The call `Import` is our own, so a real etcd does not have it.
             Code::Unimplemented => {
                 failure_with_remedy(self.to, &status, "give the --etcd address of an agent as the target")
             }
             Code::ResourceExhausted => failure_with_remedy(self.to, &status, "check --etcd-bytes-max and the disks"),
+            // These are certain refusals: the target has keys, the import was ended, or the step is malformed.
             Code::FailedPrecondition | Code::Aborted | Code::InvalidArgument => failure(self.to, &status),
             _ if is_last => ImportError::Unknown(explain(&status)),
             _ => failure(self.to, &status),

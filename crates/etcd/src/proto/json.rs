@@ -18,6 +18,7 @@ pub trait Json: Default + PartialEq {
 /// Appends `"name":value` to the object that is open in `out`, unless the value is the default.
 pub(super) fn write_field<T: Json>(name: &str, value: &T, names: &[&str], out: &mut String) {
     if *value != T::default() {
+        // Each field but the first needs a comma before it.
         out.extend([if out.ends_with('{') { "\"" } else { ",\"" }, name, "\":"]);
         value.write(names, out);
     }
@@ -103,6 +104,7 @@ impl Json for Bytes {
         // Line breaks are removed, because the program `base64` wraps long lines. Padding is required, so that most
         // plain words, which a user forgot to encode, are refused.
         let text = value.as_str().map(|text| text.replace(['\r', '\n'], "")).filter(|text| text.len() % 4 == 0);
+        // Protobuf's JSON mapping allows both the standard and the URL-safe alphabet.
         let decode =
             |text: String| STANDARD.decode(&text).or_else(|_| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')));
         expect(text.and_then(|text| decode(text).ok()).map(Bytes::from), "base64", value)

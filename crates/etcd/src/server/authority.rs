@@ -45,6 +45,7 @@ impl<R> AnyAuthority<R> {
     /// Detects the protocol from the first bytes, and then inspects as many frames as have arrived.
     fn check(&mut self) {
         if self.protocol == Protocol::Unknown {
+            // The protocol stays unknown while the input is only the beginning of the preface.
             if self.buffered.starts_with(PREFACE) {
                 self.protocol = Protocol::Http2;
                 self.checked = PREFACE.len();
@@ -60,6 +61,8 @@ impl<R> AnyAuthority<R> {
     fn check_frame(&mut self) -> Option<()> {
         let begin = self.checked + FRAME_HEADER_BYTES;
         let mut head = self.buffered.get(self.checked..begin)?;
+        // A frame header has three bytes for the length of the payload, the type, the flags, and four bytes for the
+        // stream id.
         let mut length = head.get_uint(3) as usize;
         let kind = head.get_u8();
         let flags = head.get_u8();
@@ -67,6 +70,7 @@ impl<R> AnyAuthority<R> {
             && length <= FRAME_BYTES_MAX
             && let Some(value) = find_authority(flags, self.buffered.get(begin..begin + length)?)
         {
+            // This cannot underflow: a non-empty value has at least two bytes with its length prefix.
             length -= value.len() - REPLACEMENT.len();
             self.buffered.splice(begin + value.start..begin + value.end, REPLACEMENT);
             // The first three bytes of the frame header are the length, which has changed.
@@ -81,6 +85,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buffer.filled().len();
+        // Read until some buffered bytes are checked. The caller's buffer is the scratch space for these reads.
         while this.checked == 0 || this.buffered.is_empty() {
             ready!(Pin::new(&mut this.reader).poll_read(cx, buffer))?;
             let new = &buffer.filled()[before..];
@@ -90,6 +95,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
                 return Poll::Ready(Ok(()));
             }
             this.buffered.extend_from_slice(new);
+            // Take the new bytes back from the caller, because they are not checked yet.
             buffer.set_filled(before);
             this.check();
         }
@@ -128,6 +134,7 @@ fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
         if is_literal {
             // Index 0 means that the name follows as a string. Index 1 is `:authority` in the static table.
             let is_authority = if index == 0 { AUTHORITY_NAMES.contains(&read_string(&mut rest)?) } else { index == 1 };
+            // `rest` always ends at `end`, so this is the current offset in the payload.
             let begin = end - rest.len();
             let (_, value) = read_string(&mut rest)?;
             if is_authority && !value.is_empty() {
@@ -140,6 +147,7 @@ fn find_authority(flags: u8, mut rest: &[u8]) -> Option<Range<usize>> {
 /// Reads an HPACK integer (section 5.1). Four continuation bytes are enough for any length within a frame.
 fn read_integer(rest: &mut &[u8], mask: u8) -> Option<usize> {
     let mut number = usize::from(rest.split_off_first()? & mask);
+    // If all bits of the mask are set, further bytes add seven bits each. Their high bit says that another one follows.
     if number < usize::from(mask) {
         return Some(number);
     }

@@ -74,6 +74,7 @@ impl ServerBuilder {
         let unusable = |problem| StartError::Address { address: self.address.clone(), problem };
         let address = self.resolve().map_err(unusable)?;
         let is_protected = self.identity.is_some() && (self.client_ca.is_some() || self.user.is_some());
+        // `to_canonical` makes an IPv4 address in IPv6 notation, such as `::ffff:127.0.0.1`, count as loopback, too.
         if !is_protected && !address.ip().to_canonical().is_loopback() {
             return Err(unusable(UNPROTECTED.to_owned()));
         }
@@ -132,6 +133,7 @@ impl fmt::Debug for ServerBuilder {
 fn checked_url(given: &str, scheme: &str) -> Result<String, StartError> {
     let text = settings::clean(given).trim_end_matches('/');
     let url = if text.contains("://") { text.to_owned() } else { format!("{scheme}{text}") };
+    // Clients dial this URL, so it needs a port and a real host, not the wildcard address of a listener.
     let is_valid = url.parse::<http::Uri>().is_ok_and(|uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
             && uri.host().is_some_and(|host| !["", "0.0.0.0", "[::]"].contains(&host))
@@ -149,6 +151,7 @@ fn checked_url(given: &str, scheme: &str) -> Result<String, StartError> {
 
 fn listen(address: SocketAddr) -> std::io::Result<(std::net::TcpListener, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    // A restarted node can then bind the port while its old connections are still in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

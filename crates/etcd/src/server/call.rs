@@ -87,6 +87,7 @@ impl<'a> Call<'a> {
         self,
         handle: impl FnOnce(Q) -> F + Send + 'a,
     ) -> BoxFuture<'a, Result<Answer>> {
+        // This future completes with the error for the client when the node stops, or loses a leader that is required.
         let interruption = Arc::clone(self.node).interruption(self.needs_leader);
         let answer = self.unary(handle);
         Box::pin(async move {
@@ -132,6 +133,7 @@ impl<'a> Call<'a> {
     ) -> Answer {
         let responses = handle(Arc::clone(self.node), self.encoding.decode(self.body, bytes_max));
         let chunks = match self.encoding {
+            // Each item of `responses` is a batch of messages that were ready together. gRPC writes it as one chunk.
             Encoding::Grpc(_) => responses.and_then(|all| encode(all, grpc::encode)).boxed(),
             // Some clients of the gateway expect each message in a chunk of its own.
             Encoding::Json => (responses.map_ok(|all| stream::iter(all).map(Ok)).try_flatten())
@@ -192,6 +194,7 @@ async fn encode<R: Message>(messages: Vec<R>, write: fn(&[R], usize) -> Bytes) -
         bytes @ ..MESSAGE_BYTES_MAX => Ok(write(&messages, bytes)),
         // gRPC clients accept no larger message.
         bytes if bytes > i32::MAX as usize => Err(Refusal::AnswerTooLarge.into()),
+        // Apart from a panic, the task fails only if the runtime shuts down.
         bytes => Ok(tokio::task::spawn_blocking(move || write(&messages, bytes)).await.or(Err(Refusal::Stopped))?),
     }
 }

@@ -21,11 +21,13 @@ impl Deadline {
         let remedy = "give up to 8 digits and one of H, M, S, m, u and n";
         let time = parse(&text)
             .ok_or_else(|| Status::invalid_argument(format!("invalid grpc-timeout: {text:.20}; {remedy}")))?;
+        // A time that is too long for an `Instant` means no deadline.
         Ok(Deadline(Instant::now().checked_add(time)))
     }
 
     /// Runs `work` until the deadline.
     pub async fn limit<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        // This is the text of Go's `context` package, which clients also get from etcd.
         let exceeded = || Err(Status::deadline_exceeded("context deadline exceeded"));
         match self.0 {
             None => work.await,

@@ -37,9 +37,11 @@ pub fn encode_items<R: Message>(messages: &[R], bytes: usize) -> Bytes {
 }
 
 fn encode_between<R: Message>(before: &str, messages: &[R], after: &str, bytes: usize) -> Bytes {
+    // Twice the size as protobuf is only an estimate for the JSON, to avoid most reallocations.
     let mut out = String::with_capacity(bytes * 2);
     for message in messages {
         out.push_str(before);
+        // The empty list stands for the variant names of an enum, which a message does not have.
         message.write(&[], &mut out);
         out.push_str(after);
     }
@@ -142,6 +144,7 @@ impl JsonValueReader {
                         text => Status::invalid_argument(format!("give JSON as the body: {text}")),
                     });
                 }
+                // The text is empty or ends within a value, so read more and parse it again.
                 _ => has_ended = !self.receive().await?,
             }
         }
@@ -150,12 +153,14 @@ impl JsonValueReader {
     /// Reads until an object may be complete. Returns false at the end of the body.
     async fn receive(&mut self) -> Result<bool> {
         while let Some(frame) = self.body.frame().await {
+            // A frame without data has HTTP trailers, and counts as empty.
             let chunk = frame.map_err(|error| Status::cancelled(error.to_string()))?.into_data().unwrap_or_default();
             self.text.extend_from_slice(&chunk);
             if self.text.len() > self.bytes_max {
                 self.discard_rest().await;
                 return Err(too_large(self.text.len(), self.bytes_max));
             }
+            // Each try parses the text from its start, so try only after a chunk that can end an object.
             if chunk.contains(&b'}') {
                 return Ok(true);
             }

@@ -26,6 +26,7 @@ pub fn compression(headers: &HeaderMap) -> Result<Option<CompressionEncoding>> {
         None | Some(b"" | b"identity") => Ok(None),
         Some(b"gzip") => Ok(Some(CompressionEncoding::Gzip)),
         Some(other) => {
+            // The error has the text of Go's gRPC. Its metadata tells the client which compression it may use.
             let name = String::from_utf8_lossy(other);
             let mut status =
                 Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding \"{name:.40}\""));
@@ -53,6 +54,7 @@ pub fn decode<Q: Message>(body: Incoming, compression: Option<CompressionEncodin
 pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {
     let mut out = Vec::with_capacity(bytes + messages.len() * PREFIX_BYTES);
     for message in messages {
+        // The first byte stays 0, for "not compressed". The other four get the length once the message is written.
         out.put_bytes(0, PREFIX_BYTES);
         let begin = out.len();
         message.encode_raw(&mut out);
@@ -64,11 +66,13 @@ pub fn encode<R: Message>(messages: &[R], bytes: usize) -> Bytes {
 
 pub fn respond(answer: Result<Answer>) -> Response {
     let body = match answer {
+        // An error before the first message has no body: its status is in the headers.
         Err(status) => return status.into_http(),
         Ok(Answer::One(bytes)) => {
             StreamBody::new(stream::iter([Ok(Frame::data(bytes)), Ok(trailers(None))])).boxed_unsync()
         }
         Ok(Answer::Many(chunks)) => {
+            // The last frame has the trailers, with OK or the error. The state `None` then ends the body.
             let frames = stream::unfold(Some(chunks), |mut chunks| async move {
                 match chunks.as_mut()?.next().await.transpose() {
                     Ok(Some(bytes)) => Some((Ok(Frame::data(bytes)), chunks)),
@@ -117,6 +121,7 @@ impl Decoder for RawDecoder {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
+        // The second number is tonic's threshold for flushing encoded messages, which a decoder does not use.
         BufferSettings::new(INITIAL_BUFFER_BYTES, INITIAL_BUFFER_BYTES)
     }
 }

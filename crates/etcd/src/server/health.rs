@@ -35,6 +35,7 @@ pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
     let query = uri.query().unwrap_or_default().split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
     let has = |parameter| query.clone().any(|it| it == parameter);
     let checks: &[Check] = match uri.path() {
+        // `serializable` is etcd's word for a local read, so this form needs no majority.
         "/health" if has(("serializable", "true")) => &[Check::Space],
         "/health" => &[Check::LinearizableRead, Check::Space],
         "/livez" | "/livez/serializable_read" => &[Check::Alive],
@@ -50,6 +51,7 @@ pub async fn page(node: &Node, uri: &Uri) -> Option<Response> {
     let mut failure = None;
     for check in checks.iter().filter(|check| !has(("exclude", check.name()))) {
         let result = check.run(node).await;
+        // `[+]` and `[-]` mark passed and failed checks, as on the pages of etcd and Kubernetes.
         lines += &match &result {
             Ok(()) => format!("[+]{} ok\n", check.name()),
             Err(why) => format!("[-]{} failed: {}\n", check.name(), why.message()),
@@ -79,6 +81,7 @@ pub async fn check(request: HealthRequest) -> Result<HealthResponse> {
 
 /// The streaming gRPC health check. It sends the status once and stays open, because the status never changes.
 pub fn watch(_: Arc<Node>, requests: Requests<HealthRequest>) -> Responses<HealthResponse> {
+    // Each item of the response stream is a batch of messages, here of one.
     requests.take(1).map_ok(|request| vec![state_of(&request)]).chain(stream::pending()).boxed()
 }
 
@@ -100,6 +103,7 @@ impl Check {
     async fn run(self, node: &Node) -> Result<()> {
         let status = node.cluster().status();
         let problem = match self {
+            // This gives a reason only if the process needs a restart. A lost majority is no such reason.
             Check::Alive => node.cluster().why_not_alive(),
             // etcd reports its alarm CORRUPT here, which the store does not have.
             Check::NoCorruption => None,

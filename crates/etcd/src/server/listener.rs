@@ -77,9 +77,10 @@ impl Server {
             let url = self.url.take().unwrap_or_else(|| self.default_url(cluster));
             // Other nodes read this tag for their list of members.
             cluster.tag(URL_TAG, &url)?;
-            // The result is `None` if the node is stopping already.
+            // This attaches the state machine with etcd's keys. The result is `None` if the node is stopping already.
             let Some(node) = Node::attach(cluster).await? else { return Ok(()) };
             let listener = TcpListener::from_std(self.listener)?;
+            // The auth token depends on the cluster id, so it is the same on all nodes, and useless in another cluster.
             let user = self.user.map(|(name, password)| User::new(cluster.cluster_id(), name, &password));
             let routes = Arc::new(Routes::new(Arc::clone(&node), url.clone(), user));
             log!(INFO, node = cluster.node_name(), "serving etcd on {}, advertised as {url}", self.address);
@@ -87,9 +88,11 @@ impl Server {
             let mut background = JoinSet::new();
             let mut connections = JoinSet::new();
             let mut is_full = false;
+            // This task makes the store ready for calls, and wakes the watchers. Dropping `background` aborts it.
             background.spawn(node.run_background_work(self.bytes_max));
             let mut stopping = pin!(cluster.stopping());
             loop {
+                // `join_next` removes ended connections, so that `connections.len()` counts only the open ones.
                 let accepted = tokio::select! {
                     () = &mut stopping => break,
                     Some(_) = connections.join_next() => continue,
@@ -98,6 +101,7 @@ impl Server {
                 match accepted {
                     Ok((stream, client)) if has_room(&stream, connections.len()) => {
                         is_full = false;
+                        // `Tls::acceptor` first reloads the certificate files if they have changed.
                         connections.spawn(handle_connection(
                             Arc::clone(&routes),
                             self.tls.as_mut().map(Tls::acceptor),
@@ -119,6 +123,7 @@ impl Server {
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 }
             }
+            // Refuse new clients. Each open connection sees the stop, too, and gets some time to finish its calls.
             drop(listener);
             let _ = timeout(SHUTDOWN_GRACE, async { while connections.join_next().await.is_some() {} }).await;
             Ok(())
@@ -193,6 +198,7 @@ async fn serve_http(routes: Arc<Routes>, mut socket: Socket, client: SocketAddr)
         // Close a connection that has sent no authorized request in time, so that it cannot occupy the port.
         false = sleep(IDLE_TIMEOUT).map(|()| was_authorized.load(Ordering::Relaxed)) => {}
     }
+    // Accept no further request, but let the open ones finish.
     connection.as_mut().graceful_shutdown();
     let _ = timeout(SHUTDOWN_GRACE, socket.drive(connection)).await;
 }

@@ -91,6 +91,7 @@ fn write_node(out: &mut String, node: &Node) -> fmt::Result {
     ] {
         writeln!(out, "# TYPE etcd_{name} {kind}\netcd_{name} {value}")?;
     }
+    // The node's own histogram of fsync times is shown again under etcd's name.
     if let Some(Value::Histogram(syncs)) = node.cluster().metrics().value("slimcluster_sync_seconds") {
         writeln!(out, "# TYPE {FSYNC_HISTOGRAM} histogram")?;
         write_histogram(out, FSYNC_HISTOGRAM, "", &syncs.buckets, syncs.sum)?;
@@ -132,6 +133,7 @@ fn write_histogram(out: &mut String, name: &str, labels: &str, buckets: &[(f64, 
         let bound = if bound.is_finite() { bound.to_string() } else { "+Inf".to_owned() };
         writeln!(out, "{name}_bucket{{{labels}{comma}le=\"{bound}\"}} {count}")?;
     }
+    // The buckets are cumulative, so the last one has the total count.
     writeln!(out, "{name}_sum{braced} {sum}\n{name}_count{braced} {}", buckets.last().map_or(0, |(_, count)| *count))
 }
 

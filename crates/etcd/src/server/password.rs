@@ -43,6 +43,7 @@ impl User {
     pub async fn log_in(&self, request: &AuthenticateRequest, client: IpAddr) -> Result<String, Refusal> {
         let mut next_login = self.next_logins[queue_of(client)].lock().await;
         sleep_until(*next_login).await;
+        // `ct_eq` compares in constant time, so the time of the response reveals nothing about the password.
         let is_right = digest(&SHA256, request.password.as_bytes()).as_ref().ct_eq(self.password.as_ref());
         if is_right.into() && request.name == self.name {
             return Ok(self.token.clone());

@@ -82,7 +82,8 @@ impl Routes {
     /// Logs why a TLS handshake has failed, at most once in `WARN_EVERY`. gRPC clients report a wrong certificate only
     /// as a timeout, so this log line is the operator's only hint.
     pub fn warn_of_handshake(&self, client: SocketAddr, error: &io::Error) {
-        // Only errors of TLS itself are logged, and not a connection that was merely closed.
+        // Only errors of TLS itself are logged, and not a connection that was merely closed. The downcast finds the
+        // error of rustls inside the I/O error.
         let Some(error) = error.get_ref().and_then(|error| error.downcast_ref()) else { return };
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
@@ -105,6 +106,7 @@ impl Routes {
             },
             None => return self.page(&uri).boxed().await,
         };
+        // The deadline is the client's own, from the header `grpc-timeout`.
         let deadline = Deadline::of(request.headers());
         let answer = match (self.dispatch(path, client, Call::new(&self.node, encoding, request, access)), deadline) {
             (Some((name, work)), Ok(deadline)) => self.run(name, work, deadline).await,
@@ -123,6 +125,7 @@ impl Routes {
         let timer = self.metrics.begin(name);
         let permit = Arc::clone(&self.calls).try_acquire_owned();
         let answer = if permit.is_ok() { deadline.limit(work).await } else { Err(Refusal::TooManyRequests.into()) };
+        // `Many` is a stream of responses. With one response or an error, the call is over here.
         let Ok(Answer::Many(chunks)) = answer else {
             timer.end(code_of(&answer));
             return answer;
@@ -192,6 +195,7 @@ impl Routes {
         match uri.path() {
             "/version" => gateway::json(StatusCode::OK, &json!({"etcdserver": VERSION, "etcdcluster": VERSION})),
             "/metrics" => {
+                // `text` builds a plain response, which then gets the content type that Prometheus expects.
                 let page = gateway::text(StatusCode::OK, metrics::text(&self.node, &self.metrics));
                 gateway::with_status_and_type(page, StatusCode::OK, Metrics::CONTENT_TYPE)
             }

@@ -46,6 +46,7 @@ impl Socket {
                 return Poll::Pending;
             }
             self.has_ended = self.has_ended || connection.as_mut().poll(cx).is_ready();
+            // End once the connection has ended and all output is sent, or once the client can no longer be written to.
             match self.with(|stream| stream.poll_flush(cx)) {
                 Poll::Ready(flushed) if self.has_ended || flushed.is_err() => Poll::Ready(()),
                 _ => Poll::Pending,

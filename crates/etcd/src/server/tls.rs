@@ -38,6 +38,7 @@ impl Tls {
     /// Returns the acceptor for a new connection, after a reload if the files have changed. The old acceptor stays in
     /// use while the new files are invalid, for example when the certificate is written but its key is not yet.
     pub fn acceptor(&mut self) -> TlsAcceptor {
+        // A failed load keeps the old versions, so each further connection tries again.
         let versions = self.files.versions();
         if versions != self.versions {
             match self.files.load() {

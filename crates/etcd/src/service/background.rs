@@ -27,6 +27,8 @@ use crate::store::{Command, HISTORY_MIN, Store};
 /// # Errors
 /// The application has a state machine with the name `slimcluster/etcd`.
 pub async fn attach_when_used(cluster: &Cluster) -> slimcluster::Result<()> {
+    // `status.machines` also lists the state machines that only other nodes have attached. `wait_for` returns `None` if
+    // this node stops first.
     let is_used = |status: &Status| status.machines.iter().any(|machine| machine.name == Store::NAME);
     if cluster.watch_status().wait_for(is_used).await.is_some() {
         Node::attach(cluster).await?;
@@ -48,11 +50,13 @@ impl Node {
     /// This must run as long as the node serves clients. `bytes_max` is the size limit of the store.
     pub async fn run_background_work(self: Arc<Self>, bytes_max: u64) {
         let serve = async {
+            // Calls wait for `opened`. Until it is `Ok`, they fail with the error of the last try.
             while let Err(status) = self.open(bytes_max).await {
                 drop(self.opened.send_replace(Err(status)));
                 sleep(RETRY_PAUSE).await;
             }
             drop(self.opened.send_replace(Ok(())));
+            // This passes each change of the store to the watchers, and never returns.
             self.notify_watchers().await;
         };
         tokio::join!(self.follow_status(), self.compact_under_memory_pressure(), self.warn_before_alarm(), serve);
@@ -81,6 +85,7 @@ impl Node {
             let Ok((revision, compacted)) = self.local_store().map(|it| (it.revision, it.space.compacted)) else {
                 continue;
             };
+            // `old` is a revision from at least `HISTORY_MIN` ago. `check_memory` fails while a node is near its limit.
             let old = seen.note(Instant::now(), revision);
             if let Some(old) = old.filter(|old| *old > compacted && self.check_memory().is_err()) {
                 // The error is harmless: another node has compacted first, or the next round tries again.
@@ -92,9 +97,11 @@ impl Node {
     async fn open(&self, bytes_max: u64) -> Result<()> {
         self.cluster().watch_status().wait_for(|status| status.ready).await.ok_or(Refusal::Stopped)?;
         let stored = self.latest_store().await.map(|store| (store.cluster_id, store.space.bytes_max))?;
+        // `uuid` is the random id that the cluster gets when it forms. A recovery replaces it.
         let cluster_id = short_id(self.cluster().status().uuid.ok_or(Refusal::NoLeader)?.0);
         // The command is needed only at the first start, after a recovery, and for a new size limit.
         if stored != (Some(cluster_id), bytes_max) {
+            // The first `?` is for an error of the cluster, and the second for a refusal by the store.
             self.store.submit(Command::Open { cluster_id, bytes_max }).await.map_err(submit_error)??;
         }
         // Calls need local reads, too, so the store counts as open only if such a read works.
@@ -123,7 +130,10 @@ impl Node {
             leaderless_at =
                 if has_working_leader { None } else { leaderless_at.or(Some(Instant::now() + ELECTION_MAX)) };
             let has_leader = leaderless_at.is_none_or(|at| Instant::now() < at);
+            // Wake the waiting calls only if the value changes.
             self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
+            // During the grace period without a leader, wake up at its end even if the status stays the same. `changed`
+            // returns `None` once the node has stopped.
             tokio::select! {
                 changed = statuses.changed() => if changed.is_none() { return },
                 () = sleep_until(leaderless_at.unwrap_or_else(Instant::now)), if has_leader && !has_working_leader => {}

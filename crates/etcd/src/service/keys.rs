@@ -56,6 +56,7 @@ impl Node {
 
     /// Applies one batch of the keys that `import/copy.rs` sends from another etcd. The response has the import's id.
     pub async fn import(&self, step: ImportRequest) -> Result<ImportResponse> {
+        // An import grows the store, so it is refused while a node is near its memory limit.
         self.check_memory()?;
         match self.submit_payload(Command::Import, step.encode_to_vec()).await? {
             (revision, Reply::Id(id)) => Ok(ImportResponse { header: self.header(revision), id }),
@@ -80,13 +81,16 @@ impl Node {
 
     /// Validates and runs a transaction. `bytes` is the size of the request as the client has sent it.
     async fn run(&self, bytes: usize, txn: TxnRequest) -> Result<TxnResponse> {
+        // This refuses what etcd refuses without reading any key, such as an empty key or too many operations.
         check(&txn)?;
         let mut response = if txn.has(|operation| !matches!(operation, Operation::Range(_))) {
             self.write(bytes, txn).await?
         } else {
             let store = if may_be_stale(&txn) { self.local_store()? } else { self.latest_store().await? };
+            // No command has run, so there is no trace to pass.
             self.answer(store, txn, None).await?
         };
+        // The store has set only the revision. Add the ids of the cluster and the node, and the term.
         self.complete_header(&mut response.header);
         Ok(response)
     }
@@ -95,14 +99,15 @@ impl Node {
         if bytes > REQUEST_BYTES_MAX {
             return Err(Refusal::TooLarge.into());
         }
+        // Deletes still work while a node is near its memory limit, so that clients can free memory.
         if txn.has(|operation| matches!(operation, Operation::Put(_))) {
             self.check_memory()?;
         }
         // Without the box, the large future of a write would also enlarge the future of every read.
         match Box::pin(self.submit_payload(Command::Txn, txn.encode_to_vec())).await? {
             (_, Reply::Txn(trace)) if txn.has(returns_keys) => self.answer(self.local_store()?, txn, Some(trace)).await,
-            // This response needs no keys, so skip the clone of the store. It would wait for `apply`, and make the next
-            // write copy parts of the trees.
+            // This response needs no keys, so pass `None` instead of a clone of the store. A clone would wait for
+            // `apply`, and make the next write copy parts of the store's copy-on-write trees.
             (_, Reply::Txn(trace)) => Ok(trace.answer(&txn, None, &mut Budget::for_async_task())?),
             (_, other) => Err(unexpected(&other)),
         }
@@ -123,6 +128,7 @@ impl Node {
         if !budget.is_spent() {
             return Ok(small?);
         }
+        // The permits limit the threads for large reads. The thread keeps its permit, even if the client gives up.
         let permit = Arc::clone(&self.large_reads).acquire_owned().await;
         let large = tokio::task::spawn_blocking(move || {
             let _permit = permit;

@@ -22,6 +22,7 @@ impl Node {
 
     pub async fn time_to_live(&self, request: TimeToLiveRequest) -> Result<LeaseResponse> {
         let mut response = self.submit_for_lease(Command::TimeToLive(request.id)).await?;
+        // The reply of a command never has keys. This node has applied the command, so a local read is recent enough.
         if request.keys {
             response.keys =
                 self.local_store()?.keys.of_lease(request.id).map(|record| record.to_message().key).collect();
@@ -37,12 +38,14 @@ impl Node {
 
     /// Renews leases in batches: the renewals that arrive while one command runs make up the next command.
     pub fn keep_alive(self: Arc<Self>, requests: Requests<LeaseId>) -> Responses<LeaseResponse> {
+        // `error.1` is the error of the request stream, without the ids that were collected before it.
         let batches = requests.map_ok(|lease| lease.id).try_ready_chunks(RENEWALS_MAX).map_err(|error| error.1);
         batches.and_then(move |ids| Arc::clone(&self).renew(ids)).boxed()
     }
 
     async fn renew(self: Arc<Self>, ids: Vec<i64>) -> Result<Vec<LeaseResponse>> {
         let (revision, reply) = self.submit(Command::Renew(ids.clone())).await?;
+        // An unknown or expired lease gets the TTL 0, from which the client learns that it is gone.
         let Reply::Renewed(ttls) = reply else { return Err(unexpected(&reply)) };
         let response = |(id, ttl)| LeaseResponse { header: self.header(revision), id, ttl, ..LeaseResponse::default() };
         Ok(ids.into_iter().zip(ttls).map(response).collect())

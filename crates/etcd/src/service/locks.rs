@@ -48,6 +48,8 @@ impl Node {
     pub async fn proclaim(&self, ProclaimRequest { leader, value }: ProclaimRequest) -> Result<Done> {
         let leader = leader.ok_or(Refusal::NoLeaderKey)?;
         let put = PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..PutRequest::default() };
+        // `rev` is the create revision of the leader's key. It differs once that key is deleted, even if it is put
+        // again.
         let response = self.only_if(leader.key, CompareTarget::Create, leader.rev, RequestOp::put(put)).await?;
         if response.succeeded { Ok(Done { header: response.header }) } else { Err(Refusal::NotElected.into()) }
     }
@@ -65,6 +67,7 @@ impl Node {
 
     /// Streams the current leader, and then each new leader and each new value.
     pub fn observe(self: Arc<Self>, requests: Requests<LeaderRequest>) -> Responses<LeaderResponse> {
+        // This call has one request, and a stream of responses.
         requests.take(1).and_then(move |request| Arc::clone(&self).leaders(request.name)).try_flatten().boxed()
     }
 
@@ -75,6 +78,7 @@ impl Node {
         // The mod revision of the key that was reported last.
         let mut reported = 0;
         let changes = self.changes_after(now, vec![(queue.key.clone(), queue.end.clone())]);
+        // Look at the queue now, and then at each revision that changes it. Changes among the waiters report nothing.
         let leaders = stream::iter([Ok(vec![now])]).chain(changes).map(move |revisions| {
             let store = self.local_store()?;
             let report = |revision: i64| {
@@ -131,6 +135,7 @@ impl Node {
     /// earlier call, perhaps on another node, cannot delete a lock that the client holds.
     async fn enqueue(&self, queue: &WaitQueue, mut lease: i64, value: Bytes) -> Result<KeyValue> {
         if lease == 0 {
+            // The caller has no lease. With the id 0, the store chooses the id of the new one.
             lease = self.grant(LeaseGrantRequest { ttl: TTL_DEFAULT, id: 0 }).await?.id;
         }
         // Go's clients write the lease id in hexadecimal, with a sign instead of the two's complement.
@@ -146,8 +151,10 @@ impl Node {
     /// that a release wakes one waiter instead of all.
     async fn wait_for_turn(self: &Arc<Self>, queue: &WaitQueue, own: &KeyValue) -> Result<Option<Header>> {
         loop {
+            // The block drops the clone of the store before the wait, so that a waiter keeps no old state in memory.
             let mut changes = {
                 let store = self.local_store()?;
+                // The key is gone, or was created anew, for example because its lease has expired.
                 if store.keys.get(&own.key, store.keys.now()).map(Record::create_revision) != Some(own.create_revision)
                 {
                     return Err(Refusal::SessionExpired.into());
@@ -157,8 +164,10 @@ impl Node {
                     return Ok(self.header(store.revision));
                 };
                 let keys = [before.to_message().key, own.key.clone()];
+                // An empty range end selects a single key.
                 self.changes_after(store.revision, keys.map(|key| (key, Bytes::new())).into())
             };
+            // After a change, and also if a compaction has ended the stream, look at the queue again.
             changes.try_next().await?;
         }
     }
@@ -170,6 +179,7 @@ impl Node {
             let create = WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };
             Ok(WatchRequest { create_request: Some(create), ..WatchRequest::default() })
         };
+        // This uses the Watch service like a client, with one watcher for each range.
         let responses = Arc::clone(self).watch(stream::iter(spans).map(create).boxed());
         // A `compact_revision` says that a compaction has cancelled the watcher.
         let responses =

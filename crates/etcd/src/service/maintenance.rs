@@ -24,6 +24,7 @@ impl Node {
     /// This call also answers without a majority.
     pub fn status(&self) -> StatusResponse {
         let status = self.cluster().status();
+        // A node that cannot read its store reports the numbers of an empty one.
         let store = self.local_store().unwrap_or_default();
         let no_leader = status.leader.is_none().then(|| Status::from(Refusal::NoLeader).message().to_owned());
         // These are etcd's exact texts, with the space at the end.
@@ -55,6 +56,7 @@ impl Node {
         let member = self.cluster().members().into_iter().find(|member| short_id(member.id.0) == request.target_id);
         match self.cluster().transfer_leadership(&member.ok_or(Refusal::BadSuccessor)?.name).await {
             Ok(()) => Ok(Done { header: self.local_header() }),
+            // `BadSuccessor` is etcd's error "bad leader transferee".
             Err(TransferError::Refused { .. }) => Err(Refusal::BadSuccessor.into()),
             Err(_) => Err(Refusal::TimedOut.into()),
         }
@@ -102,6 +104,7 @@ impl Node {
 
     /// Fails unless the store is open and can be read locally.
     pub fn check_local_read(&self) -> Result<()> {
+        // `opened` has an error until `background.rs` has made the store ready for clients.
         self.opened.borrow().clone()?;
         self.local_store().map(drop)
     }

@@ -32,11 +32,14 @@ impl Node {
                 nodes.insert((voter, known.iter().find(|member| member.name == *voter).map(|member| member.id)));
             }
         }
+        // The placeholder URL of a dead voter gets the same scheme as the URL of this node.
         let scheme = own_url.split(':').next().unwrap_or_default();
         let members = nodes.into_iter().filter_map(|(name, id)| {
             let member = known.iter().find(|member| Some(member.id) == id);
             let url = member.and_then(|member| {
                 let host = member.address.ip();
+                // A client that connects from loopback runs on this node's host. The member does, too, if it has our IP
+                // address or a loopback one.
                 let is_on_client_host = client.is_loopback() && (host == own.address.ip() || host.is_loopback());
                 // The first calls may come before the node's own tag is visible.
                 let url = if member.is_self { own_url } else { member.tags.get(URL_TAG)? };
@@ -44,6 +47,8 @@ impl Node {
             });
             let is_running = member.is_some_and(|it| matches!(it.state, MemberState::Alive | MemberState::Suspect));
             let is_listed = url.is_some() || status.voters.contains(name);
+            // `peer_urls` is only for display: it has the member's address for Raft and gossip. A running voter without
+            // a URL that this client can use is listed without one.
             is_listed.then(|| Member {
                 id: id.map_or(0, |id| short_id(id.0)),
                 name: name.clone(),

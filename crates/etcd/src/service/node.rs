@@ -85,6 +85,7 @@ impl Node {
     }
 
     pub async fn wait_until_open(&self) -> Result<()> {
+        // After a timeout, the call fails with the reason why the store is not open.
         if self.opened.borrow().is_err() {
             let _ = timeout(self.extended_timeout(OPEN_TIMEOUT), self.opened.subscribe().wait_for(Result::is_ok)).await;
         }
@@ -128,6 +129,7 @@ impl Node {
         let reply = self.store.submit_within(SUBMIT_TIMEOUT, command).await.map_err(submit_error)?;
         // The command has a reply, so it does not count as failed.
         failure.0.take();
+        // The reply may still be a refusal by the store, such as an unknown lease.
         Ok(reply?)
     }
 
@@ -179,6 +181,7 @@ pub(super) fn unexpected(reply: &Reply) -> Status {
 pub(super) fn read_error(error: ReadError) -> Status {
     match error {
         ReadError::NoLeader { .. } => Refusal::NoLeader.into(),
+        // This node has not applied the latest commands in time.
         ReadError::Behind => Refusal::TimedOut.into(),
         ReadError::Overloaded => Refusal::TooManyRequests.into(),
         ReadError::ShuttingDown => Refusal::Stopped.into(),

@@ -21,10 +21,12 @@ impl Node {
     /// Serves one watch stream. Its watchers continue after the client's last request. The stream does no work while
     /// the client does not read (backpressure).
     pub fn watch(self: Arc<Self>, requests: Requests<WatchRequest>) -> Responses<WatchResponse> {
+        // The first stream wakes `notify_watchers`.
         self.streams.send_modify(|count| *count += 1);
         let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let call = WatchCall { stream: WatchStream::new(&self.notifier), node: self, requests: requests.fuse(), ticks };
+        // This stream never ends by itself. Its consumer drops it after an error, or when the client has gone.
         stream::unfold(Box::new(call), |mut call| async { Some((call.next().await, call)) }).boxed()
     }
 
@@ -46,6 +48,7 @@ impl Node {
                     changed.notified().await;
                 }
             };
+            // `advance` ends only if the store cannot be read.
             let has_failed = tokio::select! {
                 biased;
                 noticed = notice => noticed.is_err(),
@@ -69,13 +72,16 @@ struct WatchCall {
 impl WatchCall {
     async fn next(&mut self) -> Result<Vec<WatchResponse>> {
         loop {
+            // After the client's last request, `next` returns `None`, which only disables the first branch.
             tokio::select! {
                 Some(request) = self.requests.next() => self.stream.handle(&self.node.local_store()?, &request?),
                 _ = self.ticks.tick() => self.stream.tick(),
                 () = self.stream.wait_for_work() => {}
             }
-            // The budget limits one poll to about a millisecond of work.
+            // The budget limits one poll to about a millisecond of work. The closure clones the store, and is called
+            // only if a watcher has to read events.
             let mut responses = self.stream.poll(|| self.node.local_store(), Budget::for_async_task())?;
+            // The stream has set only the revision. Add the ids of the cluster and the node, and the term.
             responses.iter_mut().for_each(|response| self.node.complete_header(&mut response.header));
             if !responses.is_empty() {
                 return Ok(responses);

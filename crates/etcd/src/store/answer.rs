@@ -94,6 +94,7 @@ impl<'a> Replay<'a> {
             Operation::Txn(txn) => response.response_txn = Some(self.txn(txn)?),
             Operation::Range(range) => response.response_range = Some(self.range(range)?),
             Operation::Put(put) => {
+                // A span with an empty end has only this one key.
                 let prev_kv = self.previous(put.prev_kv, Span::new(&put.key, &[]))?.pop();
                 self.moment += 1;
                 response.response_put = Some(PutResponse { header: self.header(), prev_kv });
@@ -110,6 +111,7 @@ impl<'a> Replay<'a> {
 
     fn range(&mut self, range: &RangeRequest) -> Result<RangeResponse, Refusal> {
         let span = Span::new(&range.key, &range.range_end);
+        // The revision 0 means the current state, with the earlier writes of this transaction. A limit of 0 means none.
         let is_historical = range.revision > 0;
         let keys = self.keys(if is_historical { range.revision } else { self.revision_before })?;
         let moment = if is_historical { keys.moment_of(range.revision) } else { self.moment };
@@ -123,6 +125,7 @@ impl<'a> Replay<'a> {
                 seen = keys.count(span, moment);
                 break;
             }
+            // A visit costs only the fixed overhead. `message` counts the bytes of the keys that are returned.
             self.budget.spend(0).ok_or(Refusal::AnswerTooLarge)?;
             seen += 1;
             if passes_filters(range, record) {
@@ -140,6 +143,7 @@ impl<'a> Replay<'a> {
         if !is_wanted {
             return Ok(Vec::new());
         }
+        // `false` is `keys_only`: a previous key always comes with its value.
         self.keys(self.revision_before)?.range(span, self.moment).map(|record| self.message(record, false)).collect()
     }
 
@@ -169,6 +173,7 @@ fn keys_needed(range: &RangeRequest, limit: usize) -> usize {
     let filters =
         [range.min_mod_revision, range.max_mod_revision, range.min_create_revision, range.max_create_revision];
     match (SortTarget::of(range.sort_target), SortOrder::of(range.sort_order)) {
+        // With 0, `Replay::range` goes straight to the count.
         _ if range.count_only => 0,
         (Some(SortTarget::Key), Some(SortOrder::Unsorted | SortOrder::Ascend)) => limit.saturating_add(1),
         // With a target but no order, etcd sorts only these first keys.

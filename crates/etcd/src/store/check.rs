@@ -68,11 +68,14 @@ impl<'a> Writes<'a> {
         let mut writes = Writes::default();
         match operation {
             Operation::Put(put) => drop(writes.puts.insert(&put.key)),
+            // A delete without an end is left out on purpose: it is the first case that etcd misses.
             Operation::Delete(delete) if delete.range_end != Span::NO_END => {
                 writes.deletes.push(Span::new(&delete.key, &delete.range_end));
             }
             Operation::Delete(_) | Operation::Range(_) => {}
             Operation::Txn(txn) => {
+                // `true` is the success branch, and `false` the failure branch. Only one runs, so they may write the
+                // same keys.
                 writes = Writes::of_branch(txn, true)?;
                 writes.merge(Writes::of_branch(txn, false)?);
             }

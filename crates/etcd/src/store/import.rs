@@ -34,6 +34,7 @@ impl Store {
             0 => Import { id: cx.recovery_base() + cx.index().0, ..Import::default() },
             id => self.import.take_if(|import| import.id == id).ok_or(Refusal::ImportEnded)?,
         };
+        // Old versions do not count, so a store whose keys were all deleted accepts an import.
         let has_keys = self.keys.present_bytes() > 0;
         if has_keys {
             return Err(Refusal::NotEmpty);
@@ -54,7 +55,8 @@ impl Store {
             self.leases.begin(now, id, lease.ttl);
         }
         self.keys = import.keys;
-        // Jump above the revisions of the source, so that its former clients read all keys again.
+        // Jump above the revisions of the source, and compact all before. Its former clients then get the error
+        // "compacted" for the revisions that they know, and read all keys again.
         self.continue_above(now, import.revision);
         Ok(id)
     }
@@ -62,6 +64,7 @@ impl Store {
 
 impl Import {
     fn add(&mut self, now: LogTime, step: &ImportRequest) -> Result<(), Refusal> {
+        // The lease id 0 means "no lease", so no lease may have it.
         if !(0..NUMBER_MAX).contains(&step.revision) || step.leases.iter().any(|lease| lease.id == 0) {
             return Err(Refusal::Malformed);
         }

@@ -73,6 +73,7 @@ impl Keys {
 
     /// The moment at the end of a revision that is not compacted.
     pub fn moment_of(&self, revision: i64) -> i64 {
+        // If the history has no such change, the last one is the newest change that the compaction has removed.
         self.history.last(|record| record.revision() <= revision).map_or(self.marks.forgotten, Record::sequence)
     }
 
@@ -95,12 +96,14 @@ impl Keys {
     /// Counts the keys in `span` at `moment`. It uses the summaries of subtrees, so its cost depends on the changes
     /// after `moment`, and hardly on the number of keys.
     pub fn count(&self, span: Span<'_>, moment: i64) -> u64 {
+        // `from` and the next closure are the positions of the span's start and end.
         let from = |version: &Version| version.record.key() < span.key;
         self.versions.count(&from, &|version| span.reaches(version.record.key()), |summary| summary.visible_at(moment))
     }
 
     /// The changes from `revision` on, oldest first, for watchers.
     pub fn changes_from(&self, revision: i64) -> impl Iterator<Item = &Record> {
+        // `|_| true` skips no subtree.
         self.history.iter_from(&|record| record.revision() < revision, |_| true)
     }
 
@@ -137,6 +140,7 @@ impl Keys {
     pub(super) fn delete(&mut self, records: Vec<Record>, revision: i64) {
         for record in records {
             let key = Bytes::copy_from_slice(record.key());
+            // The default has the version 0, which marks a tombstone.
             self.change(record.key(), |_| KeyValue { key, mod_revision: revision, ..KeyValue::default() });
         }
     }
@@ -156,6 +160,8 @@ impl Keys {
     /// Ends the current version of `key` at the sequence `from`, adds the new one, and updates the indexes and sizes.
     /// `next` gets the current record, and returns the new one.
     fn replace(&mut self, key: &[u8], from: i64, next: impl FnOnce(Option<&Record>) -> Record) {
+        // `versions` is one leaf of the tree, and `at` the position for the new version. The previous one is just
+        // before it.
         let (replaced, record) = self.versions.edit(up_to(key, from), |versions, at| {
             let old = versions[..at].last_mut().filter(|old| old.until == PRESENT && old.record.key() == key);
             let replaced = old.map(|old| {
@@ -169,6 +175,8 @@ impl Keys {
         });
         if let Some(old) = replaced {
             self.present_bytes -= old.bytes();
+            // The lease id 0 means none. `remove_last` removes the last item before the position, which is `old`
+            // itself.
             if old.lease() != 0 {
                 self.leased.remove_last(|other| (other.lease(), other.key()) <= (old.lease(), key));
             }
@@ -178,6 +186,7 @@ impl Keys {
         }
         self.bytes += record.bytes();
         self.present_bytes += record.bytes();
+        // This is false for an imported record, and for one from a snapshot whose change has left the history already.
         if from > self.marks.forgotten {
             self.history.insert(|other| other.sequence() < from, record);
         }
@@ -190,11 +199,14 @@ impl Keys {
     /// also its deletions, because a watch may begin there.
     pub(super) fn sweep(&mut self, floor: i64) -> bool {
         let after = |sequence| self.history.iter_from(&|record| record.sequence() <= sequence, |_| true).next();
+        // First take the changes below `floor`, and then those of `floor` itself. These stay in the history, so they
+        // need their own mark, `swept`.
         let obsolete = after(self.marks.forgotten).filter(|change| change.revision() < floor);
         let change = obsolete.or_else(|| after(self.marks.swept).filter(|change| change.revision() == floor));
         let Some(change) = change.cloned() else { return false };
         let key = change.key();
         let sequence = change.sequence();
+        // The moment `sequence - 1` is just before this change, so it shows the version that the change has replaced.
         if self.latest(key, sequence - 1).is_some_and(|previous| previous.revision() < floor) {
             self.free(key, sequence - 1);
         }
@@ -282,7 +294,8 @@ impl Serialize for Keys {
 
 impl Serialize for Tree<Version> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // Without the length, MessagePack would gather the whole list in memory.
+        // Without the length, MessagePack would gather the whole list in memory. As a position, `|_| false` is the
+        // start of the tree, and `|_| true` its end.
         let length = self.count(&|_| false, &|_| true, |summary| Some(summary.all));
         let mut list = serializer.serialize_seq(Some(length as usize))?;
         self.iter_from(&|_| false, |_| true).try_for_each(|version| list.serialize_element(&version.record))?;

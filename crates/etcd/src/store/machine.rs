@@ -84,6 +84,7 @@ pub enum Reply {
 impl Default for Store {
     fn default() -> Self {
         Store {
+            // As in etcd, an empty store has the revision 1, so the first write gets 2.
             revision: 1,
             keys: Default::default(),
             leases: Default::default(),
@@ -110,6 +111,8 @@ impl StateMachine for Store {
     }
 
     fn deadline(&self, _: &ApplyContext) -> Option<LogTime> {
+        // The timers: the first lease that expires, an idle import, an unused first part of a large request, and the
+        // compaction.
         let lease = self.leases.next_end().map(|(end, _)| end);
         let import = self.import.as_ref().map(|it| it.end);
         [lease, import, self.heads.next_end(), self.next_space_deadline()].into_iter().flatten().min()
@@ -123,6 +126,8 @@ impl StateMachine for Store {
         }
         self.import.take_if(|import| import.end <= now);
         self.heads.expire(now);
+        // This does one bounded step of a compaction. If work is left, the deadline stays due, and the next call
+        // continues.
         self.reclaim_space(now);
     }
 }
@@ -140,6 +145,7 @@ impl Store {
             }
             Command::Head(bytes) => Ok(Reply::Id(self.heads.keep(cx, bytes))),
             Command::Txn(payload) => {
+                // `decode` puts the stored first part, if there is one, in front of the payload.
                 let txn = self.heads.decode(payload)?;
                 self.transact(now, &txn).map(Reply::Txn)
             }
@@ -150,6 +156,7 @@ impl Store {
                 Ok(Reply::Done)
             }
             Command::Grant { mut id, ttl } => {
+                // This fails if the lease does not fit into the size limit, or while the alarm `NOSPACE` is raised.
                 self.check_space(LEASE_BYTES)?;
                 while id == 0 {
                     // The shift keeps the id positive.
@@ -187,13 +194,15 @@ impl Store {
         match self.cluster_id.replace(cluster_id) {
             Some(before) if before == cluster_id => {}
             _ if base > 0 && self.revision < RECOVERY_BASE_MAX => {
-                // The revision is below the new base, unless an import has brought a higher one.
+                // The revision is below the new base, unless an import has brought a higher one. The compaction makes
+                // clients with an earlier revision read all keys again.
                 self.revision = if self.revision < base { base } else { self.revision + base };
                 self.space.compact_at_once(cx.log_time(), self.revision);
             }
             // There is no base, or the revision is beyond all bases, because a recovery by release 0.1.2 has set it to
             // the date in microseconds. Revisions never go back, so jump to the date again.
             Some(_) => self.continue_above(cx.log_time(), i64::try_from(cx.wall_time().0).unwrap_or(0)),
+            // The store is opened for the first time, so no client knows an earlier revision.
             None => {}
         }
     }
@@ -205,6 +214,7 @@ impl Store {
 
     /// Runs `change` with the next revision. The store's revision rises only if a key has changed.
     pub(super) fn with_next_revision(&mut self, now: LogTime, change: impl FnOnce(&mut Keys, i64)) {
+        // `Keys::now` is no time: it counts the puts and the deleted keys.
         let before = self.keys.now();
         change(&mut self.keys, self.revision + 1);
         if self.keys.now() != before {

@@ -69,6 +69,7 @@ impl Record {
 
     /// The result shares the memory of key and value.
     pub fn to_message(&self) -> KeyValue {
+        // This slice has the key and the value. `split_to` then takes the key off its front.
         let mut value = Bytes::from_owner(Arc::clone(&self.0)).slice(NUMBERS_BYTES..);
         KeyValue {
             key: value.split_to(self.key().len()),
@@ -95,6 +96,7 @@ impl<'de> Deserialize<'de> for Record {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let record = Record(Bytes::deserialize(deserializer)?[..].into());
         match record.0.len().checked_sub(NUMBERS_BYTES) {
+            // `rest` is the size of the key and the value together, and the number 5 is the length of the key.
             Some(rest) if record.number(5) as usize <= rest => Ok(record),
             _ => Err(de::Error::custom("the snapshot of the etcd store is damaged: a record is shorter than its key")),
         }

@@ -61,11 +61,13 @@ impl Space {
 
     /// Whether the sweep has freed all versions that a compaction at `revision` discards.
     pub fn has_freed(&self, revision: i64) -> bool {
+        // `floor` rises when a sweep begins, so a sweep for this revision or an earlier one must also be over.
         self.floor >= revision && self.sweep.is_none_or(|(_, next)| next > revision)
     }
 
     pub(super) fn set_alarm(&mut self, member: u64, is_raised: bool) -> Result<(), Refusal> {
         if !is_raised {
+            // Clearing any alarm also clears that of the store. The next write that does not fit raises it again.
             self.alarms.remove(&member);
             self.is_full = false;
         } else if self.alarms.len() < ALARMS_MAX {
@@ -84,6 +86,7 @@ impl Space {
     /// Phase 1 of a compaction. A sweep that is pending already keeps its floor, and `reclaim_space` starts the next.
     pub(super) fn compact(&mut self, now: LogTime, revision: i64) {
         self.compacted = revision;
+        // A candidate at or below this revision would free nothing more.
         self.minutes.retain(|(_, last)| *last > revision);
         self.sweep.get_or_insert((now + GRACE, revision));
     }
@@ -97,6 +100,8 @@ impl Space {
 
     /// Records a new revision in `minutes`.
     pub(super) fn record_revision(&mut self, now: LogTime, revision: i64) {
+        // An entry collects the revisions of the 60 s after its first one. It is old enough once the last of these can
+        // be `HISTORY_MIN` old.
         match self.minutes.back_mut() {
             Some((old_at, last)) if now + HISTORY_MIN <= *old_at => *last = revision,
             _ => self.minutes.push_back((now + HISTORY_MIN + Duration::from_secs(60), revision)),
@@ -115,6 +120,7 @@ impl Store {
 
     /// Checks that `bytes` more fit, and that no alarm is raised. A nearly full store raises its own alarm here.
     pub(super) fn check_space(&mut self, bytes: u64) -> Result<(), Refusal> {
+        // A transaction without puts must work in a full store, so that clients can delete keys.
         if bytes == 0 {
             return Ok(());
         }
@@ -127,6 +133,7 @@ impl Store {
     /// When `reclaim_space` has work: at once to clear the alarm, or else at the next sweep or automatic compaction.
     pub(super) fn next_space_deadline(&self) -> Option<LogTime> {
         if self.space.is_full && self.has_room() {
+            // A deadline in the past is due at once.
             return Some(LogTime(0));
         }
         self.space.sweep.or(self.next_compaction()).map(|(at, _)| at)

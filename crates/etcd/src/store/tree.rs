@@ -90,6 +90,8 @@ impl<T: Item> Tree<T> {
         };
         std::iter::from_fn(move || {
             while leaf.len() == 0 {
+                // Go on with the next wanted child of the lowest level, or go up if it has none. An empty path ends the
+                // iteration.
                 match path.last_mut()?.find(|child| wanted(&child.summary)).map(|child| &*child.node) {
                     Some(Node::Leaf(items)) => leaf = items.iter(),
                     Some(Node::Branch(children)) => path.push(children.iter()),
@@ -110,6 +112,7 @@ impl<T: Item> Tree<T> {
     pub fn edit<R>(&mut self, before: impl Fn(&T) -> bool, change: impl FnOnce(&mut Vec<T>, usize) -> R) -> R {
         let root = Arc::make_mut(&mut self.0);
         let result = root.edit(&before, change);
+        // The tree grows by a level if the root is too wide, and shrinks by one if the root has a single child.
         if let Some(upper) = root.split() {
             self.0 = Arc::new(Node::Branch(vec![Child::new(Arc::clone(&self.0)), upper]));
         } else if let Node::Branch(children) = root
@@ -176,6 +179,7 @@ impl<T: Item> Node<T> {
         let result = Arc::make_mut(&mut children[at].node).edit(before, change);
         // Merge a child that is too small with a neighbour. The split below divides the result if it is too large.
         if children[at].node.width() < WIDTH_MIN {
+            // The neighbour is the left one, except for the first child. `at` becomes the left node of the pair.
             at = at.saturating_sub(1);
             let upper = Arc::unwrap_or_clone(children.remove(at + 1).node);
             Arc::make_mut(&mut children[at].node).append(upper);
@@ -230,6 +234,7 @@ impl<T: Item> Child<T> {
 
 /// The index of the child that has the last item before the position, or 0 if there is no such item.
 fn child_at<T: Item>(children: &[Child<T>], before: impl Fn(&T) -> bool) -> usize {
+    // Without the first child, the number of children that begin before the position is the index of the last one.
     position(&children[1..], |child| before(&child.first))
 }
 
@@ -240,6 +245,8 @@ fn child_at<T: Item>(children: &[Child<T>], before: impl Fn(&T) -> bool) -> usiz
 /// entry.
 fn position<E>(entries: &[E], before: impl Fn(&E) -> bool) -> usize {
     let Some(group) = entries.chunks(STRIDE).rposition(|group| before(&group[0])) else { return 0 };
+    // `before` holds for the first entry of this group, and for none of later groups. So only the rest of the group is
+    // left.
     let second = group * STRIDE + 1;
     second + entries[second..].iter().take(STRIDE - 1).filter(|entry| before(entry)).count()
 }

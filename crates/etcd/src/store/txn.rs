@@ -52,6 +52,7 @@ impl Store {
                 return Err(Refusal::LeaseNotFound);
             }
         }
+        // A range may name a revision, or 0 for the newest one. `compacted` is the oldest revision that it may name.
         chosen.iter().try_for_each(|operation| match operation {
             Operation::Range(range) if range.revision > self.revision => Err(Refusal::FutureRevision),
             Operation::Range(range) if range.revision != 0 && range.revision < self.space.compacted => {
@@ -64,11 +65,14 @@ impl Store {
 
     /// Runs a transaction within `apply`. Ranges are skipped, because `answer.rs` reads them later.
     pub(super) fn transact(&mut self, now: LogTime, txn: &TxnRequest) -> Result<Trace, Refusal> {
+        // The budget bounds the work of the compares, because all other commands wait meanwhile.
         let (mut trace, operations) = self.plan(txn, &mut Budget::for_apply())?;
         let before = self.keys.now();
+        // Each put needs its full size, because the version that it replaces stays in the history until a compaction.
         self.check_space(
             puts(&operations).map(|put| Record::bytes_of(&put.key, &value_and_lease(&self.keys, put, before).0)).sum(),
         )?;
+        // All changes share one new revision. The store's revision stays if no key changes.
         self.with_next_revision(now, |keys, revision| {
             for operation in operations {
                 match operation {

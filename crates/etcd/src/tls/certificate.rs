@@ -59,6 +59,8 @@ impl Certificate {
         if body.version() != Version::V3 && body.extensions().is_some() {
             return Err("it has extensions, but not version 3".into());
         }
+        // The signed part is the first element of the certificate's outer sequence. `get_extension` selects an
+        // extension by the type of its result, and also returns whether it is critical.
         Ok(Certificate {
             der: der.clone().into_owned(),
             public_key: body.subject_public_key_info().to_der()?,
@@ -113,6 +115,8 @@ impl Certificate {
     }
 
     pub fn check_signed_by(&self, issuer: &Certificate, algorithms: &[Algorithm]) -> Result<(), Error> {
+        // Several algorithms can fit the kind of signature, such as one for each curve. `has_signed` takes the one for
+        // the issuer's key.
         let fitting = algorithms.iter().copied().filter(|it| *it.signature_alg_id() == *self.signature_algorithm_id);
         if fitting.clone().next().is_none() {
             let kind = name_of(self.body().signature().oid);
@@ -132,6 +136,7 @@ impl Certificate {
         message: &[u8],
         signature: &[u8],
     ) -> Result<bool, Error> {
+        // `algorithms` all fit the kind of signature, so the kind of this key decides.
         let algorithm = algorithms.find(|it| *it.public_key_alg_id() == *self.key_algorithm);
         self.check_key_size()?;
         let algorithm = algorithm.ok_or_else(|| self.unusable_key())?;
@@ -155,6 +160,7 @@ impl Certificate {
     /// The kind of the public key, for error messages.
     pub fn key_name(&self) -> String {
         let kind = &self.body().subject_public_key_info().algorithm;
+        // The parameters of an elliptic-curve key are usually the id of a named curve.
         match (self.rsa_bits(), kind.parameters.as_ref().map(|curve| curve.decode_as())) {
             (Some(bits), _) => format!("RSA with {bits} bits"),
             (None, Some(Ok(curve))) => name_of(curve),
@@ -207,6 +213,7 @@ impl Certificate {
     /// The size of an RSA key, or `None` for another kind. It is rounded up to whole bytes, as ring does it.
     fn rsa_bits(&self) -> Option<usize> {
         let key = (*self.key_algorithm == *alg_id::RSA_ENCRYPTION).then(|| self.key())?;
+        // An RSA key is a sequence of the modulus and the exponent. Its size is that of the modulus.
         Some(Vec::<UintRef<'_>>::from_der(key).ok()?.first()?.as_bytes().len() * 8)
     }
 
@@ -223,6 +230,7 @@ impl Certificate {
 impl Display for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut name = String::new();
+        // Unlike `to_string`, this does not panic if formatting the subject fails.
         let _ = fmt::write(&mut name, format_args!("{}", self.body().subject()));
         write!(f, "the certificate {:?}", format!("{name:.100}"))
     }

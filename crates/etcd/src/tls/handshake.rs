@@ -33,6 +33,7 @@ pub fn server_config(certificate: &Path, key: &Path, client_ca: Option<&Path>) -
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(identity::load(&provider, certificate, key)?);
+    // gRPC needs HTTP/2. The JSON gateway and the health pages also work with HTTP/1.1.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     if client_ca.is_some() {
         // rustls checks no certificate when it resumes a session, so an expired one would work forever.
@@ -45,6 +46,7 @@ pub fn server_config(certificate: &Path, key: &Path, client_ca: Option<&Path>) -
 pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<ClientConfig, BoxError> {
     let provider = provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+    // rustls offers a custom verifier only through `dangerous`. `Trust` still verifies the chain and the host name.
     let builder = builder.dangerous().with_custom_certificate_verifier(trust(&provider, "the CA", ca)?);
     let mut config = match identity {
         Some((certificate, key)) => builder.with_client_cert_resolver(identity::load(&provider, certificate, key)?),
@@ -61,6 +63,7 @@ pub fn client_config(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Clie
 pub fn explain(error: &Error) -> String {
     use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA, UnsupportedCertificate};
     match error {
+        // Our own checks return their text in this variant.
         Error::InvalidCertificate(CertificateError::Other(why)) => why.to_string(),
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "its certificate is from an unknown authority; add that to the CA file, or let it send its whole chain"
@@ -112,6 +115,8 @@ macro_rules! signature_verification_methods {
             peer_certificate: &CertificateDer<'_>,
             proof: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
+            // In TLS 1.2, an ECDSA scheme fixes only the hash. So collect its algorithms for all curves, and let
+            // `has_signed` choose by the key.
             let schemes = self.provider_algorithms.mapping.iter().chain(curves::ADDED.mapping);
             let algorithms = schemes.filter(|(scheme, _)| *scheme == proof.scheme).flat_map(|(_, all)| *all);
             let is_valid =
@@ -125,6 +130,7 @@ macro_rules! signature_verification_methods {
             peer_certificate: &CertificateDer<'_>,
             proof: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
+            // In TLS 1.3, a scheme also fixes the curve, so only P-521 needs our added algorithms.
             let algorithms = if proof.scheme == P521 { &curves::ADDED } else { &self.provider_algorithms };
             verify_tls13_signature_with_raw_key(
                 message,
@@ -135,6 +141,7 @@ macro_rules! signature_verification_methods {
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            // Offer P-521 exactly once, even if the provider has it, too.
             self.provider_algorithms.supported_schemes().into_iter().filter(|it| *it != P521).chain([P521]).collect()
         }
     };
@@ -169,6 +176,8 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = Certificate::parse(peer_certificate)?;
         self.check(&parsed, intermediates, Purpose::Server, now)?;
+        // The common name does not count as a host name. rustls would refuse such a certificate, too, but name no
+        // remedy.
         if !parsed.has(ID_CE_SUBJECT_ALT_NAME) {
             return Err(refusal(format!("{parsed} names no host; give it the subjectAltName {}", name.to_str())));
         }

@@ -17,6 +17,7 @@ pub fn load(provider: &CryptoProvider, certificate: &Path, key: &Path) -> Result
     let wrong_certificate = wrong_file("the certificate", certificate);
     let wrong_key = wrong_file("the private key", key);
     let chain = pem::certificates(certificate).map_err(wrong_certificate)?;
+    // The chain is never empty. Its first certificate is our own, and the others are those of its issuers.
     let own = Certificate::parse(&chain[0]).map_err(|error| wrong_certificate(explain(&error)))?;
     let key = signing_key(provider, pem::key(key).map_err(wrong_key)?.secret_der()).ok_or_else(|| {
         let remedy = "give an intact key of RSA with 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519";

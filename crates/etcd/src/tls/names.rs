@@ -38,6 +38,7 @@ pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Er
         }
         for name in &names {
             let is_same_kind = |base: &&GeneralName| discriminant(*base) == discriminant(name);
+            // The last argument of `is_within` says whether the base is an excluded one.
             let mut permits = permitted.iter().filter(is_same_kind).map(|base| is_within(name, base, false)).peekable();
             // A kind of name without a permitted base is unrestricted. A name that cannot be compared is refused.
             let is_permitted = permits.peek().is_none() || permits.any(|it| it == Some(true));
@@ -57,6 +58,7 @@ pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Er
             }
         }
     }
+    // Of the kinds that this file checks, webpki supports only host names and IP addresses.
     Ok(all.all(|base| matches!(base, DnsName(_) | IpAddress(_))))
 }
 
@@ -65,18 +67,22 @@ pub fn check(authority: &Certificate, below: &[&Certificate]) -> Result<bool, Er
 fn is_within(name: &GeneralName, base: &GeneralName, is_exclusion: bool) -> Option<bool> {
     match (name, base) {
         (DnsName(name), DnsName(base)) => {
+            // The domains of the wildcard name and of the base, each without its first label.
             let parents = name.as_str().strip_prefix("*.").zip(base.as_str().split_once('.'));
             let may_be_base = is_exclusion && parents.is_some_and(|(own, (_, other))| own.eq_ignore_ascii_case(other));
             Some(is_in_domain(name.as_str(), base.as_str())? || may_be_base)
         }
         (Rfc822Name(name), Rfc822Name(base)) => {
+            // A user with quotes or escapes has several spellings, so it counts as not comparable.
             let (user, host) = name.as_str().split_once('@').filter(|(user, _)| !user.contains(['"', '\\']))?;
             match base.as_str().split_once('@') {
+                // The base is one mailbox. The equal length excludes subdomains.
                 Some((only, domain)) => Some(is_in_domain(host, domain)? && user == only && host.len() == domain.len()),
                 None => is_in_domain(host, base.as_str()),
             }
         }
         (Uri(name), Uri(base)) => {
+            // The base is a domain, so a URI without a host name, such as one with an IP address, cannot be compared.
             let uri = name.as_str().parse::<http::Uri>().ok().filter(|uri| uri.scheme().is_some())?;
             is_in_domain(uri.host().filter(|host| host.parse::<IpAddr>().is_err())?, base.as_str())
         }
@@ -85,6 +91,7 @@ fn is_within(name: &GeneralName, base: &GeneralName, is_exclusion: bool) -> Opti
             // An IP constraint is a network address, followed by its mask.
             let (network, mask) = base.split_at(base.len() / 2);
             let is_equal = name.iter().zip(network).zip(mask).all(|((own, other), mask)| (own ^ other) & mask == 0);
+            // These are the lengths for IPv4 and IPv6. An address is never within a network of the other version.
             matches!((name.len(), base.len()), (4 | 16, 8 | 32)).then_some(name.len() == mask.len() && is_equal)
         }
         _ => None,
@@ -99,5 +106,6 @@ fn is_in_domain(host: &str, domain: &str) -> Option<bool> {
     let is_name = |name: &str| name.split('.').all(is_label);
     let parent = domain.strip_prefix('.').unwrap_or(domain).to_ascii_lowercase();
     let is_within = host.eq_ignore_ascii_case(domain) || host.to_ascii_lowercase().ends_with(&format!(".{parent}"));
+    // An empty domain includes every name.
     (is_name(host) && (domain.is_empty() || is_name(&parent))).then_some(domain.is_empty() || is_within)
 }

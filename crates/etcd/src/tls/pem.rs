@@ -9,6 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The text without a byte order mark and without spaces around its lines.
 fn text(file: &Path) -> Result<String, String> {
+    // `text_in` also decodes UTF-16. `clean` trims white space, a byte order mark and quotes.
     let text = settings::text_in(file).map_err(|error| format!("{error}; give a file that this process may read"))?;
     Ok(text.split(['\r', '\n']).flat_map(|line| [settings::clean(line), "\n"]).collect())
 }
@@ -21,6 +22,7 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String>
 
 pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let text = text(file)?;
+    // This header marks an encrypted key in OpenSSL's traditional format.
     if text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err("it has a passphrase; remove that with `openssl pkey`".to_owned());
     }

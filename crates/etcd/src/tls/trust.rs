@@ -80,9 +80,11 @@ impl ChainSearch<'_> {
         // An error from an issuer whose signature is right tells more than a wrong signature, so it is preferred.
         let mut chain_error = None;
         let mut signature_error = None;
+        // The flag says whether a certificate is from the CA file. Those come first, because they complete the chain.
         let candidates =
             self.trusted.iter().map(|it| (it, true)).chain(self.intermediates.iter().map(|it| (it, false)));
         for (issuer, is_trusted) in candidates {
+            // Skip certificates with another name, and those that are in the chain already, which would make a loop.
             if !last.names_as_issuer(issuer) || chain.iter().any(|it| it.der == issuer.der) {
                 continue;
             }
@@ -94,6 +96,7 @@ impl ChainSearch<'_> {
             };
             self.steps =
                 self.steps.checked_sub(if is_trusted { 1 } else { STEPS_PER_UNTRUSTED_ISSUER }).ok_or_else(too_many)?;
+            // The outer result is that of the signature, and the inner one that of the rest of the chain.
             match last.check_signed_by(issuer, &self.algorithms).map(|()| self.extend(chain, issuer, is_trusted)) {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => chain_error = chain_error.or(Some(error)),
@@ -106,6 +109,7 @@ impl ChainSearch<'_> {
     /// Adds an issuer whose signature is verified, and continues the search unless the issuer is trusted.
     fn extend(&mut self, chain: &[&Certificate], issuer: &Certificate, is_trusted: bool) -> Result<(), Error> {
         issuer.check_use(self.purpose, self.now)?;
+        // The chain without its leaf has the intermediate CAs below this issuer, which its path length must allow.
         issuer.check_authority(is_trusted, chain.len() - 1)?;
         if is_trusted { self.confirm(chain, issuer) } else { self.complete(&[chain, &[issuer]].concat()) }
     }
@@ -134,6 +138,7 @@ impl ChainSearch<'_> {
         let between: Vec<_> = between.iter().map(|it| it.der.clone()).collect();
         let verdict = EndEntityCert::try_from(&leaf.der).and_then(|leaf| {
             let anchors = [anchor_from_trusted_cert(&root.der)?];
+            // The two `None`s are the revocation lists and a custom check of the path. We use neither.
             leaf.verify_for_usage(&self.algorithms, &anchors, &between, self.now, usage, None, None).map(drop)
         });
         verdict.map_err(|error| refusal(format!("the chain of {leaf} has the flaw {error}; make it anew")))

@@ -54,6 +54,7 @@ impl Notifier {
             return;
         }
         registry.revision = store.revision;
+        // No watcher waits, so the changes need not be read.
         if registry.of_keys.is_empty() && registry.of_ranges.is_empty() {
             return;
         }
@@ -61,6 +62,7 @@ impl Notifier {
         // Some of the changes are no longer in the history, for example after a snapshot was installed. So any key may
         // have changed.
         let wakes_all = from < store.space.floor;
+        // The ranges below search this list by bisection.
         changed.sort_unstable();
         let mut woken: Vec<WatcherId> = match wakes_all {
             true => std::mem::take(&mut registry.of_keys).into_values().flatten().collect(),
@@ -74,6 +76,7 @@ impl Notifier {
             }
             !watcher_ids.is_empty()
         });
+        // By the invariant, these watchers lack no event before `from`, so they can skip that part of the history.
         woken.into_iter().for_each(|watcher_id| registry.wake(watcher_id, from));
     }
 

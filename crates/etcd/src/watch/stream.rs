@@ -63,10 +63,12 @@ impl WatchStream {
 
     /// Handles a request to create or cancel a watcher, or to report progress. A call of `poll` must follow.
     pub fn handle(&mut self, store: &Store, request: &WatchRequest) {
+        // The horizon follows the notifier, so bring that up to the revision at which this request is handled.
         self.notifier.advance(store);
         if let Some(create) = &request.create_request {
             self.create(store, create);
         } else if let Some(cancel) = &request.cancel_request {
+            // The 0 says that no compaction is the reason.
             self.cancel(cancel.watch_id, store.revision, 0);
         } else if request.progress_request.is_some() {
             let requests = self.progress.get_or_insert(ProgressRequests { count: 0, revision: store.revision });
@@ -125,6 +127,8 @@ impl WatchStream {
         (self.horizon, woken) = self.notifier.lock().take_woken(self.id);
         for (id, from) in woken {
             if let Some(watcher) = self.watchers.get_mut(&id) {
+                // The watcher has no event before `from`, so it skips that part. One that starts in the future keeps
+                // its start.
                 watcher.next = watcher.next.max(from);
                 watcher.is_ready = true;
                 self.ready.push_back(id);
@@ -137,6 +141,8 @@ impl WatchStream {
     /// A client that reconnects continues after the reported revision. So a node that lags must not report a revision
     /// below the start of a watcher.
     fn may_report_progress(&self) -> bool {
+        // `next` is the first revision that a watcher has not read. A value above `horizon + 1` means that the watcher
+        // starts later than the revision after the horizon.
         self.progress.is_some_and(|requests| requests.revision <= self.horizon)
             && self.watchers.values().all(|watcher| watcher.next <= self.horizon + 1)
     }
@@ -147,13 +153,15 @@ impl WatchStream {
             && let Some(id) = self.ready.pop_front()
             && let Some(watcher) = self.watchers.get_mut(&id)
         {
-            // A compaction has freed events that this watcher lacks.
+            // A compaction has freed events that this watcher lacks. The response tells the client the oldest revision
+            // at which a new watcher may start, and has the revision 0 in its header.
             if watcher.next < store.space.floor {
                 self.cancel(id, 0, store.space.compacted);
                 continue;
             }
             let events = watcher.read(store, self.horizon, budget);
             watcher.respond(id, events, &mut self.out);
+            // A watcher that the budget has stopped gets another turn. Any other waits in the notifier for a change.
             watcher.is_ready = watcher.next <= self.horizon;
             if watcher.is_ready {
                 self.ready.push_back(id);
@@ -167,6 +175,7 @@ impl WatchStream {
         let watcher = Watcher::new(request, store);
         let created = |id| WatchResponse { created: true, ..response(id, store.revision) };
         match self.admit(&watcher, request.watch_id) {
+            // As in etcd, a refusal is one response that is both "created" and "canceled", and the stream goes on.
             Err(reason) => {
                 self.out.push(WatchResponse {
                     canceled: true,
@@ -175,6 +184,7 @@ impl WatchStream {
                 });
             }
             Ok(id) => {
+                // As in etcd, a watcher that starts before the last compaction is first created, and then cancelled.
                 let is_compacted = watcher.next < store.space.compacted;
                 self.out.push(created(id));
                 self.watchers.insert(id, watcher);

@@ -29,6 +29,8 @@ pub(super) struct Watcher {
 
 impl Watcher {
     pub fn new(request: &WatchCreateRequest, store: &Store) -> Self {
+        // A filter names a kind of event that the client does not want. The start revision 0 means "from the next
+        // change on".
         let passes = |filter| !request.filters.iter().any(|number| Filter::of(*number) == Some(filter));
         Watcher {
             // A clone would keep the connection's whole read buffer alive, so the bytes are copied. An empty
@@ -60,14 +62,18 @@ impl Watcher {
     pub fn read(&mut self, store: &Store, last: i64, budget: &mut Budget) -> Vec<Event> {
         let mut events = Vec::new();
         for change in store.keys.changes_from(self.next).take_while(|change| change.revision() <= last) {
+            // `next` is already beyond the revision that is being read, so this holds only at the first change of a
+            // revision.
             if budget.is_spent() && change.revision() >= self.next {
                 return events;
             }
             self.next = change.revision() + 1;
             let event = self.event(store, change);
+            // A change of another key costs the fixed overhead, too, so a long search without events also ends.
             budget.spend(event.as_ref().map_or(0, Event::encoded_len));
             events.extend(event);
         }
+        // All revisions up to `last` are read. A watcher that starts in the future keeps its start.
         self.next = self.next.max(last + 1);
         events
     }
@@ -81,6 +87,8 @@ impl Watcher {
         (is_wanted && self.span().contains(change.key())).then(|| {
             // A new key has no previous value, and that of a compacted revision is not available.
             let has_previous = change.version() != 1 && change.revision() > store.space.floor.max(self.previous_after);
+            // Read the key as it was at the end of the revision before. `moment_of` converts that into the store's
+            // finer time.
             let previous =
                 has_previous.then(|| store.keys.get(change.key(), store.keys.moment_of(change.revision() - 1)));
             Event {
@@ -97,6 +105,7 @@ impl Watcher {
             return;
         }
         self.is_quiet = false;
+        // The header has the last revision that was read. `fragment` tells the client that another part follows.
         let blank = WatchResponse { header: Header::at(self.next - 1), watch_id, ..WatchResponse::default() };
         if !self.wants_fragments {
             return out.push(WatchResponse { events, ..blank });

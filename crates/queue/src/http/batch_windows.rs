@@ -29,6 +29,7 @@ impl BatchWindows {
     pub fn on_claimed(&self, queue: &Arc<str>, now: Instant, jobs: usize, max: usize) {
         if (2..=max / 2).contains(&jobs) {
             let mut ends = self.ends();
+            // Forget the windows that have ended. An open one is not extended.
             ends.retain(|_, end| now < *end);
             ends.entry(Arc::clone(queue)).or_insert(now + WINDOW);
         }
@@ -36,6 +37,7 @@ impl BatchWindows {
 
     /// Waits for the end of the window, unless `max` jobs are ready already. The client wants its response by `until`.
     pub async fn wait(&self, queue: &Queue<()>, max: usize, until: Instant) {
+        // A local read is enough: a stale count only adds or skips a delay of a few milliseconds.
         let mut has_few = |queues: &dyn Backlogs| queues.get(&queue.name).is_some_and(|it| it.count_ready() < max);
         if let Some(end) = self.end(&queue.name, Instant::now(), max, until)
             && queue.service.store.read_local(&mut has_few) == Ok(true)
@@ -46,6 +48,7 @@ impl BatchWindows {
 
     /// The end of the window, if one is open and this client should wait for it.
     fn end(&self, queue: &str, now: Instant, max: usize, until: Instant) -> Option<Instant> {
+        // A client that takes one job at a time gains nothing from a larger batch.
         self.ends().get(queue).copied().filter(|end| now < *end && max > 1 && *end + TIME_LEFT_MIN <= until)
     }
 

@@ -128,6 +128,7 @@ pub(super) async fn claim(
     long_wait: LongWait,
     body: Content,
 ) -> Result<Response> {
+    // The argument of `parse` is an example, which the error for a wrong body shows.
     let ClaimBody { owner, ttl_ms, wait_ms, max, trials } = body.parse(r#"{"owner":"worker-1","ttl_ms":30000}"#)?;
     check_name("the owner", &owner, KEY_BYTES_MAX)?;
     let ttl = millis("ttl_ms", ttl_ms, &TTL_MS)?;
@@ -140,6 +141,8 @@ pub(super) async fn claim(
         jobs.inspect(|jobs| api.batch_windows.on_claimed(&queue.name, Instant::now(), jobs.len(), max))
     };
 
+    // While jobs arrive steadily, this waits up to 5 ms, so that the claim gets a larger batch. `on_claimed` above
+    // detects that flow.
     api.batch_windows.wait(&queue, max, until).await;
     // A claim is a write to the log, so it is submitted only if a job can start. The cheap local read may be stale, so
     // a "no" is confirmed by a linearizable read.
@@ -166,6 +169,8 @@ pub(super) async fn claim(
                 api.batch_windows.wait(&queue, max, until).await;
                 queue.service.store.wait_for(&mut can_start).await
             };
+            // At the timeout or the stop, the client gets an empty list. The claim is outside the `select!`, so neither
+            // can interrupt it.
             tokio::select! {
                 biased;
                 () = sleep_until(until) => break,
@@ -176,6 +181,7 @@ pub(super) async fn claim(
         }
     }
     let views = jobs.iter().map(|Claimed { id, token, attempt, content, .. }| {
+        // The JSON has the payload as a string if it is UTF-8, and as base64 otherwise.
         let payload = Payload::of(content.payload());
         ClaimedView { id: *id, key: content.key(), attempt: *attempt, token: *token, payload }
     });
@@ -194,6 +200,7 @@ pub(super) async fn finish_all(QueuePath { queue, .. }: QueuePath, _: NoParamete
     let claims = jobs.into_iter().map(|JobClaim { id, token }| (id.0.into(), token.0)).collect();
     match queue.submit(Command::Finish(claims)).await? {
         Reply::NotClaimed(conflicts) => Ok(Json(serde_json::json!({ "conflicts": conflicts })).into_response()),
+        // Only a wrong closure of `Queue::within` can return another reply.
         _ => Err(QueueError::NoReply.into()),
     }
 }
@@ -208,6 +215,7 @@ pub(super) async fn fail(path: QueuePath, _: NoParameters, body: Content) -> Res
     let FailBody { token, error, retry_after_ms, give_up } = body.parse(r#"{"token":7,"error":"no answer"}"#)?;
     let pause = retry_after_ms.map(|pause| millis("retry_after_ms", pause, &PAUSE_MS)).transpose()?;
     let error = error.unwrap_or_else(|| "the client has named no error".to_owned());
+    // Without a `pause`, the retry comes after the default backoff.
     end(path, token, if give_up { Ending::GaveUp(error) } else { Ending::Failed(error, pause) }).await
 }
 

@@ -53,6 +53,7 @@ impl Queues {
     /// The routes of [`Cluster::api_router`](slimcluster::Cluster::api_router), and those under `/v1/queues`. Use it
     /// instead of that router. `slimcluster agent` serves it.
     pub fn api_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        // The routes have their state already. This only gives the router the state type of the caller's router.
         self.api_routes().with_state(())
     }
 
@@ -80,6 +81,7 @@ impl Queues {
                 waiters: claims::Waiters::default(),
                 batch_windows: batch_windows::BatchWindows::default(),
             }));
+        // This adds the routes, and their OpenAPI description, to those that the cluster has itself.
         self.service.store.cluster().api_router_with(routes, include_str!("openapi.json"))
     }
 }

@@ -148,6 +148,7 @@ pub(super) fn job_view(job: &StoredJob<()>) -> Value {
 
 /// The JSON of a job, with `payload` in place of its own. The dashboard passes a shortened one.
 pub(super) fn job_view_with(job: &StoredJob<()>, payload: &[u8]) -> Value {
+    // `wall_time` gives microseconds since 1970.
     let millis = |date: Option<SystemTime>| date.map(|date| wall_time(date).0 / 1_000);
     json!({
         "id": job.id, "key": job.key, "state": job.state, "attempt": job.attempt, "error": job.error,

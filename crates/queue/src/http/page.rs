@@ -47,7 +47,8 @@ async fn take_samples(service: Weak<QueueService>, history: Arc<History>) {
     loop {
         tokio::time::sleep(SAMPLE_EVERY).await;
         let Some(service) = service.upgrade() else { return };
-        // A node that has not caught up yet has no sample.
+        // A node that has not caught up yet has no sample. The closure must return a `bool`, which only `wait_for`
+        // uses.
         let _ = service.store.read_local(&mut |queues| {
             let counts = queues.all().into_iter().map(|(name, queue)| (name.to_owned(), queue.counts_at_last_change()));
             history.add(counts.map(|(name, it)| (name, [it.finished, it.failed, it.ready])).collect());
@@ -64,8 +65,10 @@ async fn answer(service: Option<Arc<QueueService>>, history: Arc<History>, mut a
             "this node no longer serves the queue, because the program has dropped its handle: use another node",
         )
     })?;
+    // No action pushes or decodes a job, so this handle needs no size limit and no payload type.
     let queue = Queue::<()> { service, name: action.row.as_str().into(), bytes_max: None, payloads: PhantomData };
     let mut body = Vec::new();
+    // The read stops soon after the limit. A body that is cut there is not valid JSON, and is refused below.
     while let Some(piece) = action.body.recv().await
         && body.len() <= BODY_BYTES_MAX
     {
@@ -147,6 +150,7 @@ async fn retry_dead(queue: &Queue<()>, key: Option<String>) -> Result<u64> {
         let ids: Vec<JobId> = jobs.map_err(partly)?.iter().map(|job| job.id).collect();
         let Some(last) = ids.last() else { break };
         after = Some(*last);
+        // A job that is no longer dead gets the reply `Conflict`, and is not counted.
         for reply in queue.service.store.submit_all(queue.name(), ids.into_iter().map(Command::Retry).collect()).await {
             retried += u64::from(reply.map_err(partly)? == Reply::Done);
         }

@@ -53,7 +53,10 @@ pub(super) async fn push(
     Parameters(query): Parameters<PushQuery>,
     Content(payload): Content,
 ) -> Result<Response> {
+    // `checked` applies the same limits as a push in Rust. `bytes_max` is the size limit of the queue, which each push
+    // carries.
     let push = query.options()?.checked(&payload, queue.bytes_max)?;
+    // A refusal by the queue, such as "full", becomes an error here.
     let pushed = Pushed::from_reply(queue.submit(Command::Push(push)).await?)?;
     Ok(Json(PushedView { id: pushed.id(), added: pushed.is_added() }).into_response())
 }
@@ -67,6 +70,7 @@ impl PushQuery {
             (None, Some(date @ ..AT_MS_MIN)) => {
                 return Err(Invalid(format!("at_ms {date} is refused: give milliseconds since 1970, not seconds")));
             }
+            // `WallTime(0)` is the start of 1970.
             (None, Some(date)) => Due::At(WallTime(0) + Duration::from_millis(date)),
             (Some(_), Some(_)) => return Err(Invalid("delay_ms and at_ms exclude each other: give one".to_owned())),
         };

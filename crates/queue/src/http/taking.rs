@@ -42,6 +42,7 @@ pub(super) async fn take(queue: &Queue<()>, command: Command, trials: bool) -> R
     let queue = queue.clone();
     let (answer, answered) = oneshot::channel();
     tokio::spawn(async move {
+        // The claim has succeeded, but the request is gone. `Returned` makes the jobs ready again at once.
         if let Err(Ok(jobs)) = answer.send(claim(&queue, command, trials).await) {
             queue
                 .service
@@ -50,6 +51,7 @@ pub(super) async fn take(queue: &Queue<()>, command: Command, trials: bool) -> R
                 .await;
         }
     });
+    // The task ends without an answer if the runtime shuts down. `NodeStopped` says that the outcome is unknown.
     answered.await.map_err(|_| SubmitError::NodeStopped)?
 }
 
@@ -73,6 +75,7 @@ async fn claim(queue: &Queue<()>, command: Command, trials: bool) -> Result<Vec<
 async fn claim_once(queue: &Queue<()>, command: Command, trials: bool) -> Result<ClaimOutcome, QueueError> {
     let Reply::Claimed(claims) = queue.submit(command).await? else { return Err(QueueError::NoReply) };
     let mut outcome = None;
+    // This node has applied the claim, so a local read sees its jobs. The closure's `true` is not used.
     let read = queue.service.store.read_local(&mut |queues: &dyn Backlogs| {
         outcome = queues.get(&queue.name).map(|queue| choose(queue, &claims, trials));
         true
@@ -87,6 +90,7 @@ async fn claim_once(queue: &Queue<()>, command: Command, trials: bool) -> Result
 
 /// Applies the rules for trials to the claimed jobs, given as ids and claim tokens.
 fn choose(queue: &Backlog, claims: &[(JobId, u64)], trials: bool) -> ClaimOutcome {
+    // `claimed` leaves out a job whose claim has ended meanwhile.
     let jobs = claims.iter().filter_map(|(id, token)| queue.claimed(*id, *token));
     if !trials {
         return ClaimOutcome { given: jobs.collect(), ends: Vec::new() };

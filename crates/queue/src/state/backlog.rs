@@ -112,6 +112,8 @@ impl Backlog {
             Command::PushWithReceipt(receipt, push) => return Some(self.push_with_receipt(cx, &receipt, push, room)),
             Command::Forget(receipts) => receipts.iter().for_each(|receipt| self.duplicates.forget_receipt(receipt)),
             Command::Offer(worker, offer) => {
+                // A worker registers or changes its slots. The event makes the rescuer, which detects dead workers,
+                // watch a new one.
                 let is_new = self.workers.offer(worker, offer)?;
                 if is_new {
                     cx.emit(WorkersChanged);
@@ -119,6 +121,8 @@ impl Backlog {
             }
             // A worker has really begun a job that was lost before, so another crash counts against that job.
             Command::Begin(id, token) => self.mark_witnessed(id, token)?,
+            // A worker reports how its attempts have ended. The commands from `Claim` to `Finish` are those of HTTP
+            // clients.
             Command::Report(all) => all.into_iter().for_each(|ended| self.end_worker_claim(cx, ended)),
             // The worker has stopped cleanly, or was found dead. Its remaining jobs (orphans) go back to the queue.
             Command::Leave(worker) | Command::Retire(worker) => {
@@ -139,6 +143,7 @@ impl Backlog {
             Command::Resume => self.is_paused = false,
             Command::Cancel(id) => match self.jobs.get(&id)?.stage {
                 JobStage::Dead => return None,
+                // The handler may still run, so the job is only marked, and is deleted when its claim ends.
                 JobStage::Running => self.cancel_claim(id)?,
                 _ => self.delete(id)?,
             },
@@ -168,11 +173,14 @@ impl Backlog {
 
     /// When `on_deadline` has work next.
     pub fn deadline(&self) -> Option<LogTime> {
-        // The last step has left work over: jobs of a departed worker, or jobs for free slots. Continue at once.
+        // The last step has left work over: jobs of a departed worker, or jobs for free slots. A deadline in the past
+        // continues that at once.
         if self.workers.has_gone_worker() || self.can_start() && self.workers.has_free_slot() {
             return Some(LogTime(0));
         }
         let first = |timers: &Sorted<(LogTime, JobId)>| timers.first().map(|((at, _), ())| *at);
+        // Convert the earliest date into log time. The timers of `lines` are those of rate limits, and the timers of
+        // `duplicates` those of idempotency keys.
         let date = self.dated.first().map(|((at, _), ())| self.now + at.since(self.wall).min(DATES_CHECKED_EVERY));
         let all =
             [first(&self.delayed), first(&self.expiries), date, self.lines.deadline(), self.duplicates.deadline()];
@@ -199,6 +207,7 @@ impl Backlog {
                 count => steps += count,
             }
         }
+        // Continue to take back the jobs of workers that have left or died.
         self.free_orphans(cx);
         self.assign_jobs();
     }
@@ -217,6 +226,7 @@ impl Backlog {
     /// The size that counts towards the queue's limit. It includes an estimate for the lines without jobs, which stay
     /// in memory until their rate limit has no effect any more.
     pub fn bytes(&self) -> u64 {
+        // Each job keeps at most one line busy, so at least this many lines have no job.
         let idle_lines = self.lines.len().saturating_sub(self.jobs.len()) as u64;
         self.bytes + self.error_bytes + self.duplicates.bytes() + idle_lines * ITEM_BYTES
     }
@@ -245,10 +255,13 @@ impl Backlog {
             JobStage::Dated(until) => self.dated.insert((until, id), ()),
             JobStage::Ready(since) => {
                 self.ready.add(since);
+                // A job that is `Behind` waits for an earlier ordered job of its key. `leave_order` gives it its seat
+                // later.
                 if job.order != Order::Behind {
                     self.lines.seat(line, job.priority, id);
                 }
             }
+            // The start counts against the concurrency limit and the rate limit of the job's key.
             JobStage::Running => self.lines.start(self.now, line, job.priority),
             JobStage::Dead => {
                 self.dead.insert(id, ());
@@ -276,6 +289,7 @@ impl Backlog {
     /// An ordered job is dead or deleted, so the next ordered job of its key may start.
     fn leave_order(&mut self, id: JobId, job: &Record) {
         let line = self.line_of(job);
+        // There is a `next` only if this job was the first ordered job of its key, and another one waits behind it.
         let Some(next) = self.lines.leave_order(line, id, job.order) else { return };
         let Some(job) = self.jobs.get_mut(&next) else { return };
         job.order = Order::First;
@@ -287,9 +301,11 @@ impl Backlog {
     pub(super) fn delete(&mut self, id: JobId) -> Option<()> {
         let job = self.jobs.remove(&id)?;
         self.leave_stage(id, &job);
+        // A dead job has left the order of its key when it died.
         if job.stage != JobStage::Dead {
             self.leave_order(id, &job);
         }
+        // The line counts its jobs, and is deleted once it is no longer needed.
         self.lines.leave(self.now, self.line_of(&job));
         // A later push may use the unique name of this job again.
         self.duplicates.free_name(id);
@@ -304,6 +320,7 @@ impl Backlog {
         job.attempt = 0;
         job.refusals = 0;
         job.was_lost = false;
+        // `Any` means not ordered. An ordered job has left the order of its key when it died, so it enters it again.
         if job.order != Order::Any {
             job.order = self.lines.enter_order(self.lines.of(job.content.key_bytes()), id);
         }

@@ -45,16 +45,20 @@ impl Backlog {
     /// Delayed jobs are sorted by due time, ready ones by line and priority, and running ones by id. Dead jobs are
     /// sorted by id, the newest first.
     pub fn browse(&self, state: JobState, mut cursor: Cursor, limit: usize) -> (Vec<JobId>, Option<Cursor>) {
+        // This is the next job id, for the indexes that are sorted by id alone.
         let from = JobId(cursor.0[0].1);
         let entry = |id, key| IndexEntry { id, position: 0, key };
         let items: &mut dyn Iterator<Item = IndexEntry> = match state {
             JobState::Delayed => &mut self.by_due_time(cursor),
+            // Without ready jobs, `lines` could still list delayed ones, and a scan would find nothing.
             JobState::Ready if self.ready.count() == 0 => return (Vec::new(), None),
+            // A seat is the entry of a job in the scheduler. Its key is the line, and the priority together with the
+            // job id.
             JobState::Ready => &mut self.lines.seats_from(cursor.0[0]).map(|(id, seat)| entry(id, seat)),
             JobState::Running => &mut self.claims.iter_from(&from).map(|(id, _)| entry(*id, (0, id.0))),
             JobState::Dead => {
                 // This listing runs backwards. Its cursor has the inverted id, so that it starts at 0 and rises like
-                // the others.
+                // the others. `iter_below` excludes its bound, so add 1.
                 let end = JobId((!from.0).saturating_add(1));
                 &mut self.dead.iter_below(end).map(|(id, ())| entry(*id, (0, !id.0)))
             }
@@ -68,6 +72,7 @@ impl Backlog {
             if self.jobs.get(&id).is_some_and(|job| job.state() == state) {
                 found.push(id);
             }
+            // The next page begins at the smallest key after this one.
             cursor.0[position] = (high, low.saturating_add(1));
         }
         (found, None)
@@ -76,6 +81,7 @@ impl Backlog {
     /// The workers, and then the HTTP clients. Clients are not registered, so they are found through their claims.
     pub fn worker_views(&self) -> Vec<WorkerView> {
         let mut clients = std::collections::BTreeMap::<&str, usize>::new();
+        // `expiries` has exactly the claims of HTTP clients.
         for ((_, id), ()) in self.expiries.iter().take(LOOKED_AT_MAX) {
             if let Some(Holder::Client { owner, .. }) = self.claims.get(id).map(|claim| &claim.holder) {
                 *clients.entry(owner).or_default() += 1;
@@ -85,6 +91,7 @@ impl Backlog {
         let workers = self.workers.present();
         let workers =
             workers.map(|(_, it)| view(&it.offer.node, Some(it.offer.slots), it.holds.len(), it.offer.is_reserve));
+        // A client has no slots, and is never drained.
         workers.chain(clients.into_iter().map(|(name, running)| view(name, None, running, false))).collect()
     }
 
@@ -94,6 +101,7 @@ impl Backlog {
         let mut dated = self.dated.iter_from(&(WallTime(dated.0), JobId(dated.1))).peekable();
         std::iter::from_fn(move || {
             let date = dated.peek().map(|((date, _), ())| *date);
+            // `self.wall` and `self.now` are the same instant on both clocks, which converts a log time into a date.
             match delayed.next_if(|((at, _), ())| date.is_none_or(|date| self.wall + at.since(self.now) <= date)) {
                 Some(((at, id), ())) => Some(IndexEntry { id: *id, position: 0, key: (at.0, id.0) }),
                 None => dated.next().map(|((date, id), ())| IndexEntry { id: *id, position: 1, key: (date.0, id.0) }),

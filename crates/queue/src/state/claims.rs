@@ -62,9 +62,11 @@ impl Backlog {
             if !self.can_start() || !self.workers.has_free_slot() {
                 return;
             }
+            // `lines` is the scheduler. `next` only looks, and `start` then takes the job out of it.
             let Some(id) = self.lines.next() else { return };
             // `refusals` counts the runs in which a worker could not read the payload. They use no attempt.
             let is_retry = self.jobs.get(&id).is_some_and(|job| job.attempt > 0 || job.refusals > 0 || job.was_lost);
+            // A retry goes to the worker that has waited longest, so that a broken worker does not get all retries.
             let Some(worker) = self.workers.next_free(is_retry) else { return };
             let token = self.start(id, Holder::Worker(worker));
             self.workers.give(worker, token, id);
@@ -89,6 +91,7 @@ impl Backlog {
                 self.expiries.insert((until, id), ());
             }
         }
+        // The client has got only this job, so a loss of the claim can be blamed on it.
         if let [(id, token)] = claimed[..] {
             self.mark_witnessed(id, token);
         }
@@ -114,6 +117,7 @@ impl Backlog {
     /// Restarts the time to live of a client's claim. `new_ttl` replaces its length.
     pub(super) fn extend(&mut self, id: JobId, token: u64, new_ttl: Option<Duration>) -> Option<()> {
         let claim = self.claims.get_mut(&id).filter(|claim| claim.token == token && !claim.is_cancelled)?;
+        // The claim of a Rust worker has no time to live: it lasts as long as that worker's lock.
         let Holder::Client { ttl, until, .. } = &mut claim.holder else { return None };
         self.expiries.remove(&(*until, id));
         *ttl = new_ttl.unwrap_or(*ttl);
@@ -143,6 +147,7 @@ impl Backlog {
     /// The command that ends the present claim of a job, without costing an attempt.
     pub fn release_of(&self, id: JobId) -> Option<Command> {
         self.claims.get(&id).map(|claim| match claim.holder {
+            // A Rust worker must first cancel its handler. Its report then ends the claim.
             Holder::Worker(_) => Command::Recall(id, claim.token),
             Holder::Client { .. } => Command::End(Ended(id, claim.token, Ending::Returned)),
         })
@@ -177,8 +182,10 @@ impl Backlog {
         let job = self.jobs.get(&id)?;
         let cause = if let Holder::Worker(_) = claim.holder { WORKER_HAS_DIED } else { "did not extend it" };
         let error = format!("{CLAIM_HAS_ENDED}{} {cause}", self.name_of(&claim.holder));
-        // The first loss is seldom the fault of the job, so it is retried at once. Later ones get the backoff.
+        // The first loss is seldom the fault of the job, so it is retried at once. Later ones get the backoff, for
+        // which `None` stands.
         let pause = if job.was_lost { None } else { Some(Duration::ZERO) };
+        // Only an unwitnessed last attempt is given back. `Returned` carries no error, so that is stored separately.
         let uses_attempt = claim.is_witnessed || job.attempt < job.attempts;
         let ending = if uses_attempt {
             Ending::Failed(error, pause)
@@ -193,6 +200,7 @@ impl Backlog {
     /// Removes the claim. Then deletes the job, makes it ready or delayed for another attempt, or makes it dead.
     fn end(&mut self, cx: &ApplyContext, id: JobId, ending: Ending) -> Option<()> {
         let Claim { token, holder, is_cancelled, .. } = self.claims.remove(&id)?;
+        // A Rust worker has registered its own backoff. HTTP clients get the default one.
         let mut back_off = BackOff::DEFAULT;
         match holder {
             Holder::Worker(worker) => {
@@ -213,6 +221,7 @@ impl Backlog {
                 ((job.attempt < job.attempts).then(pause), Some(error))
             }
             Ending::GaveUp(error) => (None, Some(error)),
+            // The worker could not deserialize the payload, or `suspects.rs` marks the job as a suspect.
             Ending::Unreadable(error) => {
                 job.refusals = job.refusals.saturating_add(1);
                 ((job.refusals < u8::MAX).then(|| UNREADABLE_BACKOFF.after(cx, job.refusals.into())), Some(error))

@@ -89,6 +89,7 @@ impl Command {
             Command::Claim { .. } => Some(Reply::Claimed(Vec::new())),
             Command::Finish(claims) => Some(Reply::NotClaimed(claims.iter().map(|(id, _)| *id).collect())),
             Command::Resume | Command::Remove => Some(Reply::Done),
+            // This includes `Offer`: a worker does not create its queue.
             _ => Some(Reply::Conflict),
         }
     }
@@ -201,6 +202,7 @@ impl Ending {
         if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = &mut self
             && error.len() > ERROR_BYTES_MAX
         {
+            // The beginning gets a third of the room, and the end the rest.
             let head = truncated(error, ERROR_BYTES_MAX / 3);
             // The longest end that still fits, and that begins at a character boundary.
             let end = (error.len() + head.len() + GAP.len() - ERROR_BYTES_MAX..).find_map(|start| error.get(start..));

@@ -49,6 +49,7 @@ impl Duplicates {
 
     /// The receipts that begin with `prefix`.
     pub fn receipts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        // Only receipts have the expiry `NEVER`, so they come last in `seen_until`, sorted by their text.
         let keys = self.seen_until.iter_from(&(NEVER, prefix.into())).map(|((_, key), ())| &**key);
         keys.take_while(move |key| key.starts_with(prefix))
     }

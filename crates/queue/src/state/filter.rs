@@ -84,6 +84,7 @@ impl Backlog {
             }
             page.after = Some(id);
         }
+        // If jobs are left, the caller calls again, and the scan continues at `page.after`.
         jobs.next().is_none()
     }
 

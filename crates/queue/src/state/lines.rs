@@ -76,6 +76,7 @@ struct Passed([u8; 3]);
 impl Passed {
     /// The lowest priority that has a job and was passed over often enough.
     fn overdue(self, has_job: impl Fn(usize) -> bool) -> Option<usize> {
+        // The lanes below `BEHIND` are the priorities: 0 is high, 1 is normal, and 2 is low.
         (0..BEHIND).rfind(|lane| has_job(*lane) && self.0[*lane] >= PASSED_MAX[*lane])
     }
 
@@ -136,6 +137,7 @@ impl Lines {
 
     /// Adds an ordered job: it is the first one of its line, or waits in the lane `BEHIND`.
     pub fn enter_order(&mut self, id: LineId, job: JobId) -> Order {
+        // The line of a job always exists. `Any`, which means not ordered, is only a fallback.
         let Some(line) = self.lines.get_mut(&id) else { return Order::Any };
         if !std::mem::replace(&mut line.has_first, true) {
             return Order::First;
@@ -154,6 +156,7 @@ impl Lines {
         };
         match leaving {
             Some(leaving) => drop(self.seats.remove(&Seat::new(id, BEHIND, leaving))),
+            // The first job has no successor, so the next ordered push becomes the first.
             None => self.lines.get_mut(&id)?.has_first = false,
         }
         if order == Order::First { leaving } else { None }
@@ -195,6 +198,7 @@ impl Lines {
     /// end of the round-robin.
     pub fn start(&mut self, now: LogTime, id: LineId, priority: Priority) {
         let lane = priority as usize;
+        // A lane that this start has emptied has the turn 0, and stays out of the round-robin.
         if self.lines.get(&id).is_some_and(|line| line.turns[lane] != 0) {
             self.renew_turn(id, lane);
         }
@@ -218,6 +222,7 @@ impl Lines {
     /// Handles the earliest timer. Returns false if none is due.
     pub fn wake_one(&mut self, now: LogTime) -> bool {
         let Some(&((_, id), ())) = self.wakes.first().filter(|((at, _), ())| *at <= now) else { return false };
+        // Only the time has passed. `change` then reopens the line, or deletes it if it has no jobs.
         self.change(now, id, |_| ());
         true
     }
@@ -269,9 +274,11 @@ impl Lines {
                 wake.into_iter().for_each(|wake| self.wakes.insert((wake, id), ()));
                 rate.wake = wake;
             }
+            // A pending timer means that the rate allows no start yet, or that a line without jobs must stay.
             is_open &= wake.is_none();
             is_needed |= wake.is_some();
         }
+        // A line that opens or closes enters or leaves the round-robins. It keeps its turns, and so its place.
         if is_open != std::mem::replace(&mut line.is_open, is_open) {
             for (turns, turn) in self.turns.iter_mut().zip(line.turns).filter(|(_, turn)| *turn != 0) {
                 if is_open {

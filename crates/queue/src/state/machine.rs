@@ -71,13 +71,16 @@ impl StateMachine for Machine {
             if self.queues.len() >= QUEUES_MAX {
                 return Reply::TooManyQueues;
             }
+            // The job ids and claim tokens of the new queue start above `last_number`.
             self.queues.insert(name.clone(), Backlog::after(self.last_number));
         }
         let is_removal = matches!(command, Command::Remove);
+        // A push may use only what all queues together leave of their common limit.
         let room = ALL_BYTES_MAX.saturating_sub(self.bytes);
         let reply = self.change(&name, |queue| queue.apply(cx, command, room)).unwrap_or(Reply::Conflict);
         // A refused push must not leave an empty queue behind.
         let is_failed_creation = is_new && !matches!(reply, Reply::Added(_) | Reply::Done);
+        // For `Remove`, the queue itself only checks that it may be removed.
         if is_removal && reply == Reply::Done || is_failed_creation {
             self.remove(name);
         }
@@ -89,6 +92,7 @@ impl StateMachine for Machine {
     }
 
     fn on_deadline(&mut self, cx: &ApplyContext) {
+        // One call serves one queue. If others are due, too, the deadline stays due, and further calls follow.
         if let Some((_, name)) = self.deadlines.first().cloned() {
             self.change(&name, |queue| queue.on_deadline(cx));
         }

@@ -83,8 +83,12 @@ impl Backlog {
         // A hash of the job key selects the line. The first push chooses the random seed of that hash.
         self.lines.seed(|| cx.rng().next());
         let line = self.lines.of(content.key_bytes());
+        // A line is the sub-queue of one job key. It counts the job, and takes over the limits that the push names.
         self.lines.join(self.now, line, concurrency, rate);
+        // An ordered job is the first of its key, or waits behind the earlier ones. `Any` means not ordered.
         let order = if ordered { self.lines.enter_order(line, id) } else { Order::Any };
+        // A delay counts in log time, and a date by the leader's wall clock. `Ready` has the time since when it is
+        // ready.
         let stage = match due {
             Due::After(delay) if !delay.is_zero() => JobStage::Delayed(self.now + delay),
             Due::At(date) if date > self.wall => JobStage::Dated(date),
@@ -95,6 +99,8 @@ impl Backlog {
         }
         self.bytes += content.bytes();
         let attempts = attempts.unwrap_or(ATTEMPTS_DEFAULT);
+        // `attempt` counts the attempts so far, and `attempts` is their limit. `refusals` and `was_lost` record
+        // unreadable payloads and crashes. The stamps are only for display.
         let job = Record {
             content,
             stage,

@@ -31,6 +31,7 @@ impl Rate {
         // Log time counts microseconds, so this converts the period into that unit.
         let per = (LogTime(0) + per).0;
         let has_started = self.planned > LogTime(0);
+        // `planned` is the last start plus the old spacing, so this is the time of that start.
         let last = if has_started { self.planned.0.checked_sub(self.spacing_micros) } else { None };
         self.tolerance_micros = (per / TOLERANCE_DIVISOR).min(TOLERANCE_MICROS_MAX);
         self.spacing_micros = per.saturating_add(self.tolerance_micros).div_ceil(starts.max(1).into());
@@ -50,6 +51,7 @@ impl Rate {
     }
 
     pub fn start(&mut self, now: LogTime) {
+        // An early start counts as if it had come at its planned time. An idle time saves up no starts.
         self.planned = self.planned.max(now) + Duration::from_micros(self.spacing_micros);
     }
 }

@@ -95,6 +95,7 @@ impl Stamp {
     const FIRST_SECOND: u64 = 1_577_836_800;
 
     pub fn of(cx: &ApplyContext) -> Stamp {
+        // The wall time counts microseconds since 1970. A date beyond the range of the stamp counts as unknown.
         let seconds = i32::try_from((cx.wall_time().0 / 1_000_000).saturating_sub(Self::FIRST_SECOND)).unwrap_or(0);
         Stamp(if cx.has_format_6() { seconds } else { -seconds })
     }

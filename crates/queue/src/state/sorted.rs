@@ -54,6 +54,7 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
 
     /// The entries from `key` on.
     pub fn iter_from<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V> {
+        // Find the page that would have `key`, and skip its smaller entries. There is none if `key` is below all pages.
         let page = self.pages.range(..=key).next_back();
         let before = page.map_or(0, |(_, page)| page.partition_point(|(other, _)| other < key));
         let mut pages = self.pages.range(page.map_or(key, |(first, _)| first)..).map(|(_, page)| &page[..]);
@@ -123,6 +124,7 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
             let first = first.clone();
             self.pages.remove(&first);
         } else if page.capacity() > GROWTH && page.len() < page.capacity() / 4 {
+            // Pages are never merged, so a page that is mostly empty gives its memory back.
             page.shrink_to_fit();
         }
         Some(value)

@@ -30,6 +30,7 @@ const CRASHES_MAX: u16 = 3;
 impl Record {
     /// Whether all further runs are trials.
     pub(super) fn is_suspect(&self) -> bool {
+        // `refusals` counts the endings `Unreadable`, which include the verdict for the second loss.
         self.was_lost && self.refusals > 0
     }
 }
@@ -48,6 +49,7 @@ impl Backlog {
             let node = &worker.offer.node;
             Some(Ended(id, token, ending_of(job, &format!("{node} {WORKER_HAS_DIED}"))))
         };
+        // `holds` has the jobs that are assigned to the worker, each with its claim token.
         let verdicts: Vec<Ended> = worker.holds.iter().filter_map(verdict).collect();
         if verdicts.is_empty() {
             return Vec::new();
@@ -74,6 +76,7 @@ impl Backlog {
         if !is_due {
             return None;
         }
+        // An error without this prefix is an ordinary failure, which gets no verdict.
         let cause = self.errors.get(&id)?.strip_prefix(super::claims::CLAIM_HAS_ENDED)?;
         // The death of a Rust worker is judged by `verdicts_after_death`.
         if cause.ends_with(WORKER_HAS_DIED) { None } else { Some(ending_of(job, cause)) }

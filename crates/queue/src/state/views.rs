@@ -143,6 +143,7 @@ pub(crate) struct Claimed {
 impl Claimed {
     /// Whether this attempt is a trial, which runs apart from other jobs.
     pub fn must_run_alone(&self) -> bool {
+        // The last attempt of a lost job is a trial, too, so that the job does not die of another job's crash.
         self.is_suspect || self.was_lost && self.attempt >= self.attempts
     }
 }
@@ -172,6 +173,8 @@ impl Backlog {
     pub fn job<J>(&self, id: JobId) -> Option<StoredJob<J>> {
         let job = self.jobs.get(&id)?;
         let claim = self.claims.get(&id);
+        // `WallTime(0)` is the start of 1970. `self.wall` and `self.now` are the wall time and the log time of the
+        // queue's last change.
         let date = |time: WallTime| UNIX_EPOCH.checked_add(time.since(WallTime(0)));
         // Converts a log time into the date at which it is expected.
         let expected = |time: LogTime| date(self.wall + time.since(self.now));
@@ -220,6 +223,7 @@ impl Backlog {
     /// The jobs that are assigned to a worker with claim tokens above `seen`. Tokens only rise, so these are the new
     /// ones.
     pub fn given_to(&self, worker: WorkerId, seen: u64) -> impl Iterator<Item = Claimed> {
+        // `holds` has the worker's jobs by claim token. `iter_from` includes its bound, so add 1.
         let holds = self.workers.get(worker).into_iter().flat_map(move |worker| worker.holds.iter_from(&(seen + 1)));
         holds.filter_map(|(token, id)| self.claimed(*id, *token))
     }

@@ -90,6 +90,8 @@ impl Workers {
 
     pub fn mark_gone(&mut self, id: WorkerId, how: Gone) {
         if let Some(worker) = self.0.get_mut(&id) {
+            // The first cause counts. The rescuer also gets the lock of a worker that has left cleanly, and may report
+            // it as dead.
             worker.gone.get_or_insert(how);
         }
     }
@@ -105,6 +107,7 @@ impl Workers {
     }
 
     pub fn has_free_slot(&self) -> bool {
+        // `is_retry` only changes which worker is chosen, so its value does not matter here.
         self.next_free(false).is_some()
     }
 

@@ -33,7 +33,8 @@ pub(super) async fn run(
                 Err(ending) => return ending,
             }
         }
-        // A trial that takes too long lets other jobs start again. This future never completes.
+        // `Alone` is the permit of a trial, for which the node starts no other job. If the trial takes too long, this
+        // lets other jobs start again. The future never completes.
         let end_long_isolation = async {
             if let Some(Permit::Alone(run)) = &mut permit {
                 Box::pin(run.reopen_after_timeout(&hold)).await;
@@ -53,6 +54,7 @@ pub(super) async fn run(
         // which must not use an attempt. `None` means that the handler has not chosen a pause with `retry_after`.
         Ok(Ending::Failed(_, None)) if !hold.is_held() => Ending::Returned,
         Ok(ending) => ending,
+        // The handler was dropped, because the hold is lost or the job was cancelled. `Returned` uses no attempt.
         Err(_) => Ending::Returned,
     };
     (ending, permit)
@@ -62,6 +64,8 @@ pub(super) async fn run(
 /// on the job.
 async fn admit(context: &WorkerContext, worker: WorkerId, job: &Claimed) -> Result<Permit, Ending> {
     let permit = context.isolation.permit(worker, job.must_run_alone()).await?;
+    // No hold fences this command (`None`), because the claim token does: the reply is not `Done` if the claim has
+    // ended.
     let reply = submit_until_done(context, Command::Begin(job.id, job.token), None).await;
     if reply == Some(Reply::Done) { Ok(permit) } else { Err(Ending::Returned) }
 }
@@ -69,6 +73,8 @@ async fn admit(context: &WorkerContext, worker: WorkerId, job: &Claimed) -> Resu
 /// Completes with a failure when the handler's time limit is over. Without a limit, it never completes.
 async fn time_limit_exceeded(context: &WorkerContext, hold: &Hold) -> Ending {
     match context.work.time_limit {
+        // `Hold::sleep` fails if the hold is lost first, and that is no failure of the handler. The `None` below
+        // selects the usual backoff.
         Some(time) if Box::pin(hold.sleep(time)).await.is_ok() => {
             Ending::Failed(format!("the handler has exceeded its time limit of {time:?}"), None)
         }
@@ -78,7 +84,9 @@ async fn time_limit_exceeded(context: &WorkerContext, hold: &Hold) -> Ending {
 
 /// The result of an attempt whose task has panicked or was aborted.
 pub(super) fn ending_of_failed_task(error: JoinError) -> Ending {
+    // An aborted task is not the job's fault, so the job goes back without using an attempt.
     let Ok(panic) = error.try_into_panic() else { return Ending::Returned };
     let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    // Without a pause of its own (`None`), the retry comes after the usual backoff.
     Ending::Failed(format!("the handler has panicked: {}", text.unwrap_or("without a message")), None)
 }

@@ -111,6 +111,8 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
             let handling = serde_json::from_slice(content.payload())
                 .map(|payload| handler(Job { payload, id, key: content.key(), attempt, attempts, hold }));
             Box::pin(async move {
+                // A `JobError` wraps the `Ending` to report. `Unreadable` uses no attempt, and the job is tried again
+                // later: during a rolling upgrade, another build may be able to read it.
                 match handling {
                     Ok(handling) => handling.await.map_or_else(|error| error.0, |()| Ending::Finished),
                     Err(error) => Ending::Unreadable(format!("a worker cannot read the payload: {error}")),
@@ -124,6 +126,7 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
 impl Worker {
     fn start(service: Arc<QueueService>, queue: Arc<str>, work: Work, handler: Handler) -> Worker {
         let (stop, stop_receiver) = watch::channel(None);
+        // All workers of this node get the same value, whichever queue they serve.
         let isolation = Isolation::of(service.store.cluster().node_id());
         let context =
             WorkerContext { service, queue: Arc::clone(&queue), work, isolation, handler, stop: stop_receiver };

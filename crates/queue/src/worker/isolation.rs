@@ -88,6 +88,7 @@ impl Isolation {
             return self.wait_for(lost.read_owned()).await.map(Permit::BesideOthers);
         }
         let next_at = self.wait_for(lost.write_owned()).await?;
+        // The pause after the last trial is far from over. Give the job back instead of occupying a slot.
         if *next_at > Instant::now() + WAIT_MAX {
             return Err(POSTPONE);
         }
@@ -96,6 +97,7 @@ impl Isolation {
         let mut run =
             IsolatedRun { isolation: Arc::clone(self), next_at, closed_since: Some(Instant::now()), closed: None };
         self.closer.send_replace(Some(worker));
+        // Each worker releases its read lock once its jobs have ended, or after `CLOSED_MAX`.
         run.closed = Some(Arc::clone(&self.open).write_owned().await);
         Ok(Permit::Alone(Box::new(run)))
     }
@@ -105,6 +107,8 @@ impl Isolation {
         tokio::select! {
             biased;
             guard = timeout(WAIT_MAX, guard) => guard.map_err(|_| POSTPONE),
+            // `closer` is `None` while no trial closes the node, so this completes once one does. `Returned` gives the
+            // job back at once, without using an attempt.
             _ = self.next_closer(None) => Err(Ending::Returned),
         }
     }
@@ -113,6 +117,7 @@ impl Isolation {
 impl IsolatedRun {
     /// Reopens the node after `CLOSED_MAX`, while the trial continues.
     pub async fn reopen_after_timeout(&mut self, hold: &Hold) {
+        // The sleep fails if the hold is lost first. The trial then ends anyway, and `Drop` reopens the node.
         if hold.sleep(CLOSED_MAX).await.is_ok() {
             self.open();
         }

@@ -52,6 +52,7 @@ impl JobError {
 
 impl<E: Into<BoxError>> From<E> for JobError {
     fn from(error: E) -> Self {
+        // Without a pause of its own (`None`), the retry comes after the worker's backoff.
         JobError(Ending::Failed(error_chain_text(&*error.into()), None))
     }
 }
@@ -65,6 +66,7 @@ impl fmt::Debug for JobError {
 /// The text of an error with those of its sources, because many errors name their cause only there.
 fn error_chain_text(error: &(dyn std::error::Error + 'static)) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source()).take(SOURCES_MAX);
+    // Some errors include their source in their own text. Such a source is not repeated.
     sources.map(ToString::to_string).fold(error.to_string(), |text, source| match text.contains(&source) {
         true => text,
         false => format!("{text}: {source}"),

@@ -26,6 +26,8 @@ pub(super) async fn send_all(context: &WorkerContext, mut ended: UnboundedReceiv
         // A permit keeps other jobs away from a job that may crash the process. It is dropped only after the report is
         // committed, so that a crash by a later job is not blamed on this one.
         let (report, _permits): (Vec<Ended>, Vec<Option<Permit>>) = batch.drain(..).unzip();
+        // No hold fences a report, so it still counts after the worker has lost its lock. The queue ignores the result
+        // of a claim that has ended.
         submit_until_done(context, Command::Report(report), None).await;
     }
 }
@@ -40,6 +42,8 @@ pub(super) async fn submit_until_done(
     let store = &context.service.store;
     let queue = &*context.queue;
     loop {
+        // `Refused::Lost` means that the hold of `fence` is lost. `Unknown` means that the command may have been
+        // applied.
         match store.submit(queue, command.clone(), fence).await {
             Ok(reply) => return Some(reply),
             Err(QueueError::Submit(

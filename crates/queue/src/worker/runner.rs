@@ -115,6 +115,8 @@ impl JobRunner<'_> {
     /// Returns only when no handler runs any more, so the caller may then release the lock.
     async fn run(self) {
         let (report, ended) = unbounded_channel();
+        // This sends the results while jobs run, and `Leave` after the last one. No hold fences `Leave` (`None`), so
+        // that it also works after the lock is lost.
         let mut leaving = pin!(async {
             reports::send_all(self.context, ended).await;
             submit_until_done(self.context, Command::Leave(self.id), None).await;
@@ -136,6 +138,8 @@ impl JobRunner<'_> {
         let mut ending_begins = pin!(self.end_begins());
         let mut grace_ends = pin!(self.grace_period_ends());
         let mut takes_jobs = true;
+        // `offering` completes only if the queue refuses this worker. The flags keep completed futures from being
+        // polled again.
         let mut is_refused = false;
         let mut is_grace_over = false;
         while takes_jobs || !running.tasks.is_empty() {
@@ -157,11 +161,13 @@ impl JobRunner<'_> {
                     Assignment::Given(job) => drop(report.send((Ended(job.id, job.token, Ending::Returned), None))),
                     Assignment::Cancelled(token) => drop(running.holds.remove(&token)),
                 },
+                // This never completes, and is polled only to do its work.
                 () = &mut watching => {}
                 () = &mut ending_begins, if takes_jobs => takes_jobs = false,
                 () = &mut offering, if !is_refused => (takes_jobs, is_refused) = (false, true),
                 () = &mut grace_ends, if !takes_jobs && !is_grace_over => {
                     is_grace_over = true;
+                    // Without their holds, the remaining handlers are cancelled, and their jobs go back to the queue.
                     running.holds.clear();
                 }
             }
@@ -214,6 +220,7 @@ impl JobRunner<'_> {
     async fn offer_while_open(&self) {
         let isolation = &self.context.isolation;
         loop {
+            // This waits while a trial has closed the node. No trial begins while the guard exists.
             let _open = isolation.keep_open().await;
             let offering = async {
                 tokio::select! {
@@ -221,6 +228,7 @@ impl JobRunner<'_> {
                     () = self.end_begins() => {}
                     () = self.offer_slots() => return,
                 }
+                // The runner is ending. Do not return, because the caller would take that for a refusal.
                 self.withdraw_slots().await;
                 pending().await
             };
@@ -229,8 +237,8 @@ impl JobRunner<'_> {
                 () = offering => return,
                 closer = isolation.next_closer(None) => closer,
             };
-            // A trial waits for the guard `_open`. Keep it until our jobs have ended, the trial is given up, or the
-            // time is over. If the trial is our own, its job stays.
+            // A trial waits for the guard `_open`. Keep it until our jobs have ended, the trial is given up (`closer`
+            // changes), or the time is over. If the trial is our own, its job stays assigned, so one job may be left.
             tokio::select! {
                 _ = self.hold.sleep(CLOSED_MAX) => {}
                 _ = isolation.next_closer(closer) => {}
@@ -242,7 +250,8 @@ impl JobRunner<'_> {
     /// Withdraws the slots, and waits until the state shows at most `left` jobs for this worker.
     async fn let_jobs_end(&self, left: usize) {
         self.withdraw_slots().await;
-        // All claim tokens are above 0, so this goes through all jobs of the worker.
+        // All claim tokens are above 0, so this goes through all jobs of the worker. `nth(left)` exists only if there
+        // are more than `left`.
         let mut have_ended = |queues: &dyn Backlogs| {
             queues.get(&self.context.queue).is_none_or(|queue| queue.given_to(self.id, 0).nth(left).is_none())
         };
@@ -268,6 +277,7 @@ impl JobRunner<'_> {
                 "a worker waits: the queue has {WORKERS_MAX} workers already, or was just removed; it tries again in \
                  {REFUSED_PAUSE:?}, so if this repeats, run fewer workers with more slots"
             );
+            // The runner then ends, and `run_all` starts another one with a new id.
             return sleep(REFUSED_PAUSE).await;
         }
         while status.wait_for(|status| status.condition.takes_jobs() != takes_jobs).await.is_some() {
@@ -278,6 +288,7 @@ impl JobRunner<'_> {
     }
 
     async fn withdraw_slots(&self) {
+        // Without slots, it does not matter whether the worker is a reserve.
         self.offer(0, false).await;
     }
 
