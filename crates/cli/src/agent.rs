@@ -84,12 +84,14 @@ impl AgentOptions {
             "SLIMCLUSTER_BACKUP_LOG" => self.backup_log.clone(),
             "SLIMCLUSTER_BACKUP_KEEP" => self.backup_keep.clone(),
             "SLIMCLUSTER_BACKUP_RESTORE_AFTER" => self.backup_restore_after.clone(),
+            // The backup key has no command-line option, so it comes from the environment, like any other variable.
             _ => settings::variable(name),
         })
     }
 
     pub fn builder(&self, options: &Options) -> Result<ClusterBuilder, StartError> {
         let builder = options.builder_with(&self.timing)?.with(AgentVariables);
+        // Each `fold` calls the builder's method only if the option was given.
         let builder = self.backups()?.into_iter().fold(builder, ClusterBuilder::with);
         let builder = self.build.iter().cloned().fold(builder, ClusterBuilder::build_name);
         let builder = self.zone.iter().cloned().fold(builder, ClusterBuilder::zone);
@@ -110,6 +112,7 @@ pub async fn serve(options: Options, own: AgentOptions, etcd: EtcdOptions) -> sl
     }
     // An agent without consensus only gossips. It has no Raft log, and so no queues.
     let api = if cluster.has_consensus() {
+        // Serve the routes of the queues too. `with_bytes_max` is applied only if the option was given.
         own.queue_bytes_max.into_iter().fold(Queues::attach(&cluster).await?, Queues::with_bytes_max).api_router()
     } else {
         cluster.api_router()

@@ -119,6 +119,7 @@ pub struct RequestOptions {
 fn status(RequestOptions { node, json }: &RequestOptions) -> Result<ExitCode, Failure> {
     let answer = node.send("GET", "/cluster", b"")?;
     let own: ClusterView = node.read(&answer, "/cluster")?;
+    // With `--json`, only the asked node's response is printed, so the other nodes are not asked.
     let mut all = if *json { vec![own] } else { own.fetch_others() };
     // If a node did not answer, it may have failed just now. Fetch the status again, because the leader has noticed
     // that while this command waited.
@@ -155,6 +156,7 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
     let text = match command {
         ClusterCommand::Status(request) => return status(&request),
         ClusterCommand::Compare(RequestOptions { node, json }) => {
+            // Print the comparison even if it fails the command. An empty text means that nothing is left to print.
             let (text, verdict) = compare::run(&node, json)?;
             print(&text);
             verdict.map(|()| Vec::new())

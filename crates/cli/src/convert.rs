@@ -28,12 +28,14 @@ pub fn until_done(node: &Node, database: &str) -> Result<Value, Failure> {
         match answer.status {
             // The conversion is still running, and the body describes its progress.
             202 => available_at = Instant::now(),
+            // The cluster has no leader now, or the outcome is unknown. Repeating the request is safe in both cases.
             503 | 504 if available_at.elapsed() < UNAVAILABLE_MAX => {}
             503 | 504 => return Err(unfinished(node.refused(&answer, &path))),
             404 => {
                 let remedy = "upgrade it, and let its program merge cluster.admin_router() into its router";
                 return Err(format!("{} does not serve /admin/convert: {remedy}", node.url()).into());
             }
+            // A 200 with the field `converted` ends the command. Any other response becomes an error.
             _ => return node.confirmed(&answer, &path, "converted"),
         }
         may_have_started = true;

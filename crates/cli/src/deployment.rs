@@ -52,6 +52,7 @@ pub fn releases<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -
 
 fn grouped<'a>(title: &str, missing: &str, members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
     let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    // The first part of the key sorts the members without a value last.
     members.for_each(|(name, value)| groups.entry((value.is_none(), value)).or_default().push(name));
     if groups.keys().all(|(is_missing, _)| *is_missing) {
         return String::new();

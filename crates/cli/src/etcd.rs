@@ -53,6 +53,7 @@ impl EtcdOptions {
             return Err(StartError::Address { address, problem: problem.to_owned() });
         }
         let mut builder = Server::builder(address);
+        // Each `fold` calls the builder's method only if the option was given.
         builder = self.etcd_advertise.into_iter().fold(builder, ServerBuilder::advertise);
         builder = self.etcd_client_ca.into_iter().fold(builder, ServerBuilder::client_ca);
         builder = self.etcd_bytes_max.into_iter().fold(builder, ServerBuilder::bytes_max);

@@ -82,6 +82,7 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
         KeyCommand::Get { key } => {
             let path = format!("/v1/kv/{}", encode(&key));
             let answer = node.send("GET", &path, b"")?;
+            // A node always sends the revision with a value. A 200 without it comes from another server.
             let revision = if answer.status == 200 { answer.revision } else { None };
             match revision {
                 None => Err(node.refused(&answer, &path)),
@@ -145,6 +146,7 @@ fn write(
     let conditions: Vec<String> = conditions.into_iter().collect();
     let path = format!("/v1/kv/{}?{}", encode(key), conditions.join("&"));
     let answer = node.send(method, path.trim_end_matches('?'), value)?;
+    // The condition `--if-revision` has failed. The body has the key's current revision, or null.
     if answer.status == 409 {
         let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         return Err(Failure::from(match body["revision"].as_u64() {
@@ -152,6 +154,7 @@ fn write(
             Some(revision) => format!("nothing was written: {key:?} has revision {revision}"),
         }));
     }
+    // A node confirms the write with the field `revision`. A 200 without it is an error.
     let body = node.confirmed(&answer, &path, "revision")?;
     Ok(if as_json { line(&body) } else { format!("revision {}\n", body["revision"]).into_bytes() })
 }

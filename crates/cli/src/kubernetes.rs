@@ -26,6 +26,7 @@ pub struct ManifestOptions {
 
 /// With less memory, the buffers of a busy node leave no room for data.
 fn memory_mib(text: &str) -> Result<u64, String> {
+    // The shift converts bytes to MiB.
     Some(bytes(text)? >> 20).filter(|mib| *mib >= 256).ok_or_else(|| "give at least 256MiB".to_owned())
 }
 
@@ -57,6 +58,7 @@ pub fn manifest(ManifestOptions { image, name, without_disks, memory_mib }: &Man
     let line = |line: &str| match line.split_once(": ") {
         Some((field, "counter:latest")) => format!("{field}: {}\n", scalar(image)),
         Some((field, "1Gi")) => format!("{field}: {}\n", quantity(*memory_mib)),
+        // The volume has four times the memory, and at least 4 GiB.
         Some((field, "4Gi")) => format!("{field}: {}\n", quantity((4 * memory_mib).max(4096))),
         Some((field, "64Mi" | "128Mi")) => format!("{field}: {}\n", quantity(queue_mib)),
         Some((field, value)) if value.starts_with("counter") => {

@@ -24,6 +24,7 @@ const EXIT_UNREADABLE: u8 = 2;
 
 /// Prints everything up to the first damage. Exits with 1 on damage, with 2 if the directory cannot be read.
 pub fn inspect(directory: &Path, as_json: bool) -> ExitCode {
+    // `true`: print every record, segment and peer, and not only the summary.
     read_and_print(directory, true, as_json)
 }
 
@@ -58,6 +59,7 @@ fn read_and_print(directory: &Path, prints_all: bool, as_json: bool) -> ExitCode
     match &result {
         Ok(inspection) => printer.end(inspection, states.as_deref().ok()),
         Err(WalError::Damaged(damage @ Damage { file, offset, what, .. })) => {
+            // `loss` is a sentence about the data that the damage has cost.
             let loss = loss(damage, printer.last);
             printer.summary["damage"] = json!([{ "file": file, "offset": offset, "what": what, "loss": loss }]);
             printer.totals();
@@ -102,6 +104,7 @@ struct VerifiedState {
 fn verify_states(inspection: &Inspection) -> Result<Vec<VerifiedState>, String> {
     let mut states = Vec::new();
     for mut state in inspection.states.clone()? {
+        // This reads the database's files, and updates `state.agreement`. It returns `None` for other state machines.
         let found = verify_database(&mut state, &std::env::temp_dir())?;
         let is_verified = found.is_some();
         let damage = match (found, state.agreement) {
@@ -143,6 +146,7 @@ fn loss(damage: &Damage, last: Option<Index>) -> String {
 /// Says how a node starts without the damaged snapshot of this name.
 fn snapshot_fallback(inspection: &Inspection, damaged: &str) -> &'static str {
     match inspection.snapshots.iter().rfind(|kept| kept.baseline.is_ok()) {
+        // The names of snapshots sort by age, the oldest first.
         Some(sound) if sound.name.as_str() < damaged => "a node uses the previous one",
         Some(_) => "a node uses the newer one",
         None => "a node rebuilds the state from the log",
@@ -200,6 +204,8 @@ impl Printer {
         self.line(format_args!("cluster id:  {}", identity.cluster_id));
         self.line(format_args!("generation:  {}", identity.generation));
         let phase = match &identity.phase {
+            // The phase says how far the bootstrap has come, in which the first nodes promise each other to form a
+            // cluster.
             Phase::Fresh => "fresh, part of no cluster".to_owned(),
             Phase::Promised(set) => format!("in the bootstrap, has promised to form a cluster of {}", names(set)),
             Phase::Formed { uuid, founders } => format!("formed {uuid} with {}", names(founders)),
@@ -219,6 +225,7 @@ impl Printer {
         self.summary["term"] = json!(state.term.0);
         self.summary["vote"] = json!(state.vote.map(|node| node.to_string()));
         let vote = state.vote.map_or("nobody".to_owned(), |node| node.to_string());
+        // `number` counts the writes of the hard state.
         self.line(format_args!("hard state:  term {}, voted for {vote} (write {number})", state.term));
     }
 
@@ -249,6 +256,7 @@ impl Printer {
                 self.line(format_args!("peer:        {id} {name:?} at {address}, generation {}", peer.generation));
             }
         }
+        // `base` is the entry just before the first one that the log still has.
         let base = inspection.log.base();
         let last = inspection.log.last();
         if base == last {

@@ -184,6 +184,7 @@ fn run(command: Command, given: &ArgMatches) -> Result<ExitCode, Failure> {
         }
         Command::ImportEtcd(options) => etcd::import(*options)?.into_bytes(),
         Command::Doctor(args) => return Ok(doctor::examine(&args, given)),
+        // This subcommand prints its output itself, so no text is left.
         Command::Sql(options) => sql::run(options).map(|()| Vec::new())?,
         Command::Backup(options) => recover::backup(options)?.into_bytes(),
         Command::Restore(options) => recover::restore(options)?.into_bytes(),

@@ -137,6 +137,7 @@ impl Node {
             }
             // The text of a 504 already says that the outcome is unknown. For other statuses, add that.
             _ if answer.may_be_applied && status != 504 => {
+                // Quote the body only if it is a single line, and not a proxy's HTML page.
                 let detail = text.lines().next().filter(|line| line.len() == text.len()).unwrap_or("no reason");
                 format!("{url}{path} answers {status} ({detail}); the change may have been applied, or may still be")
             }
@@ -185,6 +186,7 @@ impl Node {
 
     /// Posts a body of any size, and opens the lines of JSON that answer it.
     pub fn upload(&self, path: &str, body: impl AsSendBody, is_change: bool) -> Result<Body, Failure> {
+        // `None`: no overall timeout, because an upload or its statements may take any time.
         let answer = self.request("POST", path, body, None).map_err(|error| self.failed(is_change, &error))?;
         self.body_of(answer, path, "application/x-ndjson", is_change)
     }
@@ -197,6 +199,7 @@ impl Node {
         within: Option<Duration>,
     ) -> Result<Response<Body>, ureq::Error> {
         let config = Agent::config_builder().http_status_as_error(false).timeout_connect(Some(CONNECT_TIMEOUT));
+        // The caller explains error statuses itself. `proxy(None)` ignores `HTTP_PROXY` and its relatives.
         let agent = config.timeout_global(within).proxy(None).build().new_agent();
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
         if let Some(token) = &self.token {
@@ -218,6 +221,7 @@ impl Node {
         let (line_sender, lines) = sync_channel(1);
         let node = self.clone();
         let path = path.to_owned();
+        // `None`: the stream is endless, so it has no overall timeout.
         spawn(move || match node.stream(&path, "text/event-stream", None) {
             Err(failure) => drop(begin_sender.send(Err(failure))),
             Ok(body) => {
@@ -225,6 +229,7 @@ impl Node {
                 let _ = BufReader::new(body.into_reader()).lines().try_for_each(|line| line_sender.send(line));
             }
         });
+        // The first `?` is for the timeout, and the second for the node's refusal.
         begin.recv_timeout(STREAM_START_TIMEOUT).map_err(|_| self.timeout_text())??;
         let mut name = String::new();
         Ok(std::iter::from_fn(move || {
@@ -250,6 +255,7 @@ impl Node {
 
     /// Opens a long answer of this media type.
     pub fn stream(&self, path: &str, kind: &str, within: Option<Duration>) -> Result<Body, Failure> {
+        // `false`: a GET is no change, so its outcome is never unknown.
         self.body_of(self.open("GET", path, b"", within)?, path, kind, false)
     }
 

@@ -133,6 +133,7 @@ pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<
         Jobs { filter, after, limit, .. } => {
             list_jobs(node, &path(queue, &format!("/jobs?{}", filter.query())), *after, *limit as usize, as_json)
         }
+        // List all dead jobs: from the first id on, without a limit.
         Dead { .. } => list_jobs(node, &path(queue, "/dead?"), 0, usize::MAX, as_json),
         Retry(jobs) => jobs.change(node, ["POST", "/retry", "retried"], as_json),
         Delete(jobs) => jobs.change(node, ["DELETE", "", "deleted"], as_json),
@@ -156,9 +157,11 @@ fn check_exists(node: &Node, queue: &str) -> Result<(), Failure> {
 fn list(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
     let mut queues: Vec<Value> = Vec::new();
     let tables = node.get::<ClusterView>("/cluster")?.tables;
+    // Each extension lists its objects in a table of the status. The table "queue" has a row for each queue.
     for TableView { columns, rows, .. } in tables.into_iter().filter(|table| table.name == "queue") {
         for RowView { name, values } in rows {
             let mut queue: Map<_, _> = columns.iter().cloned().zip(values.into_iter().map(Value::from)).collect();
+            // A table has only numbers, so a paused queue has a 1 there.
             let is_paused = queue.get("paused").is_some_and(|paused| paused == 1);
             queue.extend([("name".to_owned(), name.into()), ("paused".to_owned(), is_paused.into())]);
             queues.push(queue.into());

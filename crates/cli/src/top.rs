@@ -135,6 +135,7 @@ impl Screen {
         };
         if let Some(before) = &self.latest {
             let committed = update.commit().saturating_sub(before.commit());
+            // The update times are in milliseconds, so the factor gives entries per second.
             self.throughput.push_front(committed * 1_000 / update.now.saturating_sub(before.now).max(1));
             self.throughput.truncate(SAMPLES_MAX);
         }
@@ -162,6 +163,7 @@ impl Screen {
         let events = "EVENTS\n".to_owned() + &events.collect::<String>();
         let problem = self.problem.as_ref().map_or_else(String::new, |problem| printable(problem) + "\n");
 
+        // Each area has one empty line below its text. The problem and the status share an area, hence the `- 1`.
         let lines = |text: &str| text.lines().count() as u16 + 1;
         let third = frame.area().height / 3;
         let areas = Layout::vertical([

@@ -89,6 +89,7 @@ async fn serve(options: &Options, data: PathBuf) -> Result<ExitCode, String> {
     for (number, port) in ports.iter().enumerate() {
         let http = options.http_port.checked_add(number as u16).ok_or("--http-port is too high: give a lower port")?;
         let used = |error| format!("port {http} cannot be used: {error}; give another --http-port");
+        // Only test the port, and free it again, so that a conflict gets a clear message before any node starts.
         TcpListener::bind((Ipv4Addr::LOCALHOST, http)).map_err(used)?;
         let data = data.join(format!("n{}", number + 1));
         let command = &options.command;
@@ -266,9 +267,11 @@ fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, Strin
             // A former leader may not know yet that there is another one, so the highest term wins.
             let leaders = (0..).zip(&views).filter_map(|(number, view)| Some((view.as_ref().ok()?.leads()?, number)));
             let line = match leaders.max() {
+                // Each node has two addresses in the list, so halving the position gives its number.
                 Some(((term, name), number)) => (Some(number / 2), format!("{} leads in term {term}", printable(name))),
                 None => (None, "there is no leader".to_owned()),
             };
+            // Report nothing while no node responds, for example during the start.
             if views.iter().any(Result::is_ok) {
                 sender.send_if_modified(|before| std::mem::replace(before, line.clone()) != line);
             }
@@ -282,6 +285,7 @@ fn watch_leader(nodes: Vec<SocketAddr>) -> watch::Receiver<(Option<usize>, Strin
 /// takes the port of a node that is down.
 fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     // Begin at a place that depends on the process id, so that two clusters which start together get different ports.
+    // The 10,000 ports form 333 blocks of 30, and nine nodes need 27 ports.
     let begin = std::process::id() % 333 * 30;
     let ports = (begin..begin + 10_000).map(|at| 20_000 + (at % 10_000) as u16);
     let is_free = |port: &u16| {

@@ -77,6 +77,7 @@ impl NodeProcess {
             ("SLIMCLUSTER_NODES", seeds.len().to_string().into()),
             ("SLIMCLUSTER_DATA", data.into()),
             ("SLIMCLUSTER_PORT", port.to_string().into()),
+            // Advertise the relay's address instead of the node's own port, so that all traffic passes the relay.
             ("SLIMCLUSTER_ADVERTISE", all[number].clone().into()),
             ("SLIMCLUSTER_SEEDS", all.join(",").into()),
             ("SLIMCLUSTER_HTTP", http.to_string().into()),

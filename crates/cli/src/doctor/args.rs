@@ -41,6 +41,7 @@ fn lenient(option: Arg) -> Arg {
         // Seeds may be given several times.
         "seeds" => option.value_parser(OsStringValueParser::new()).action(ArgAction::Append),
         _ if option.get_action().takes_values() => option.value_parser(OsStringValueParser::new()),
+        // A flag can come from an environment variable. This parser accepts any text there.
         _ => option.value_parser(FalseyValueParser::new()),
     }
 }
@@ -61,6 +62,7 @@ pub(super) fn parse_as_agent(given: &ArgMatches) -> Result<Command, String> {
     line.extend(placeholders(given).iter().map(|(option, value)| format!("--{option}={value}").into()));
     for option in options_of_the_agent() {
         let id = option.get_id().as_str();
+        // Copy only the typed options. The agent's parser reads the environment variables by itself.
         if given.value_source(id) != Some(ValueSource::CommandLine) {
             continue;
         }

@@ -19,6 +19,7 @@ pub fn examine(directory: &Path, cluster_ids: &[String]) -> Finding {
     }
     // A node opens the files for writing, so this does too, and fails on files that belong to another user.
     let disk = StdDisk::open(directory).map_err(|error| format!("{shown} cannot be opened as a directory: {error}"))?;
+    // This reads the store that a node would open, without changing it.
     let found = match inspect_usable(Arc::new(disk)) {
         Ok(inspection) => inspection.identity.cluster_id,
         // The directory exists, but no node has used it yet.

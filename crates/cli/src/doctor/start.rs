@@ -34,6 +34,7 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
     let has_disk = !ephemeral.any(|text| settings::flag(&text.to_string_lossy()) == Ok(true));
     let directory = if has_disk { given.get_one::<String>("data").map(PathBuf::from) } else { None };
     if let Some(directory) = &directory {
+        // Without `--cluster`, the ids come from a placeholder, so accept the data of any cluster.
         report.add("data", data::examine(directory, if given.contains_id("cluster") { &cluster_ids } else { &[] }));
     }
     if has_disk {
@@ -84,6 +85,7 @@ async fn last_backup(backups: &Backups) -> Result<String, BackupError> {
 }
 
 async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Report) -> Result<Vec<String>, StartError> {
+    // This runs the node's own startup code up to the point at which it would contact other nodes.
     let (rehearsal, warnings) = slimcluster::for_cli::rehearse(builder).await;
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;

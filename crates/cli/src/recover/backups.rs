@@ -121,6 +121,7 @@ fn restore_target(options: &RestoreOptions) -> Result<(String, String), String> 
     if !force && copy.is_none() {
         eprintln!("This first waits up to a minute for a heartbeat of the cluster. --force skips that.");
     }
+    // The `fold` sets the id of the cloned cluster, if `--as` was given.
     let restore = copy.iter().fold(Restore::to(directory), Restore::cluster_id);
     let restore = if *replace { restore.replace() } else { restore };
     let reached = targets::restore(file, point.clone(), if *force { restore.force() } else { restore })?;
@@ -147,6 +148,7 @@ fn restore_file(options: &RestoreOptions) -> Result<(String, String), String> {
     let export = ProgressReader::open(file).map_err(|error| cannot("read", file, error))?;
     // Without --force, the restored node first checks that the original cluster no longer runs.
     let stage = if *force { StagedRestore::with_log } else { StagedRestore::unforced };
+    // The empty list is the log entries after the backup: a single file has none.
     let staged = stage(directory, &head.name, copy.as_deref(), export, []).map_err(error_text)?;
     // So far, the restored files are only staged. This puts them in place.
     if *replace { staged.replace() } else { staged.commit() }.map_err(error_text)?;
@@ -161,6 +163,7 @@ fn backup_now(node: &Node) -> Result<String, Failure> {
         format!("{} makes no backups: set SLIMCLUSTER_BACKUP, and use slimcluster_backup::start", node.url())
     })?;
     // The response has empty lines until the backup is done, and then one line of JSON.
+    // `false`: a backup changes no data, so a failure must not be reported as an unknown outcome.
     let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(target)), "", false)?;
     let last = BufReader::new(answer.into_reader()).lines().map_while(Result::ok).find(|line| !line.is_empty());
     let last: Value = last.and_then(|line| line.parse().ok()).unwrap_or_default();

@@ -69,6 +69,7 @@ pub fn extract(
     let mut new = scratch::file_beside(file).map_err(write_error)?;
     let (last, note) = if point.is_given() || is_target(source) {
         let scratch = scratch::folder_beside(file).map_err(write_error)?;
+        // `force` skips the wait for the original cluster's heartbeat, because no node will ever start on this copy.
         let reached = targets::restore(source, point, Restore::to(scratch.path()).force())?;
         let note = format!("That entry has the date {}.\n", targets::date(reached.time));
         from_directory(scratch.path(), source, machine, new.path())?;
@@ -97,9 +98,11 @@ fn is_target(path: &Path) -> bool {
 
 fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<Index, String> {
     let backup = Backup::open_with(path, progress("read")).map_err(error_text)?;
+    // This only checks that the backup has such a state machine, for an error that lists the known names.
     position_of(machine, &backup.machines_on_disk(), path)?;
     backup.extract(machine, &mut *new).map_err(error_text)?;
     let write_error = |error| cannot("write", new.path(), error);
+    // Cut the library's own data off the end of a database's image, so that a plain SQLite file remains.
     if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_of_database(&image)).map_err(error_text)? {
         new.as_file().set_len(bytes).map_err(write_error)?;
     }
@@ -127,8 +130,10 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
         // A database that is younger than the backup has no files.
         Err(_) => (None, false),
     };
+    // Make a plain SQLite file in the scratch folder, on which the log's later commands can be applied.
     let mut copy =
         PlainCopy::new(StdFolder::open(scratch.path()).map_err(error_text)?, store.as_ref()).map_err(error_text)?;
+    // The last entry that the files contain. The replay begins after it.
     let stored = store.map_or(Index(0), |store| store.last.index);
     if !is_ahead {
         // A database of release 0.1.2 replicates SQL statements, which this program cannot run. Replay works only after
@@ -153,6 +158,7 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
     }
     copy.finish().map_err(error_text)?;
     let finished = scratch.path().join(MAIN_FILE);
+    // The file is not encrypted, so only its owner may read it.
     fs::set_permissions(&finished, Permissions::from_mode(0o600)).map_err(write_error)?;
     fs::rename(finished, new).map_err(write_error)?;
     Ok(if is_ahead { stored } else { history.last })

@@ -26,6 +26,7 @@ pub(super) async fn list(
     let has_number = |backup: &StoredBackup, number| backup.name.starts_with(&format!("{number:0>6}-"));
     all.retain(|backup| name.is_none_or(|name| backup.name == name || has_number(backup, name)));
     for backup in all.iter_mut().filter(|backup| verifies && backup.contents.is_ok()) {
+        // Reading a backup verifies every byte, so its data can be discarded.
         backup.contents = backups.read(Some(&backup.name), io::sink()).await;
     }
     if all.iter().any(|backup| backup.contents.is_err()) {
@@ -34,6 +35,7 @@ pub(super) async fn list(
         all.retain(|backup| backup.contents.is_ok() || present.iter().any(|other| other.name == backup.name));
     }
     let log = match (name, verifies) {
+        // With a name, only that backup is shown, without the shipped log.
         (Some(_), _) => StoredLog::default(),
         (None, true) => backups.verify_log().await.map_err(error_text)?,
         (None, false) => backups.list_log().await.map_err(error_text)?,

@@ -69,10 +69,12 @@ impl OwnerChange {
         let mut candidates = vec![model.metadata().ok()?];
         if missing.is_none() {
             let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+            // `is_own_name` knows the names of the files and folders that a node creates.
             let ours: Vec<_> = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_own_name)).collect();
             let files: Vec<_> = ours.iter().filter_map(|entry| entry.metadata().ok()).collect();
             // If root owns all existing files, the service runs as root, and must keep them: in a container without
             // capabilities, it could not open another user's files. The files of an interrupted restore prove nothing.
+            // A restore works in files such as `restore.incoming`, which remain only if it was interrupted.
             let has_interrupted_restore =
                 ours.iter().any(|it| it.file_name().to_string_lossy().starts_with("restore."));
             if !files.is_empty() && files.iter().all(|file| file.uid() == 0) && !has_interrupted_restore {

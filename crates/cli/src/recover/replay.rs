@@ -33,6 +33,7 @@ pub(super) fn for_each_command(
     mut apply: impl FnMut(&[u8]) -> Result<(), String>,
 ) -> Result<(), String> {
     let (sender, commands) = channel();
+    // This host belongs to no node, so its id and generation are 0. With `u64::MAX`, it never writes a snapshot.
     let mut host = Host::new(NodeId(0), Generation(0), Arc::new(history.snapshots.clone()), u64::MAX);
     let built_in = Typed::<Coordination>::new();
     // A fence is the condition "this hold is still valid". The built-in state machine checks it.
@@ -40,9 +41,11 @@ pub(super) fn for_each_command(
     host.register(BUILT_IN, Box::new(built_in)).map_err(error_text)?;
     // Begin at the snapshot that precedes the log.
     host.restore(history.baseline.clone()).map_err(error_text)?;
+    // Only the stub of the wanted state machine gets the channel, and so passes its commands on.
     host.register(machine, Box::new(StubMachine(Some(sender)))).map_err(error_text)?;
     while host.applied() < history.last {
         let first = host.applied().next();
+        // A cluster has only the default Raft group. A *run* is a batch of consecutive entries.
         host.apply(history.reader.fetch(GroupId::DEFAULT, first, history.last, FETCH_BYTES).map_err(error_text)?.runs);
         apply_all(&mut host)?;
         if host.applied() < first {
@@ -59,6 +62,7 @@ pub(super) fn for_each_command(
 fn apply_all(host: &mut Host) -> Result<(), String> {
     while let Some(applied) = host.step(Budget { entries_max: usize::MAX, bytes_max: usize::MAX }) {
         match applied.waiting {
+            // The next entry is for another state machine. A stub without a channel lets the replay continue.
             Some(Waiting::Unregistered(name)) => {
                 host.register(name, Box::new(StubMachine(None))).map_err(error_text)?
             }

@@ -34,6 +34,7 @@ struct Survivor {
 }
 
 pub fn recover(directories: &[PathBuf], is_dry_run: bool) -> Result<String, String> {
+    // A dry run changes nothing, so no owners need to be corrected.
     let changed = if is_dry_run { &[] } else { directories };
     // If root runs this, the changed files must still belong to the service's user.
     keeping_owners(changed, || continue_with_best(directories, is_dry_run))
@@ -74,6 +75,7 @@ fn continue_with_best(directories: &[PathBuf], is_dry_run: bool) -> Result<Strin
     if is_dry_run {
         return Ok(text + "Nothing was changed. Without --dry-run, it becomes the only voter.\n");
     }
+    // Opening the log for writing needs ids for the case of an empty directory. They are not used here.
     let opened = Wal::open(Arc::clone(&best.disk), Options::default(), &best.identity.cluster_id, fresh_ids()?);
     let next_steps = make_only_voter(opened.map_err(error_text)?.0, &best.states, name, &directory)?;
     for other in others {
@@ -86,7 +88,9 @@ fn continue_with_best(directories: &[PathBuf], is_dry_run: bool) -> Result<Strin
 
 /// Makes the store the only voter. Returns the next steps of the operator.
 fn make_only_voter(mut wal: Wal, states: &[StateOnDisk], name: &str, directory: &str) -> Result<String, String> {
+    // `WallTime(0)` is the Unix epoch, so the sum is the current time.
     let now = WallTime(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    // The node gets a new random id, and the cluster a new uuid, by which nodes with the old data are recognized.
     let uuid = slimcluster_wal::recover(&mut wal, states, NodeId(random()?), name, now).map_err(error_text)?;
     Ok(format!("{directory} is now the only voter of the cluster {uuid}.\n{NEXT_STEPS}{FORMER_CLUSTER_NOTICE}"))
 }
@@ -134,11 +138,13 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
     let mut states = states?;
     // A dry run leaves the directory alone, which may be read-only.
     let scratch = if is_dry_run { std::env::temp_dir() } else { directory.to_owned() };
+    // This updates each state's `agreement` with the log. The other results do not matter here.
     states.iter_mut().try_for_each(|state| verify_database(state, &scratch).map(drop))?;
     let survivor = Survivor { disk, identity, uuid, last, configuration, states };
     let name = survivor.name().unwrap_or("a new node");
     let cluster = &survivor.identity.cluster_id;
     let LogId { index, term } = last;
+    // List all voters, whether they have survived or not.
     let voters = survivor.voters(|_| true);
     let description =
         format!("{name} of {cluster:?}, with the entries up to {index} (term {term}); the voters are {voters}");
@@ -155,6 +161,7 @@ pub fn verify_database(state: &mut StateOnDisk, scratch: &Path) -> Result<Option
         Err(DiskError::Damaged(reason)) => Err(reason),
         Err(error) => return Err(format!("cannot verify the database {:?}: {error}", state.name)),
     };
+    // Compare the files' last command with the log, and store the result in `state.agreement`.
     state.judge_by_files(found.clone());
     Ok(Some(found))
 }

@@ -76,6 +76,7 @@ pub(super) async fn restore(
         ));
     }
     let backups = open(Some(target))?;
+    // Each `fold` calls the builder's method only if the option was given.
     let restore = entry.into_iter().fold(restore, Restore::entry);
     let restore = match at.as_deref().map(times::parse).transpose() {
         Ok(at) => at.into_iter().fold(restore, Restore::at),

@@ -35,6 +35,7 @@ static EXACT: DateTimeParser = DateTimeParser::new().disambiguation(Disambiguati
 /// A time with its zone, a Unix time, or one such as `10m ago`.
 pub(super) fn parse(typed: &str) -> Result<SystemTime, String> {
     let typed = settings::clean(typed);
+    // Logs often put the time in brackets.
     let text = typed.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(typed);
     let found = iso(text).or_else(|| ago(text)).or_else(|| unix(text)).map_or_else(|| local_with_zone(text), Ok);
     found.and_then(|time| time.try_into().map_err(|_| "is out of range")).map_err(|problem| {
@@ -49,6 +50,7 @@ fn iso(text: &str) -> Option<Timestamp> {
 }
 
 fn ago(text: &str) -> Option<Timestamp> {
+    // jiff parses `10m ago` as a negative span. A span without `ago` is refused.
     Some(
         ZonedDateTime::now().checked_add(text.parse().ok().filter(|span: &Span| span.is_negative())?).ok()?.timestamp(),
     )
@@ -72,6 +74,7 @@ fn local_with_zone(text: &str) -> Result<Timestamp, &'static str> {
     let words = text.split_whitespace().map(|word| word.trim_matches([',', '(', ')']));
     let (zones, rest): (Vec<&str>, Vec<&str>) = words.partition(|word| is_zone(word));
     let rest = rest.join(" ");
+    // The rest has its own offset, so the zone names beside it do not matter.
     if let Some(time) = iso(&rest) {
         return Ok(time);
     }
@@ -80,6 +83,7 @@ fn local_with_zone(text: &str) -> Result<Timestamp, &'static str> {
     let local = local.ok_or("is no time, or lacks its year")?;
     // Prefer a numeric offset to a zone name beside it, because the name may be ambiguous.
     let zone = zones.iter().find(|zone| offset_in(zone).is_some()).or(zones.first()).ok_or("has no time zone")?;
+    // Build the ISO 8601 suffix: an offset such as `+01:00`, or a region such as `[Europe/Berlin]`.
     let suffix = match (offset_in(zone), hours_of(zone)) {
         _ if !rest.contains(':') => return Err("has no time of day"),
         (Some(offset), _) => offset.to_owned(),

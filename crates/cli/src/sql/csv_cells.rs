@@ -46,6 +46,7 @@ impl ColumnType {
     /// Whether a text needs a leading apostrophe, as in a spreadsheet. That prevents formula injection, and marks a
     /// text in a numeric column.
     fn needs_apostrophe(self, text: &str) -> bool {
+        // Skip leading apostrophes, so that a text like `'=1` gets one more, and `read` removes only that one.
         let start = text.trim_start_matches('\'').trim_start_matches(' ');
         self.is_numeric() || start.starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
     }
@@ -53,6 +54,7 @@ impl ColumnType {
     /// Formats a text as a CSV field, so that [`ColumnType::read`] returns the same text.
     pub fn write(self, text: &str) -> String {
         let text = if self.needs_apostrophe(text) { format!("'{text}") } else { text.to_owned() };
+        // In a column of any type, quotes keep a text such as `12` from being read back as a number.
         let looks_like_number = self == ColumnType::Any && exact_number(&text).is_some();
         if needs_quotes(&text) || looks_like_number { quoted(&text, '"') } else { text }
     }
@@ -70,6 +72,7 @@ impl ColumnType {
         }
         match self {
             _ if self.is_numeric() => self.number(text.trim(), separator),
+            // An empty field is `NULL`, whereas `""` is an empty text.
             _ if text.is_empty() && !field.is_quoted => Ok(Cell::Null),
             ColumnType::Any if !field.is_quoted => {
                 Ok(exact_number(text).unwrap_or_else(|| Cell::Text(text.to_owned())))
@@ -94,12 +97,14 @@ impl ColumnType {
             _ if text.is_empty() => Ok(Cell::Null),
             _ if is_among(text, yes) || is_among(text, no) => Ok(Cell::Integer(is_among(text, yes).into())),
             (Ok(number), _) => Ok(Cell::Integer(number)),
+            // This is a whole number beyond the range of `i64`, which only a float could hold.
             (_, Ok(_)) if self != ColumnType::Real && is_digits(digits) => {
                 Err("it would lose digits, so use a text column")
             }
             (_, Ok(_)) if may_be_thousands => {
                 Err("the dot may be a thousands separator, so save the file with commas between its cells")
             }
+            // Rust also parses `nan` and `infinity`. Accept only `inf`, which the shell itself prints.
             (_, Ok(number)) if number.is_finite() || digits == "inf" => Ok(Cell::Real { real: text.to_owned() }),
             // SQLite has no type for dates, and suggests `NUMERIC` for them.
             _ if self == ColumnType::Numeric && begins_with_date(text) => Ok(Cell::Text(text.to_owned())),

@@ -43,6 +43,7 @@ enum Role {
 /// Adds the steps that import `source` to `request`. `before` are the earlier items of the same request.
 pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: &[Item]) -> Result<(), Failure> {
     let Content::Csv { table, text } = &source.content else { return Ok(()) };
+    // `known` is empty if the table does not exist yet. It is then created below, with text columns.
     let known = columns_of_table(remote, table, request, before)?;
     let is_tsv = source.path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv"));
     let separator = separator_of(text, is_tsv && !is_misnamed(text, &known))?;
@@ -72,6 +73,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
     for row in rows {
         let (line, mut fields) = row?;
         let filled = filled_length(&fields, quotes_all);
+        // With only one column, an empty row may be a real value, so it is kept.
         if filled == 0 && columns.len() > 1 {
             empty_rows += 1;
             continue;
@@ -133,6 +135,7 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
 fn is_misnamed(text: &str, known: &[Column]) -> bool {
     let head = text.lines().find(|line| !line.is_empty()).unwrap_or_default();
     let names_one_column = match known {
+        // Without a table to compare with, a space suggests one name like `Name, first name`.
         [] => head.contains(' '),
         _ => known.iter().any(|column| column.name.eq_ignore_ascii_case(head.trim())),
     };
@@ -154,6 +157,7 @@ fn columns_of_table(
     before: &[Item],
 ) -> Result<Vec<Column>, Failure> {
     let is_meant = |word: &str| word.trim_matches(['"', '\'', '`', '[', ']']).eq_ignore_ascii_case(table);
+    // `begins_with` takes the alternatives for the first word, separated by spaces.
     let defines = |sql: &Sql| begins_with(&sql.text, &["create alter drop"]) && words(&sql.text).any(is_meant);
     // A *trial* request is rolled back. `ends` has the length of the steps after each item.
     let mut request = Request::default();
@@ -177,9 +181,11 @@ fn columns_of_table(
 }
 
 fn by_name(head: &[Field], known: &[Column]) -> Result<Vec<Column>, String> {
+    // `true`: an empty name at the end of the header does not count, even if it has quotes.
     let count = filled_length(head, true).max(1);
     let mut columns: Vec<Column> = Vec::new();
     for (at, field) in head.iter().take(count).enumerate() {
+        // Read the name like a text cell, which removes the apostrophe that the shell's own output may have added.
         let name =
             if let Ok(Cell::Text(name)) = ColumnType::Text.read(field, false, ',') { name } else { field.text.clone() };
         let name = name.trim().to_owned();

@@ -42,6 +42,7 @@ pub fn separator_of(text: &str, is_tsv: bool) -> Result<char, String> {
             [] => Ok(candidates.iter().copied().max_by_key(|it| head.matches(*it).count()).unwrap_or(',')),
             // The tabs only pad the cells after the commas.
             ['\t', ',', ..] if head.contains(",\t") => Ok(','),
+            // If several separators fit, a tab wins, because it is the least likely one within a cell.
             [only] | [only @ '\t', ..] => Ok(only),
             [a, b, ..] => {
                 Err(format!("both {a:?} and {b:?} may separate its cells: begin it with a line such as sep={b}"))
@@ -79,6 +80,7 @@ fn fields_of(record: &csv::StringRecord, mut raw: &str) -> Option<Vec<Field>> {
     let cell = |text: &str| {
         let is_quoted = raw.starts_with('"');
         let rest = if is_quoted { raw.strip_prefix(&quoted(text, '"')) } else { raw.strip_prefix(text) };
+        // Skip the separator after this cell. The raw text does not match if text has followed a closing quote.
         raw = rest?.get(1..).unwrap_or_default();
         Some(Field { text: text.to_owned(), is_quoted })
     };

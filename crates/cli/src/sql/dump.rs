@@ -32,6 +32,7 @@ pub fn dump(remote: &mut Remote, pattern: &str) -> Result<(), Failure> {
     let objects = format!("SELECT name, sql, {COLUMNS} {MATCHING} {SHADOW_TABLES} ORDER BY rowid");
     add_step(&mut request.steps, &json!({ "sql": objects, "params": [pattern] }));
     let schema = remote.texts(&request)?;
+    // The first row is the schema version, and the others are the schema objects.
     let Some((version, objects)) = schema.split_first() else { return Ok(()) };
     let Plan { request, tables, end } = Plan::of(objects);
 
@@ -74,6 +75,7 @@ impl Plan {
     fn of(objects: &[Vec<String>]) -> Plan {
         let mut plan = Plan::default();
         plan.request.add(&Sql::own("BEGIN"));
+        // This query has no table. Its result is only compared with the first request's version.
         plan.query(SCHEMA_VERSION, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n".to_owned(), None);
         // The tables with `AUTOINCREMENT`, whose counters are dumped too.
         let mut autoincrement_tables = Vec::new();
@@ -83,6 +85,7 @@ impl Plan {
             // completes it.
             let ended = ["", "\n", "*/"].map(|end| format!("{sql}{end};\n")).into_iter().find(|it| is_complete(it));
             let (table, text) = (quoted(name, '"'), quoted(name, '\''));
+            // SQLite creates its internal tables by itself.
             if name.starts_with("sqlite_") {
                 continue;
             } else if begins_with(sql, &["create", "virtual"]) {
@@ -91,6 +94,7 @@ impl Plan {
                 let row = format!("INSERT INTO sqlite_master VALUES('table',{text},{text},0,{});", quoted(sql, '\''));
                 plan.end += &format!("PRAGMA writable_schema=ON;\n{row}\nPRAGMA writable_schema=RESET;\n");
             } else if columns.is_empty() {
+                // An index, view or trigger has no rows, and comes after all tables.
                 plan.end.extend(ended);
             } else {
                 let has_autoincrement =
@@ -103,6 +107,8 @@ impl Plan {
         }
         if !autoincrement_tables.is_empty() {
             let those = format!("sqlite_sequence WHERE name IN ({})", autoincrement_tables.join(","));
+            // The `INSERT`s above have already created these counters, so the dump deletes them before it sets the true
+            // values.
             plan.query(
                 &format!("SELECT * FROM main.{those}"),
                 format!("DELETE FROM {those};\n"),
@@ -123,6 +129,7 @@ fn literal(cell: &Cell) -> String {
     match cell {
         Cell::Null => "NULL".to_owned(),
         Cell::Integer(number) => number.to_string(),
+        // SQL has no literal for infinity, but SQLite reads a number that overflows as one.
         Cell::Real { real } => real.replace("inf", "9e999"),
         Cell::Blob { hex } => format!("X'{hex}'"),
         Cell::Bytes { text } => format!("CAST(X'{text}' AS TEXT)"),

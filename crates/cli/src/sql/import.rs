@@ -135,6 +135,7 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
         return Ok(Content::Csv { table: table.to_owned(), text });
     }
     let mut items = script::parse(&text, None, depth)?;
+    // An import prints no results, so dot commands such as `.mode` and `.tables` are dropped.
     items.retain(|item| matches!(item, Item::Sql(_) | Item::Import(_)));
     if items.iter().any(Item::needs_own_request) {
         return Err("within an import, .import takes only CSV: use .read for a script".to_owned());
@@ -142,6 +143,7 @@ fn read(path: &Path, table: Option<&str>, depth: usize) -> Result<Content, Strin
     if items.is_empty() {
         return Err("it has no statement: check that the file is whole".to_owned());
     }
+    // Check the script's transactions. `true` marks an import, which may have a stray `BEGIN` or `COMMIT`.
     normalize(items, true).map(Content::Script)
 }
 
@@ -176,6 +178,7 @@ fn import_tables(remote: &Remote, file: File, table: &str, tables: &TableOptions
     // An older node refuses a list, whereas it would ignore a new field.
     let table = if tables.needs_list() { json!(tables.table) } else { json!(table) };
     let shell = json!({ "hold_writers": remote.holds_writers, "no_triggers": tables.no_triggers });
+    // The body of the action `table` is one line of JSON with the options, followed by the SQLite file.
     let head = Cursor::new(line(&json!({ "table": table, "into": tables.into, "shell": shell })));
     let mut note = String::new();
     let added = remote.send("table", SendBody::from_owned_reader(head.chain(file)), &mut |part| {

@@ -54,6 +54,7 @@ pub struct Options {
 pub fn run(options: Options) -> Result<(), Failure> {
     let mut remote = Remote::open(options.node, options.database, options.write, options.hold_writers)?;
     if let Some(file) = &options.import {
+        // The depth is 0, because no script has led to this file.
         return Source::open(file, options.tables.first(), 0)?.import(&mut remote, &options.tables);
     }
     let mut shell = Shell::new(remote, options.format);
@@ -100,6 +101,7 @@ fn run_interactive(shell: &mut Shell) -> Result<(), ReadlineError> {
             Err(ReadlineError::Eof) => break,
             Err(error) => return Err(error),
         };
+        // Collect lines until the statement is complete, as with a final semicolon.
         if is_complete(&entry) {
             is_interrupted.store(false, Ordering::Relaxed);
             if let Err(failure) = shell.run_typed(&entry) {

@@ -136,6 +136,7 @@ impl<W: Write> Printer<W> {
         if self.format != Format::Json {
             self.columns.clone_from(&columns);
             let is_shown = self.has_head && self.format != Format::Line;
+            // The column names are printed as the first row.
             return if is_shown { self.row(columns.into_iter().map(Cell::Text).collect()) } else { Ok(()) };
         }
         // A reader of JSON keeps only one of two fields with the same name.
@@ -163,6 +164,7 @@ impl<W: Write> Printer<W> {
             }
             Format::Line => {
                 let width = self.columns.iter().map(|name| name.width()).max().unwrap_or(0).min(WIDTH_MAX);
+                // Further lines of a value begin below its first one, after the name and the three characters of ` = `.
                 let indent = format!("\n{}", " ".repeat(width + 3));
                 write!(self.out, "{}", if self.rows > 1 { "\n" } else { "" })?;
                 self.columns.iter().zip(&row).try_for_each(|(name, cell)| {
@@ -190,6 +192,7 @@ impl<W: Write> Printer<W> {
             let width = |at| rows.iter().filter_map(|row| Some(as_text(row.get(at)?).width())).max().unwrap_or(0);
             self.widths = (0..self.columns.len()).map(|at| width(at).min(WIDTH_MAX)).collect();
             if self.has_head {
+                // Underline the first row, which has the column names.
                 rows.insert(1, self.widths.iter().map(|width| Cell::Text("-".repeat(*width))).collect());
             }
         }
@@ -221,6 +224,7 @@ fn text_of(cell: &Cell) -> Option<String> {
     match cell {
         Cell::Text(text) => Some(text.clone()),
         Cell::Bytes { text } => {
+            // `Bytes` has the hexadecimal digits of a text that is not UTF-8.
             let bytes = (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
             Some(String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).into_owned())
         }

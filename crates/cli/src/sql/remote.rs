@@ -118,6 +118,7 @@ impl Remote {
     /// Chooses the database, and sends an empty request. That checks the API token before the user types or uploads
     /// anything, and shows the node's release.
     pub fn open(node: Node, database: Option<String>, may_write: bool, holds_writers: bool) -> Result<Remote, Failure> {
+        // The node's status lists its databases in one of its tables.
         let known = ClusterView::fetch(&node)?.tables.databases();
         let database = match (database, &known[..]) {
             (_, []) => return Err(format!("{} has no database, or runs an older release", node.url()).into()),
@@ -178,6 +179,7 @@ impl Remote {
     pub fn run(&mut self, action: &str, request: &Request, take: OnPart<'_>) -> Result<Outcome, Failure> {
         // `resume` names the connection to use, and `keep` the id under which the node keeps it afterwards.
         let resume = self.connection;
+        // A new id is a random number: each `RandomState` has other keys.
         let keep = self.keeps_connection.then(|| resume.unwrap_or_else(|| RandomState::new().hash_one(0)));
         let mut body = Request::default();
         if !self.is_old_node {
@@ -191,6 +193,7 @@ impl Remote {
         body.steps.extend(&request.steps);
         for _ in 0..TRIES_MAX {
             let outcome = self.send(action, &body.steps[..], take)?;
+            // `lost` means that another node than the one with the connection has responded, and that nothing has run.
             if !outcome.lost {
                 self.connection = keep;
                 return Ok(outcome);
@@ -221,6 +224,7 @@ impl Remote {
             match serde_json::from_str(&line) {
                 // A line that is not a part of the results must be the outcome.
                 Err(_) if !line.is_empty() => match serde_json::from_str::<Outcome>(&line) {
+                    // Release 0.1.3 sends only one count of changed rows.
                     Ok(old @ Outcome { version: 0, changes: Some(direct), .. }) => {
                         return Ok(Outcome { kept: Rows { direct, indirect: 0 }, ..old });
                     }
@@ -229,7 +233,8 @@ impl Remote {
                 },
                 _ if self.is_interrupted.load(Ordering::Relaxed) => return Err(interrupted_by("interrupted")),
                 Ok(part) => take(part).map_err(|error| interrupted_by(&format!("cannot print the rows: {error}")))?,
-                // Skip an empty line.
+                // The node sends empty lines while a statement runs. They keep proxies from timing out, and let the
+                // check above notice Ctrl-C.
                 Err(_) => {}
             }
         }

@@ -53,6 +53,7 @@ impl Request {
                 Item::Import(source) => {
                     csv_file::add(&mut request, remote, source, &items[..at]).map_err(|it| source.named(it))?;
                 }
+                // These need a request of their own, so they never occur here.
                 Item::Dump(_) | Item::Quit => {}
             }
             request.ends.push(request.steps.len());
@@ -71,6 +72,7 @@ impl Request {
 fn must_be_atomic(items: &[Item]) -> bool {
     let all = || items.iter().filter_map(Item::sql);
     let is_unsafe_to_split = |sql: &Sql| match &sql.kind {
+        // Like `DROP TABLE`, direct edits of the schema can destroy a table if the script stops halfway.
         Kind::Pragma(pragma) => pragma.name == "writable_schema",
         _ => begins_with(&sql.text, &["drop", "table"]) || is_temporary(sql),
     };
@@ -86,6 +88,7 @@ fn must_be_atomic(items: &[Item]) -> bool {
 
 /// Whether the statement creates a temporary table, or another temporary object.
 pub fn is_temporary(sql: &Sql) -> bool {
+    // Look only at the words up to the name, as in `CREATE TABLE IF NOT EXISTS temp.name`, and not at the columns.
     let mut head = words(&sql.text).take(6).take_while(|word| *word != "(");
     begins_with(&sql.text, &["create"]) && head.any(|word| is_among(word.trim_matches('"'), "temp temporary"))
 }

@@ -141,6 +141,7 @@ fn dot_command(sql: &Sql, depth: usize) -> Result<Vec<Item>, String> {
         ["mode", name, ..] if is_among(name, TABLE_MODES) => Item::Display(DisplayCommand::Format(Format::Table)),
         ["mode", name] if !is_among(name, "list tabs") => {
             let unknown = |_| format!("{name:?} is no mode: give table, line, csv or json");
+            // `true` makes the comparison ignore case.
             Item::Display(DisplayCommand::Format(Format::from_str(name, true).map_err(unknown)?))
         }
         ["header" | "headers", ..] => Item::Display(DisplayCommand::Head(is_on(&pattern)?)),

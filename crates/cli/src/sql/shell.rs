@@ -41,6 +41,7 @@ impl Shell {
     }
 
     pub fn run_script(&mut self, text: &str) -> Result<(), Failure> {
+        // The text comes from no file, so it has no file name, and the depth of nested scripts is 0.
         let items = script::parse(text, None, 0)?;
         // If the script takes several requests, the node must keep its SQLite connection between them.
         self.remote.keeps_connection = items.len() > 1 && items.iter().any(Item::needs_own_request);
@@ -56,12 +57,14 @@ impl Shell {
             let items = script::items_of(sql, 0)?;
             if self.transaction.is_empty() && matches!(kind, Kind::Begin | Kind::Savepoint(_)) {
                 eprintln!("The next statements run together, at COMMIT or ROLLBACK.");
+                // A savepoint outside a transaction begins one. Make that explicit, so that it ends at `COMMIT`.
                 if kind != Kind::Begin {
                     self.transaction.push(Item::Sql(Sql::own("BEGIN")));
                 }
             } else if self.transaction.is_empty()
                 || matches!(items[..], [Item::List { .. } | Item::Display(_) | Item::Quit])
             {
+                // Outside a transaction, everything runs at once. Inside one, only these dot commands do.
                 self.run(items)?;
                 continue;
             }
@@ -85,7 +88,8 @@ impl Shell {
         if !self.remote.may_write && items.iter().any(|item| matches!(item, Item::Import(_))) {
             return Err("this shell only reads: start it with --write".to_owned().into());
         }
-        // `normalize` checks that the transactions are balanced. An old node is one of release 0.1.3.
+        // `normalize` checks that the transactions are balanced; `false` says that this is no import, which could have
+        // a stray `BEGIN` or `COMMIT`. An old node is one of release 0.1.3.
         let (items, is_old_node) = (normalize(items, false)?, self.remote.is_old_node);
         // Split the items into parts, each of which is one request.
         let divides = |item: &Item| item.needs_own_request() || is_old_node && matches!(item, Item::Import(_));
@@ -93,6 +97,7 @@ impl Shell {
         // After an error in a later part, the rows in a temporary table would be lost.
         let has_temporary_table = |part: &&&[Item]| part.iter().filter_map(Item::sql).any(is_temporary);
         let rest = parts.iter().skip_while(|part| !has_temporary_table(part));
+        // An old node also drops its temporary tables after each request, so the part that creates one counts too.
         let risky_parts = rest.filter(|part| part.iter().any(writes) || (is_old_node && has_temporary_table(part)));
         if risky_parts.count() > 1 {
             return Err(
@@ -146,6 +151,7 @@ impl Shell {
         outcome.check()?;
         for sql in items.iter().filter_map(Item::sql) {
             if matches!(&sql.kind, Kind::Pragma(pragma) if is_among(&pragma.name, SESSION_PRAGMAS)) {
+                // Keep only the latest of equal pragmas. The list is sent again, in order, before each later request.
                 self.remote.settings.retain(|earlier| earlier.kind != sql.kind);
                 self.remote.settings.push(Sql::own(&sql.text));
             }

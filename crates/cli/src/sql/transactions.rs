@@ -48,6 +48,7 @@ pub fn normalize(items: Vec<Item>, is_import: bool) -> Result<Vec<Item>, String>
                 let at = all.iter().rposition(|it| it == name).ok_or_else(|| sql.refuse("no such savepoint"))?;
                 // `ROLLBACK TO` keeps its savepoint, whereas `RELEASE` removes it.
                 all.truncate(at + usize::from(matches!(sql.kind, Kind::RollbackTo(_))));
+                // Releasing the outermost savepoint commits the transaction that it has begun.
                 ends = all.is_empty() && !has_own_end(rest.as_slice());
             }
             // Drop `PRAGMA foreign_keys` inside a transaction, where SQLite ignores it anyway.
@@ -86,9 +87,11 @@ pub fn check_inside_transaction(item: &Item) -> Result<(), String> {
 pub fn may_write(sql: &Sql) -> bool {
     match &sql.kind {
         Kind::Other if begins_with(&sql.text, &["with"]) => {
+            // `WITH` may precede a query or a write. `into` stands for both `INSERT` and `REPLACE`.
             words(&sql.text).any(|it| is_among(it, "into update delete"))
         }
         Kind::Other => !begins_with(&sql.text, &["select values explain pragma"]),
+        // These two pragmas store their value in the database file.
         Kind::Pragma(pragma) => is_among(&pragma.name, "user_version application_id"),
         _ => false,
     }
@@ -104,6 +107,7 @@ fn has_own_end(rest: &[Item]) -> bool {
 
 /// A transaction that reads first would fail if another one commits before its first write.
 fn make_immediate(begin: &mut Item) {
+    // Leave an explicit `IMMEDIATE` or `EXCLUSIVE` as it is.
     if let Item::Sql(begin) = begin
         && words(&begin.text).all(|word| is_among(word, "begin deferred transaction ;"))
     {

@@ -16,6 +16,7 @@ impl ClusterView {
             let vote = match &member.name {
                 // Another node has taken its place.
                 _ if member.state != "alive" && self.members.iter().any(is_replacement) => "-",
+                // "no" is a learner, and "-" a member that is neither voter nor learner.
                 _ if self.votes(member) => "yes",
                 name if self.learners.contains(name) => "no",
                 _ => "-",

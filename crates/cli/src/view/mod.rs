@@ -204,6 +204,7 @@ impl ClusterView {
         // The votes may have moved while this node was down, so the voters that it knows prove nothing.
         self.leader.as_ref()?;
         if let Some(tolerated_failures) = self.tolerates {
+            // While this node reports that there is no quorum, the leader's earlier number no longer holds.
             return self.problems.iter().all(|problem| problem.kind != "no_quorum").then_some(tolerated_failures);
         }
         // The leader has not said it, so count the living voters. A node that came back with an empty disk is a
@@ -212,6 +213,7 @@ impl ClusterView {
             !self.learners.contains(name)
                 && self.members.iter().any(|one| one.name == **name && one.state == "alive" && self.votes(one))
         };
+        // Subtract the majority from the living voters. With fewer than that, there is no quorum.
         let tolerated_failures = self.voters.iter().filter(is_alive).count().checked_sub(self.voters.len() / 2 + 1)?;
         // Gossip needs seconds to notice a crash. Meanwhile, the operator must not stop the next voter.
         let unresponsive_voters =
@@ -237,6 +239,7 @@ impl ClusterView {
     /// Each problem of this node with its remedy.
     fn problem_lines(&self) -> Vec<String> {
         let problems = self.problems.iter().map(|ProblemView { text, remedy, .. }| format!("{text}. {remedy}"));
+        // A node without problems may still be waiting, for example for its peers. Show that reason instead.
         problems.chain(self.waiting.clone().filter(|_| self.problems.is_empty())).collect()
     }
 }

@@ -34,6 +34,7 @@ impl ClusterView {
                 }
             });
         }
+        // The lag is the distance from the highest commit index to the slowest node's applied index.
         let commit = all.iter().map(|view| view.commit).max().unwrap_or(self.commit);
         let applied = all.iter().map(|view| view.applied).min().unwrap_or(self.applied);
         parts.extend([
@@ -69,6 +70,7 @@ impl ClusterView {
         text += &self.tables.backups();
         let own = self.problem_lines();
         text.extend(own.iter().map(|line| printable(line) + "\n"));
+        // If no node reports a problem, the only other cause of a risk is a missing voter.
         if self.health(all) == Health::AtRisk
             && all.iter().all(|view| view.problem_lines().is_empty())
             && own.is_empty()

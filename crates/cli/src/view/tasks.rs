@@ -15,6 +15,7 @@ pub(super) fn task_counts(all: &[ClusterView]) -> String {
     let mut states: BTreeMap<&str, &str> = BTreeMap::new();
     for task in all.iter().flat_map(|view| &view.tasks) {
         let state = states.entry(&task.name).or_insert(&task.state);
+        // Any other state replaces `waits`, and `runs` replaces all.
         if *state == "waits" || task.state == "runs" {
             *state = &task.state;
         }

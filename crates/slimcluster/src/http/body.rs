@@ -77,6 +77,7 @@ impl AnswerTimer {
 
     /// Gives a new attempt the full timeout, however long the request has waited for a node.
     pub fn restart(&self) {
+        // `false`: the request now waits for the target node, and not for its client.
         self.record_poll(false);
     }
 
@@ -191,6 +192,7 @@ impl Drop for DrainOnDrop {
         let rest = self.incoming.take().filter(|rest| must_drain && !rest.is_end_stream());
         if let (Some(mut rest), Ok(runtime)) = (rest, Handle::try_current()) {
             let all = async move { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut rest).poll_frame(cx)).await {} };
+            // The task runs in the background, because `drop` cannot wait.
             runtime.spawn(boxed(async { drop(timeout(DRAIN_TIMEOUT, all).await) }));
         }
     }

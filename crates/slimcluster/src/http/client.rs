@@ -146,6 +146,7 @@ impl Client {
 
     fn take_idle(&self, authority: &str, protocol: Protocol, replacements: u64) -> Option<Connection> {
         let mut pool = lock_and_prune(&self.pool);
+        // Take the most recently used connection, so that the surplus ones stay idle and expire.
         let position = pool.iter().rposition(|idle| {
             *idle.authority == *authority && idle.replacements == replacements && idle.is_ready_for(protocol)
         })?;
@@ -261,6 +262,7 @@ async fn connect_sealed(from: &Cluster, to: NodeId, address: SocketAddr) -> io::
 
 /// Sets the socket options. Refuses a connection whose file descriptor the node needs for its own work.
 fn prepare_stream(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+    // The node reserves the highest descriptor numbers. A forwarded request may use only the lower half of them.
     if !descriptors::nodes_may_keep(&stream) {
         return Err(io::Error::other("no file descriptor is left for a connection"));
     }
@@ -285,6 +287,7 @@ pub(super) async fn request_once(
     let deadline = Instant::now() + within;
     let late = || format!("{authority} has not answered in time");
     let route = Route::Plain(authority.to_owned());
+    // The pool is new and empty, so the count of link replacements does not matter, and is 0.
     let connected = timeout_at(deadline, Client::default().connection(&route, Protocol::Http1, 0)).await;
     let mut connection = connected.unwrap_or_else(|_| Err(late())).map_err(|reason| SendError::NotSent { reason })?;
     let answer = async {

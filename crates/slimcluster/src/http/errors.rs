@@ -37,6 +37,7 @@ impl IntoResponse for SubmitError {
 fn refusal(reason: &Refused, sentence: impl Display) -> Response {
     match reason {
         Refused::TooLarge { .. } => answers::refused(StatusCode::PAYLOAD_TOO_LARGE, sentence),
+        // The command cannot be encoded, so a retry would fail too.
         Refused::Codec(_) => answers::refused(StatusCode::INTERNAL_SERVER_ERROR, sentence),
         _ => answers::not_applied(sentence),
     }
@@ -84,6 +85,7 @@ impl IntoResponse for MessageError {
     fn into_response(self) -> Response {
         match self {
             MessageError::TooLarge { .. } => answers::text(StatusCode::PAYLOAD_TOO_LARGE, self),
+            // `Gone` and `Timeout` leave open whether the member's handler has run.
             MessageError::Unanswered { reason: Unanswered::Gone | Unanswered::Timeout, .. } => answers::unknown(self),
             MessageError::Unanswered { reason: Unanswered::NoHandler | Unanswered::Overloaded, .. }
             | MessageError::UnknownMember { .. }
@@ -145,7 +147,8 @@ impl IntoResponse for Error {
             Error::Lock(error) => error.into_response(),
             Error::Rate(error) => error.into_response(),
             Error::Extension(error) => error.into_response(),
-            // The work under the hold may be partly done.
+            // The work under the hold may be partly done. So keep the 503 with its `Retry-After`, but replace the
+            // outcome.
             Error::Lost(error) => answers::with_outcome(answers::not_applied(error), "unknown"),
             error @ (Error::Shard(ShardError::OtherCount { .. } | ShardError::ShuttingDown) | Error::Write(_)) => {
                 answers::not_applied(error)

@@ -19,6 +19,7 @@ pub(super) fn is_call(version: Version, headers: &HeaderMap) -> bool {
 /// Whether the body consists of gRPC messages. `application/grpc-web` is ordinary HTTP.
 pub(super) fn has_messages(headers: &HeaderMap) -> bool {
     let rest = headers.get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(GRPC.as_bytes()));
+    // The type may go on with an encoding, as in `application/grpc+proto`, or with parameters.
     matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
@@ -26,6 +27,7 @@ pub(super) fn has_messages(headers: &HeaderMap) -> bool {
 pub(super) async fn from_http_error(response: Response) -> Response {
     let (head, body) = response.into_parts();
     let sentence = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    // Only a 503 means "not applied". Any other error becomes `UNKNOWN`, which clients do not retry by default.
     let code = if head.status == StatusCode::SERVICE_UNAVAILABLE { UNAVAILABLE } else { UNKNOWN };
     let mut response = Response::new(Body::empty());
     *response.headers_mut() = status(code, sentence.trim_ascii_end(), head.headers.get(&OUTCOME).cloned());

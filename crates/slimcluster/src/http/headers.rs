@@ -127,6 +127,7 @@ pub(super) fn add_forwarded_headers(headers: &mut HeaderMap, client: Option<IpAd
             Some(IpAddr::V6(ip)) => format!("for=\"[{ip}]\""),
             None => "for=unknown".to_owned(),
         };
+        // The client has chosen the host. Copy it only if it is a valid authority, so that it cannot end the quotes.
         if let Some(requested_host) =
             requested_host.filter(|requested_host| requested_host.parse::<Authority>().is_ok())
         {

@@ -85,6 +85,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ScopedExecutor {
             tokio::select! {
                 biased;
                 () = task => {}
+                // Nothing is ever sent, so this returns only when the `Scope` is dropped.
                 _ = scope.changed() => {}
             }
         }));

@@ -40,6 +40,7 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Parameters<T> {
         Query::try_from_uri(&parts.uri).map(|Query(parameters)| Parameters(parameters)).map_err(|error| {
             let query = Excerpt(parts.uri.query().unwrap_or_default());
             let text = error.body_text();
+            // Cut off axum's general introduction, "Failed to deserialize query string: ".
             let problem = text.split_once(": ").map_or(&*text, |(_, problem)| problem);
             Invalid(format!("the query {query} is refused: {}", problem.escape_debug()))
         })

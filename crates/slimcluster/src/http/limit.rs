@@ -97,6 +97,7 @@ impl LimitRequests {
         let error = match self.cluster.limit(name, self.limit).take().await {
             Ok(Ok(())) => return None,
             Ok(Err(wait)) => {
+                // `Retry-After` has whole seconds. Round up, so that the client does not come back too early.
                 let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
                 let sentence =
                     format_args!("too many requests: the limit is {permits} in {per:?}; try again in {seconds} s");

@@ -79,6 +79,7 @@ impl AsyncRead for EncryptedStream {
                     Err(io::ErrorKind::UnexpectedEof.into())
                 });
             }
+            // This decrypts the whole records, and leaves an incomplete one in `ciphertext`.
             if let Err(reason) = session.opener.open(ciphertext, plaintext) {
                 plaintext.clear();
                 return Poll::Ready(Err(io::Error::other(reason.text())));

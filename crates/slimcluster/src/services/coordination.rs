@@ -20,6 +20,7 @@ impl Cluster {
     pub(crate) async fn catch_up(&self) -> Result<(), crate::error::ReadError> {
         // A node without consensus has no commands.
         let Ok(state) = self.coordination() else { return Ok(()) };
+        // The linearizable read itself does the waiting, so its result does not matter.
         state.read(|_| ()).await
     }
 }

@@ -39,18 +39,22 @@ impl Hooks for Services {
         let owner = Owner { node, generation };
         // Register the built-in state machine (locks, keys, rate limits) with `host`, which runs all state machines.
         let observer = Observer::register(host, owner)?;
+        // Record the machine under its name, so that `Cluster::coordination` returns this same instance.
         shared.attach(BUILT_IN, observer.machine());
         self.owner.change(owner);
+        // Start comparing the digests of this node's states with those of its peers.
         replicas::start(&self, shared, host);
         let services = Arc::clone(&self);
         let shared = Arc::clone(shared);
         let machine = observer.machine();
+        // This task broadcasts the changes of keys to the watches of this node.
         spawn_local(async move { services.keys.watchers.run(&shared, machine).await });
         Ok(ServicesOnApply { services: self, keys_before: observer.keys(), observer })
     }
 
     fn on_loop(self: Arc<Self>, arrivals: Arrivals) -> ServicesOnLoop {
         let services = Arc::clone(&self);
+        // This task copies messages to the subscriptions of topics that have very many.
         spawn_local(async move { services.topics.distribute().await });
         ServicesOnLoop {
             services: self,
@@ -84,7 +88,8 @@ pub(crate) struct ServicesOnLoop {
 
 impl LoopHooks for ServicesOnLoop {
     fn on_request(&mut self, request: Box<dyn Any + Send>) -> Option<Input> {
-        // Each service has one type of request.
+        // Each service has one type of request. Try them in turn: a failed downcast returns the request for the next
+        // one.
         let input = (request.downcast().map(|request| Some(self.messages.on_request(*request))))
             .or_else(|other| other.downcast().map(|request| self.locks.on_request(*request)))
             .or_else(|other| other.downcast().map(|request| Some(tasks::on_request(*request))));
@@ -99,8 +104,9 @@ impl LoopHooks for ServicesOnLoop {
         let inbox = &shared.inbox;
         match output {
             Output::Lock(event) => {
-                // The program has now waited for the log. If it attaches a state machine after this, it gets a warning,
-                // because that order would deadlock at its next start.
+                // A lock event proves that the program has waited for the log. Attaching a state machine after that
+                // gets a warning, because it would deadlock at the next start: the log then has commands for that
+                // machine, so nothing is applied until it is attached, while the program waits for its lock.
                 shared.late_attach.on_waited();
                 self.locks.on_event(event, &services.owner, clock, inbox);
             }
@@ -148,10 +154,12 @@ impl ApplyObserver for ServicesOnApply {
     /// Runs after a batch is applied, and before readers learn the new applied index.
     fn before_publish(&mut self, shared: &Shared) {
         self.keys_before = self.observer.keys();
+        // Tell the core which locks this process now holds or awaits. It turns the changes into lock events.
         if let Some(own_locks) = self.observer.poll_own_locks() {
             shared.inbox.report(Input::OwnLocks(own_locks));
         }
         self.services.limits.record_usage(self.observer.usage());
+        // These two wake the HTTP clients that wait for a lock, and the loops that follow the owners of shards.
         self.services.locks.record_client_grant(self.observer.client_granted());
         self.services.locks.record_shard_changes(self.observer.shard_changes());
     }
@@ -159,7 +167,9 @@ impl ApplyObserver for ServicesOnApply {
     /// Runs after readers have learned the new applied index. `previous` is the old one.
     fn after_publish(&mut self, previous: Index) {
         // Wake the watchers for a new change. Also wake them if the last change belongs to an entry that is published
-        // only now: keys may expire just before an entry that then has to wait.
+        // only now. Keys expire just before an entry is applied, and their change belongs to that entry. But the entry
+        // may then wait for the application to attach its state machine, and the watchers hold the change back until
+        // then.
         let (_, changed_by) = self.keys_before;
         if self.observer.keys() != self.keys_before || changed_by > previous {
             self.services.keys.watchers.wake();

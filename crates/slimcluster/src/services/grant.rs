@@ -117,6 +117,7 @@ impl Grant {
     }
 
     pub fn end(&self) {
+        // Ending a child lease leaves its parent and the deadline untouched.
         if let Some(part) = &self.part {
             part.has_ended.store(true, Ordering::SeqCst);
             return part.ended.notify_waiters();
@@ -126,6 +127,7 @@ impl Grant {
     }
 
     fn enter(&self, next: GrantStage) {
+        // The stage never goes back, and waiters are woken only if it has advanced.
         self.shared.stage.send_if_modified(|stage| std::mem::replace(stage, next.max(*stage)) < next);
     }
 

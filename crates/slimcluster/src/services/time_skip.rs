@@ -22,6 +22,7 @@ impl Cluster {
         let guard = self.lock(format!("slimcluster/skip/{}", self.node_id())).acquire().await?;
         let owner = self.services().owner.current();
         let lasts = time + presence_lasts(&self.shared().settings);
+        // A renewal with this lease time keeps the presence alive through the jump, and for the usual time after it.
         self.submit_built_in(Command::Renew { owner, lasts }).await?;
         Ok(guard)
     }

@@ -94,6 +94,8 @@ impl Cancellations {
             let recent = recent.clone();
             *listener = Some(runtime.spawn(boxed(async move {
                 while let Some(message) = messages.next().await {
+                    // `Heard` is a message that has arrived. Its first 8 bytes are the id. Notices of lost messages are
+                    // ignored.
                     if let Message::Heard { bytes, .. } = message
                         && let Some(id) = bytes.first_chunk()
                     {

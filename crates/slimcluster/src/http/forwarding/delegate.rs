@@ -82,6 +82,7 @@ enum Decision {
 impl Delegate {
     pub fn new(cluster: Option<Cluster>, locator: Box<dyn Locator>, key_of: Box<KeyOf>, wait: Duration) -> Self {
         let [first_attempts, retries, orphans] = [(); 3].map(|()| Arc::new(Semaphore::new(DELEGATED_MAX)));
+        // The limit is a share of this process's connections, so that short requests always find one.
         let streams = Arc::new(Semaphore::new(streams::forwarded_max()));
         // Share the connection pool with the health probes, which keep a connection to each target open.
         let client = cluster.as_ref().map(|cluster| cluster.probes().client.clone()).unwrap_or_default();
@@ -163,6 +164,7 @@ impl Delegate {
     where
         S: Service<Request, Response: IntoResponse, Future: Send> + 'static,
     {
+        // Only `receive` inserts a `ClientAddress`, so its presence marks a forwarded request.
         let origin = if self.is_transparent { request.extensions_mut().remove::<ClientAddress>() } else { None };
         let Some(origin) = origin else { return inner.call(request).await.map(IntoResponse::into_response) };
         origin.set_connect_info(&mut request);
@@ -171,6 +173,7 @@ impl Delegate {
         // Start listening for those messages here too, because the layer may have been created outside a runtime.
         self.cluster().inspect(|cluster| Cancellations::listen(cluster));
         let (parts, body) = request.into_parts();
+        // As a `Payload`, the body has a second handle, which later tells whether the whole body has arrived.
         let body = match Box::pin(Payload::of(body, &parts)).await {
             Ok(body) => body,
             Err(refusal) => return Ok(refusal),
@@ -191,6 +194,7 @@ impl Delegate {
         // No node has forwarded this request, so any forwarding headers come from the client and must not be trusted.
         headers::strip_internal(request.headers_mut());
         let Some(key) = (self.shared.key_of)(&request) else {
+            // The layer does not select this request, so it runs here. No node has forwarded it, so it needs no echo.
             return Decision::Handle(request, HandlerContext::default(), None);
         };
         request.extensions_mut().insert(RoutedHere);
@@ -217,15 +221,19 @@ impl Delegate {
     fn receive(&self, mut request: Request, addressee: &HeaderValue) -> Decision {
         let Shared { locator, key_of, .. } = &*self.shared;
         let key = key_of(&request);
+        // A request with several such headers is ambiguous, and is refused.
         let is_named_once = headers::is_exactly(request.headers(), &headers::TO, addressee);
         match locator.check_forwarded(addressee, key.as_deref()) {
             Verdict::Accepted { context, echo } if is_named_once => {
+                // The forwarding node has signed the client's address, and has added an id with which it can cancel the
+                // request.
                 let origin = ClientAddress::of(&request, self.keyring(), addressee);
                 request.extensions_mut().insert(origin);
                 if let Some(id) = RequestId::of(request.headers()) {
                     request.extensions_mut().insert(id);
                 }
                 headers::strip_internal(request.headers_mut());
+                // A request that this layer does not select stays unmarked, so that an inner layer can still route it.
                 if key.is_some() {
                     request.extensions_mut().insert(RoutedHere);
                 }

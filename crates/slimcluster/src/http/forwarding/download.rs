@@ -74,6 +74,7 @@ impl http_body::Body for ResponseBody {
         if self.kind != ResponseKind::Finite
             && let Poll::Ready(reason) = self.end.as_mut().poll(cx)
         {
+            // A gRPC stream ends with error trailers. Server-sent events simply end, and their client reconnects.
             return Poll::Ready(self.abort(&reason).map(Ok));
         }
         let Poll::Ready(next) = Pin::new(&mut self.incoming).poll_frame(cx) else {
@@ -82,6 +83,7 @@ impl http_body::Body for ResponseBody {
             }
             // A finite response is given up only while no data is available.
             let reason = ready!(self.end.as_mut().poll(cx));
+            // `abort` returns no trailers for a finite response, so the body ends with an error.
             return Poll::Ready(Some(self.abort(&reason).ok_or(reason.into())));
         };
         Poll::Ready(match next.map(|frame| frame.map_err(BoxError::from)) {

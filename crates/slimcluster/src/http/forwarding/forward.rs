@@ -108,19 +108,22 @@ impl<'a> Forward<'a> {
         if parts.method == Method::CONNECT || (wants_web_socket && upgrade.is_none()) {
             return Err(answers::not_forwardable(role));
         }
+        // This node closes its forwarded WebSockets when it stops, so a new one would end at once.
         if wants_web_socket && shared.locator.stopping().now_or_never().is_some() {
             return Err(answers::not_applied("not applied: this node stops; connect to another node"));
         }
+        // gRPC needs HTTP/2 all the way. Other requests of HTTP/2 may fall back to HTTP/1.1.
         let protocol = match parts.version {
             _ if grpc::is_call(parts.version, &parts.headers) => Protocol::Http2,
             Version::HTTP_2 => Protocol::PreferHttp2,
             _ => Protocol::Http1,
         };
+        // A short body is buffered whole. A longer one is streamed, and its beginning is recorded for a retry.
         let payload = Payload::of(body, &parts).await?;
         let slot = Arc::clone(&shared.first_attempts)
             .try_acquire_owned()
             .map_err(|_| not_applied(layer, too_many("requests", role)))?;
-        // The client of a gRPC stream may have nothing to say for hours.
+        // The second argument lifts the client's timeout for gRPC, where a stream may have nothing to send for hours.
         let timer = Arc::new(AnswerTimer::new(layer.answer_timeout, protocol == Protocol::Http2, slot));
         Ok(Forward { layer, key, parts, payload, timer, protocol, upgrade })
     }
@@ -158,6 +161,8 @@ impl<'a> Forward<'a> {
                     }
                     Err(Failure::NotReady(reason)) => reason,
                     Err(Failure::NotAccepted(reason)) => {
+                        // An optional layer then keeps its requests on this node for a while, instead of asking this
+                        // target.
                         optional.inspect(|optional| optional.on_refusal(&target, &reason));
                         reason
                     }
@@ -171,6 +176,7 @@ impl<'a> Forward<'a> {
                     }
                 },
             };
+            // `rewind` prepares the body for another attempt. It fails if more has been sent than was recorded.
             if optional.is_some() || !self.payload.rewind() || begin.elapsed() >= self.layer.wait {
                 break refusal;
             }
@@ -221,8 +227,10 @@ impl<'a> Forward<'a> {
         // The target's layer names its node in the response, which proves that the right node has handled the request.
         let is_echoed = headers::is_exactly(response.headers(), &headers::FROM, &target.echo);
         match response.status() {
+            // No node would switch protocols for a request that has not asked for a WebSocket.
             StatusCode::SWITCHING_PROTOCOLS if self.upgrade.is_none() => Err(Failure::WrongServer(response.status())),
             _ if is_echoed => {
+                // A real response counts as a successful probe, so that a busy target is not judged as hung.
                 health.inspect(|health| health.record_answer());
                 Ok(TargetResponse { response, connection, permits })
             }
@@ -251,6 +259,7 @@ impl<'a> Forward<'a> {
         };
         let Err(failure) = health.check().await else { return Ok(Some(health)) };
         let reason = format!("the {} takes no requests: {}", self.layer.shared.locator.role(), failure.reason);
+        // Waiting helps only if the target's server is about to start, or another node is about to take over.
         Err(if failure.will_outlast(self.layer.wait, cluster, target.node) {
             Failure::NotRetryable(reason)
         } else {
@@ -274,6 +283,7 @@ impl<'a> Forward<'a> {
         target: &Target,
         health: Option<&TargetHealth>,
     ) -> Result<(Response<Incoming>, Connection), Failure> {
+        // A probed target may have an encrypted route. Any other is reached in plain HTTP, at its advertised address.
         let route = health.map_or_else(|| Route::Plain(target.authority.clone()), |health| health.route.clone());
         let client = &self.layer.shared.client;
         let locator = &*self.layer.shared.locator;
@@ -283,6 +293,7 @@ impl<'a> Forward<'a> {
             // The link is replaced when it dies. If that happens from now on, this HTTP connection has probably died
             // too.
             let replacements = locator.link(target.node).replacements;
+            // A target has vanished if it has lost its role, and its link is silent.
             let is_dead =
                 || locator.link(target.node).replacements > replacements || has_vanished(locator, &self.key, target);
             let is_unusable = || is_dead() || health.is_some_and(TargetHealth::has_failed);
@@ -291,6 +302,8 @@ impl<'a> Forward<'a> {
                 connection = client.connection(&route, self.protocol, replacements) => {
                     connection.map_err(Failure::NotAccepted)?
                 }
+                // The condition must hold for half a second, because a pause of this process could mislead a single
+                // check.
                 () = wait_until_stable(is_unusable) => return Err(Failure::NotReady(silence_error(target))),
             };
             let body = self.payload.for_attempt(&self.timer);
@@ -313,6 +326,7 @@ impl<'a> Forward<'a> {
             cancel.disarm();
             match sent {
                 Ok(response) => return Ok((response, connection)),
+                // The server had closed this pooled connection, so try the next one.
                 Err(SendError::NotSent { .. }) if connection.was_idle() && self.payload.rewind() => {}
                 Err(SendError::NotSent { reason }) => return Err(Failure::NotAccepted(reason)),
                 Err(SendError::Unknown { reason }) => return Err(Failure::Unknown(reason)),
@@ -323,6 +337,7 @@ impl<'a> Forward<'a> {
     /// Builds the response for the client, and connects it to the rest of the target's response.
     fn answer(self, answer: TargetResponse, target: Target) -> Response {
         let TargetResponse { mut response, connection, permits } = answer;
+        // The target has responded, so no retry follows, and the recorded beginning of the body can be freed.
         self.payload.stop_recording();
         let shared = Arc::clone(&self.layer.shared);
         let key = self.key;
@@ -331,6 +346,8 @@ impl<'a> Forward<'a> {
             Box::pin(async move {
                 let locator = &*shared.locator;
                 match kind {
+                    // An endless stream ends when its target is outdated, for example after a shard has moved, or when
+                    // this node stops.
                     ResponseKind::Grpc => end_of_stream(locator, &key, &target, GRPC_SHUTDOWN_GRACE).await,
                     ResponseKind::Events => end_of_stream(locator, &key, &target, Duration::ZERO).await,
                     ResponseKind::Finite => {
@@ -346,6 +363,7 @@ impl<'a> Forward<'a> {
         {
             headers::add_web_socket_upgrade(response.headers_mut());
             let server = hyper::upgrade::on(&mut response);
+            // A WebSocket is endless too, so it ends by the same rule as server-sent events.
             tunnel::open(client, server, end(ResponseKind::Events), (connection, permits));
             return with_head(response, |_| Body::empty());
         }

@@ -39,6 +39,7 @@ pub(super) fn request(
     let requested_host = requested_host.or_else(|| uri.authority().map(Authority::as_str));
     // A client of HTTP/1.0 may have named no host.
     let host = requested_host.unwrap_or(&target.authority);
+    // The server puts the client's address there. The application's own server may not.
     let client = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
 
     let mut headers = parts.headers.clone();
@@ -56,6 +57,7 @@ pub(super) fn request(
     headers::add_via(&mut headers, parts.version);
     // Name the node that must handle the request, so that any other node refuses it.
     headers.insert(&headers::TO, target.addressee.clone());
+    // `TE` was removed above as a hop-by-hop header, but gRPC servers require `te: trailers`.
     let takes_trailers = headers::takes_trailers(&parts.headers);
     if takes_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
@@ -70,9 +72,11 @@ pub(super) fn request(
         if parts.version == Version::HTTP_2 {
             headers::join_cookies(&mut headers);
         }
+        // The upgrade headers are hop-by-hop too, so add them again for this hop.
         if headers::wants_web_socket(&parts.headers) {
             headers::add_web_socket_upgrade(&mut headers);
         }
+        // In HTTP/1.1, a sender of `TE` must also name it in `Connection` (RFC 9110, 10.1.4).
         if takes_trailers {
             headers.append(header::CONNECTION, HeaderValue::from_static("te"));
         }

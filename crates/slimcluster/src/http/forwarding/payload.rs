@@ -91,6 +91,7 @@ impl Payload {
     pub fn has_arrived(&self) -> bool {
         let Payload::Stream(replayable) = self else { return true };
         let replayable = lock(replayable);
+        // Use the declared length if there is one, because a handler need not poll again after the last byte.
         replayable.length.map_or(replayable.unread.is_none(), |length| replayable.bytes == length)
     }
 
@@ -178,6 +179,7 @@ impl http_body::Body for Reader {
         }
         let polled = replayable.poll_next(cx);
         if let Some(timer) = &self.timer {
+            // A pending poll means that the request waits for its client, for which the timer has another limit.
             timer.record_poll(polled.is_pending());
         }
         polled

@@ -99,6 +99,7 @@ impl ProbeFailure {
         let is_alive = with_member(cluster, node, |member| member.state == MemberState::Alive && !member.restarting);
         // A silent link (the connection for Raft and gossip) is an early sign that the node is about to be declared
         // dead.
+        // An unreachable server may only be starting, so it first gets the time `wait` to come up.
         is_alive == Some(true)
             && !cluster.link(node).is_silent
             && (self.kind != FailureKind::Unreachable || self.since.elapsed() >= wait)
@@ -156,8 +157,10 @@ pub(super) async fn follow_leader(cluster: Cluster, layer: Weak<impl Sized>) {
     let mut changes = cluster.changes();
     while layer.strong_count() > 0 && !cluster.is_stopped() {
         if let Some(leader) = cluster.leader().filter(|leader| !leader.is_self) {
+            // The call starts the probes of that node, or marks them as still in use.
             TargetHealth::of(&cluster, leader.id);
         }
+        // Repeat that well before the probes would end as unused.
         let _ = timeout(UNUSED_MAX / 4, changes.changed()).await;
     }
 }
@@ -200,6 +203,7 @@ impl Prober {
                 (Err(_), None) if has_answered => None,
                 (Err(failure), earlier) => {
                     successes_needed = if failure.kind == FailureKind::TimedOut { PROBES_AFTER_TIMEOUT } else { 0 };
+                    // Keep the time of the first failure, because `will_outlast` measures from there.
                     Some(ProbeFailure { since: earlier.map_or(failure.since, |earlier| earlier.since), ..failure })
                 }
                 (Ok(()), earlier) => {
@@ -211,6 +215,7 @@ impl Prober {
             if problem.as_ref() != shown.as_ref().map(|(problem, _)| problem) {
                 shown = problem.map(|problem| (problem.clone(), cluster.show_problem(problem)));
             }
+            // Probe a silent server more often, to notice its recovery early. A wrong server will not change so soon.
             let pause = if failure.as_ref().is_some_and(|failure| failure.kind != FailureKind::WrongServer) {
                 TICK
             } else {
@@ -228,6 +233,7 @@ impl Prober {
     async fn probe_timeout(&self) -> ProbeFailure {
         let mut ticks = 0;
         while ticks < TIMEOUT_TICKS {
+            // A response to a real request restarts the count, with the coming tick as the first.
             ticks = if self.health.has_answered.swap(false, Ordering::Relaxed) { 1 } else { ticks + 1 };
             sleep(TICK).await;
         }
@@ -266,7 +272,10 @@ impl Prober {
             // Use no pooled connection from before the last failure of the node's own connection to this peer.
             let replacements = cluster.link(target.node).replacements;
             let mut connection = cluster.probes().client.connection(&health.route, protocol, replacements).await?;
+            // HTTP/2 needs a URI with scheme and authority, whereas HTTP/1.1 takes the path alone.
             let origin = if protocol == Protocol::Http2 { format!("http://{}", target.http) } else { String::new() };
+            // `?1` is "true" in a structured header (RFC 8941). The header asks the server to name its node in the
+            // response.
             let request = Request::get(origin + "/livez").header(HOST, &target.http).header(&headers::PROBE, "?1");
             match connection.send(request.body(Body::empty()).map_err(|error| error.to_string())?).await {
                 Ok(answer) => {

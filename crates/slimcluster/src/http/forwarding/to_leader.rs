@@ -123,6 +123,7 @@ impl DelegateToLeader {
     #[must_use]
     pub fn transparent(mut self) -> Self {
         self.0.is_transparent = true;
+        // Receive the messages with which forwarding nodes cancel the requests of clients that have left.
         self.0.cluster().inspect(|cluster| Cancellations::listen(cluster));
         self
     }

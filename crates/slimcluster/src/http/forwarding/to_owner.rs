@@ -68,8 +68,10 @@ impl Shards {
 /// Returns `None` if the route has no such parameter, or if a parameter is not UTF-8. Only a layer inside a router
 /// knows the route: add it with `Router::layer` or `Router::route_layer`.
 pub fn path_param(request: &Request, name: &str) -> Option<String> {
+    // axum's extractor needs mutable `Parts`, so give it a copy of the extensions, which contain the parameters.
     let (mut parts, ()) = http::Request::new(()).into_parts();
     parts.extensions.clone_from(request.extensions());
+    // The extractor never waits, so one poll is enough.
     let params = RawPathParams::from_request_parts(&mut parts, &()).now_or_never()?.ok()?;
     params.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
 }
@@ -82,6 +84,8 @@ impl<S: Sync> FromRequestParts<S> for Shard {
         if let Some(shard) = parts.extensions.get::<Shard>() {
             return Ok(shard.clone());
         }
+        // `path_param` finds no key in a path that is not UTF-8. That is the client's error; anything else is the
+        // program's.
         Err(match RawPathParams::from_request_parts(parts, &()).await {
             Err(RawPathParamsRejection::InvalidUtf8InPathParam(error)) => {
                 answers::refused(StatusCode::BAD_REQUEST, format_args!("not applied: {error}"))
@@ -210,6 +214,7 @@ impl Locator for OwnerLocator {
     }
 
     fn check_forwarded(&self, addressee: &HeaderValue, key: Option<&str>) -> Verdict {
+        // This layer does not select the request, so another layer of the router must have forwarded it.
         let Some(key) = key else { return Verdict::ForOtherLayer };
         let view = self.0.cluster().shared().view.load();
         let names = view.status.uuid.map(|cluster| headers::of_owner(cluster, view.own, self.0.name()));

@@ -36,6 +36,7 @@ async fn connect(client: OnUpgrade, server: OnUpgrade) {
     let (from_server, to_server) = split(TokioIo::new(server));
     let up = pin!(copy_bytes(from_client, to_server));
     let down = pin!(copy_bytes(from_server, to_client));
+    // Wait until one direction ends. `other` is the one that is still open.
     let (_, other) = select(up, down).await.factor_first();
     let _ = timeout(HALF_CLOSED_MAX, other).await;
 }

@@ -61,6 +61,7 @@ impl Cluster {
     /// Warns once if a proxy in front of this node could let strangers in. `listens` is one of its addresses.
     pub(crate) fn warn_of_proxies(&self, listens: IpAddr) {
         let settings = &self.shared().settings;
+        // `None` means that the operator has not set `require_token`. Either explicit value ends the warning.
         if settings.has_key() && settings.requires_token.is_none() && !listens.to_canonical().is_loopback() {
             self.tokens().warning_about_proxies.call_once(|| {
                 log!(

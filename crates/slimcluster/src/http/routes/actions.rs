@@ -56,10 +56,13 @@ pub(super) async fn act(cluster: Cluster, table: String, name: String, row: Stri
 /// engine. Unlike [`act`], it has its own responses for success and for a wrong name.
 pub(super) async fn convert(cluster: Cluster, row: String) -> Result<Response> {
     let unknown = format!("{} is no database of slimcluster-sqlite on this node", Excerpt(&row));
+    // The action needs no body, so it gets a channel whose sender is already dropped.
     let action = Action { name: "convert".to_owned(), row: row.clone(), body: mpsc::channel(1).1 };
+    // The extension lists its databases in the table named "database".
     let answering = cluster.act("database", action).ok_or_else(|| answers::refused(StatusCode::CONFLICT, unknown))?;
     let late = |_| answers::unknown("the database has not answered in time: ask again");
     Ok(match timeout(CONVERSION_TIMEOUT, answering).await.map_err(late)?? {
+        // The action has finished. While it runs, it responds with `Running`, which becomes a 202.
         ActionAnswer::Whole(_) => Json(json!({ "converted": row })).into_response(),
         other => response(&cluster, other),
     })
@@ -69,6 +72,7 @@ fn response(cluster: &Cluster, answer: ActionAnswer) -> Response {
     match answer {
         ActionAnswer::Whole(lines) => (HEADERS, lines).into_response(),
         ActionAnswer::Streamed(mut pieces) => {
+            // A stream may be endless, so end it when the node stops.
             let pieces = stream::poll_fn(move |cx| pieces.poll_recv(cx)).take_until(cluster.stopping());
             (HEADERS, Body::from_stream(pieces.map(Ok::<_, Infallible>))).into_response()
         }

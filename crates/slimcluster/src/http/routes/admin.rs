@@ -96,6 +96,7 @@ impl Cluster {
         let routes = Router::new()
             .route("/admin/drain", post(drain))
             .route("/admin/snapshot", post(|| async move { take_snapshot(&saved).await }))
+            // `route_layer` wraps only the routes above it, so only a drain and a snapshot can be forwarded.
             .route_layer(from_fn(move |request, next| forward_to_named_node(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
@@ -141,6 +142,7 @@ async fn forward_to_named_node(cluster: Cluster, request: Request, next: Next) -
     };
     // `Router::nest` removes its prefix from the URI of the request.
     let uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
+    // The id replaces the name, so that the receiver acts on itself, and never forwards the request again.
     let target = format!("{}?id={}", uri.path(), member.id);
     let token = request.headers().get(AUTHORIZATION).cloned();
     let mut forwarded = Request::new(Body::empty());
@@ -202,6 +204,7 @@ async fn compare(cluster: Cluster) -> Response {
 /// Takes a snapshot that includes all applied entries. Responds 202 if that takes longer than the request timeout.
 async fn take_snapshot(cluster: &Cluster) -> Response {
     let wanted = cluster.status().applied_index;
+    // The last snapshot that was seen here, to notice when another one completes.
     let mut newest = cluster.status().snapshot.map(|saved| saved.index);
     let saved = async {
         loop {
@@ -231,6 +234,7 @@ async fn take_snapshot(cluster: &Cluster) -> Response {
 
 impl IntoResponse for ChangeError {
     fn into_response(self) -> Response {
+        // The change may have been committed (504), or was certainly refused (409).
         if self.is_unknown() { answers::unknown(self) } else { answers::text(StatusCode::CONFLICT, self) }
     }
 }

@@ -239,6 +239,8 @@ impl ClusterView {
 fn members(cluster: &Cluster) -> Vec<MemberView> {
     let view = cluster.shared().view.load();
     let is_replaced = |member: &Member| {
+        // A node that announced a restart may have come back with a new id. A voter or learner is always listed,
+        // because it still counts for Raft.
         let is_gone = (!member.is_present() || member.restarting) && !view.configuration.contains(member.id);
         is_gone
             && view.members.iter().any(|other| other.id != member.id && other.name == member.name && other.is_present())
@@ -281,6 +283,7 @@ impl TaskView {
         name: &str,
         Progress { stage, failures, last_error, times, set_back, .. }: Progress,
     ) -> Self {
+        // Only a schedule has due times (`times`). `runs_of` reads its last and next run from the key-value store.
         let schedule = times.map(|times| {
             let [last_run, next_run] = cluster.runs_of(name, &times).map(|run| times.show(run?));
             let set_back_seconds = set_back.map(|time| time.as_secs());

@@ -94,6 +94,7 @@ impl Cluster {
         Box::pin(async move {
             // The future that ends the wait for a missing address is ready at once, so this binds without waiting.
             match bind(&address, async {}).await {
+                // `None`: no routes of the program follow here, so requests for other paths get a 503 at once.
                 Ok(listener) => serve_until(listener, self.starting_router(None), async { drop(done.await) }).await,
                 Err(error) => {
                     log!(INFO, node = self.node_name(), "{address} answers no health checks now: {error}")

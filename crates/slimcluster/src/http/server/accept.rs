@@ -74,6 +74,7 @@ impl Server {
     pub async fn drain(&mut self, listener: TcpListener) {
         // This ends the long-lived streams first, because the last clients may need their connections.
         self.stopping.send_replace(true);
+        // Take no more encrypted connections from other nodes.
         self.sealed = None;
         if let Err(error) = self.accept_backlog(listener).await {
             log!(DEBUG, "the last connections could not be accepted: {error}");
@@ -85,11 +86,13 @@ impl Server {
     async fn handle_next_event(&mut self, listener: &TcpListener) -> io::Result<()> {
         tokio::select! {
             () = self.connections.one_ended() => {}
+            // A connection between nodes has had to use the reserved descriptors, so close some clients to free others.
             () = descriptors::wanted() => {
                 self.connections.make_room().await;
             }
             accepted = listener.accept() => {
                 let (stream, peer) = accepted?;
+                // A client of the TCP listener is not encrypted, so it has no session.
                 self.admit(Carrier::Tcp(stream.into_std()?), None, peer).await?;
             }
             Some(ForwardedStream { carrier, session, peer }) = async { self.sealed.as_mut()?.recv().await } => {
@@ -136,6 +139,8 @@ struct ConnectionTask {
 
 impl ConnectionTask {
     async fn serve(self, mut socket: Socket, is_sealed: bool) {
+        // Both sides first send the id of the serving node. That proves that the peer has the keys, and means this
+        // node.
         if is_sealed
             && let Some(node) = &self.node
             && !matches!(timeout(NODE_ID_TIMEOUT, confirm_server_id(node.node_id(), &mut socket)).await, Ok(Ok(())))
@@ -159,6 +164,7 @@ impl ConnectionTask {
     async fn serve_http1(&self, socket: Socket, stop: impl Future<Output = ()>) {
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
+        // Leave room for the headers that a forwarding node adds to a client's request.
         builder.max_headers(headers::COUNT_MAX + headers::ADDED_MAX);
         let service = service_fn(|request| self.handle(request));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service).with_upgrades());
@@ -171,6 +177,7 @@ impl ConnectionTask {
     }
 
     async fn serve_http2(&self, socket: Socket, stop: impl Future<Output = ()>) {
+        // Dropping `_scope` ends all tasks that hyper has spawned for this connection.
         let (builder, _scope) = http2::server();
         let service = service_fn(|request| self.handle(request));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
@@ -186,6 +193,8 @@ impl ConnectionTask {
         connection.as_mut().graceful_shutdown();
         tokio::select! {
             _ = connection => {}
+            // Running requests may finish, but an idle client that never confirms the GOAWAY must not keep its
+            // connection.
             () = async { sleep(GOAWAY_TIMEOUT).await; self.idle_for(GOAWAY_TIMEOUT).await } => {}
         }
     }
@@ -200,7 +209,9 @@ impl ConnectionTask {
             request.headers_mut().insert(HOST, host);
         }
         request.extensions_mut().insert(ConnectInfo(self.peer));
+        // Handlers of long-lived responses extract this, to end them when the server shuts down.
         request.extensions_mut().insert(ShutdownSignal(Some(self.stopping.clone())));
+        // The server cannot evict a WebSocket, so each needs a slot in a separate limit.
         let slot = headers::wants_web_socket(request.headers()).then(WebSocketSlot::take).transpose();
         let built_in_response = self.built_in_response(&request);
         let app = self.app.clone();
@@ -253,6 +264,8 @@ impl ConnectionTask {
     async fn stop(&self) {
         // The server lives longer than its connections.
         let _ = self.stopping.clone().wait_for(|stopping| *stopping).await;
+        // A new client or a forwarding node could not repeat a `POST` that meets a closing connection, so it gets
+        // longer.
         sleep(if self.activity.may_lose_a_request() { LONG_SHUTDOWN_GRACE } else { SHUTDOWN_GRACE }).await;
     }
 

@@ -95,6 +95,7 @@ impl Activity {
         });
         self.had_request.store(true, Ordering::Relaxed);
         self.lock().open += 1;
+        // The handler works first, so the client now waits for the server.
         exchange.set_busy(true).restart(STALL_GRACE);
         // A handler may keep the body of the request longer than the exchange lasts.
         let weak_exchange = Arc::downgrade(&exchange);
@@ -104,6 +105,7 @@ impl Activity {
                 weak_exchange.upgrade().filter(|exchange| !exchange.is_answered.load(Ordering::Relaxed))
             {
                 exchange.has_upload_failed.store(upload.has_failed(), Ordering::Relaxed);
+                // A handler that waits for more of the upload waits for the client, so the exchange is not busy.
                 drop(exchange.set_busy(!waits));
             }
         };
@@ -197,6 +199,8 @@ impl Exchange {
             state.restart(STALL_GRACE.max(idle_grace));
         }
         let on_poll = move |body: &Body, waits: bool| {
+            // Unlike for the upload, a pending poll means that the client waits for the server. After the last frame,
+            // an ordinary client is idle, and has no grace period.
             self.set_busy(waits).restart(if body.is_end_stream() { idle_grace } else { STALL_GRACE });
         };
         response.map(|body| Body::new(ObservedBody { body, on_poll }))

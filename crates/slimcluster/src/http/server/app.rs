@@ -57,6 +57,7 @@ impl Cluster {
             // Report an error only outside a shutdown, which makes the setup's calls fail anyway.
             Some(Err(error)) if !self.is_stopping() => {
                 result = Err(setup_error(error));
+                // The setup has failed. Stop the node, which also ends the server.
                 self.shared().request_stop();
             }
             _ => {}
@@ -71,6 +72,7 @@ impl Cluster {
     /// gets the application's routes once the setup has built them.
     fn spawn_server(&self, address: String, app: LateRoutes) -> JoinSet<Result<()>> {
         let starting = self.starting_router(Some(app.clone()));
+        // Each request goes to the application's routes if they exist by now, and to the starting routes otherwise.
         let answer = move |request: Request| app.borrow().as_ref().unwrap_or(&starting).clone().oneshot(request);
         let routes = Router::new().fallback_service(service_fn(answer));
         let cluster = self.clone();

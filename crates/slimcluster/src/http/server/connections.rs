@@ -88,6 +88,8 @@ impl Connections {
         // First close 1 in 64 of the connections that have waited for 1 s. Only then close half of those that have
         // waited for 100 ms, whose next request may be on its way.
         for (grace, one_in) in [(STALL_GRACE, 64), (EVICTABLE_AFTER_MIN, 2)] {
+            // `has_ended` says that some connections were aborted. If none was, all are busy, and each must close after
+            // its current response.
             let has_ended = self.evict_waiting(grace, one_in);
             self.is_at_limit.store(!has_ended, Ordering::Relaxed);
             if timeout(EVICTION_WAIT, self.one_ended()).await.is_ok() {

@@ -73,11 +73,14 @@ impl Cluster {
     fn serve_on_boxed(&self, listener: TcpListener, app: Router) -> SyncBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let mut server = Server::new(app);
+            // The server answers the health probes of forwarding nodes for this node. The handle does not keep it
+            // running.
             server.node = Some(self.unowned());
             if let Err(error) = self.advertise_listener(&listener, &mut server) {
                 self.shutdown().await;
                 return Err(error.into());
             }
+            // `serve_with` runs the node's graceful shutdown around this future.
             let served = self.serve_with(async {
                 accept(&mut server, &listener, self.stopping()).await;
                 server.drain(listener).await;
@@ -108,6 +111,7 @@ impl Cluster {
         };
         let settings = &self.shared().settings;
         let has_port = |address: &String| address.ends_with(&format!(":{}", bound.port()));
+        // `meta` is the data that this node gossips about itself. Keep an HTTP address that is already set there.
         let advertised = self.shared().advertise(|meta| {
             let advertised = meta.http.get_or_insert_with(as_bound).clone();
             // The application may advertise another one of its servers. Other nodes may treat this server as the
@@ -115,9 +119,11 @@ impl Cluster {
             let is_mapped =
                 settings.is_http_mapped && meta.http == settings.meta.http && settings.http.iter().all(has_port);
             let is_advertised = has_port(&advertised) || is_mapped;
+            // Only the first server of `serve` receives the encrypted connections, so a second one changes nothing.
             let is_first_server = matches!(HttpServer::of(meta), None | Some(HttpServer::Custom));
             if is_advertised && is_first_server {
                 announce_http(meta, if settings.has_key() { HttpServer::Sealed } else { HttpServer::Plain });
+                // Read the kind back, because the announcement fails if the node's tags have no room for it.
                 if HttpServer::of(meta) == Some(HttpServer::Sealed) {
                     server.sealed = Some(self.shared().forwarded_streams.listen());
                 }
@@ -141,6 +147,7 @@ pub(crate) async fn bind(
     let mut wait = AddressWait::new(ADDRESS_WAIT_MAX);
     let mut stop = pin!(stop);
     loop {
+        // `bindable` replaces `[::]` by `0.0.0.0` on a host without IPv6.
         let found: io::Result<Vec<SocketAddr>> = if cleaned == text {
             lookup_host(address).await.map(|found| found.map(bindable).collect())
         } else {
@@ -149,6 +156,7 @@ pub(crate) async fn bind(
         // The name does not resolve, or the host has none of its addresses yet, as early in a boot. Wait, and retry.
         if let Some(missing) = found.as_deref().map_or(Some(Missing::name_in(cleaned)), all_absent) {
             tokio::select! {
+                // `waits_for` pauses before the next attempt. Once its time is over, the last line reports the error.
                 has_time = wait.waits_for(missing) => if has_time { continue },
                 () = &mut stop => {}
             }

@@ -41,6 +41,7 @@ impl StreamSlot {
     pub fn take() -> Result<StreamSlot, String> {
         let connections = connections_max();
         let sockets = SOCKETS_TAKEN.load(Ordering::Relaxed);
+        // Two limits apply: the server's connections, and the file descriptors, of which WebSockets take their part.
         let limit = long_lived_max(connections).min(long_lived_max(descriptors::clients_max()).saturating_sub(sockets));
         // Create the slot before counting it. If the limit is exceeded, its `drop` undoes the count.
         let slot = StreamSlot(());
@@ -65,6 +66,7 @@ pub(crate) struct WebSocketSlot(());
 impl WebSocketSlot {
     /// The error is a sentence that names the limit.
     pub fn take() -> Result<WebSocketSlot, String> {
+        // WebSockets do not count as connections of the server. They share only the file descriptors with the streams.
         let limit = long_lived_max(descriptors::clients_max()).saturating_sub(SLOTS_TAKEN.load(Ordering::Relaxed));
         let slot = WebSocketSlot(());
         let taken = SOCKETS_TAKEN.fetch_add(1, Ordering::Relaxed);

@@ -211,6 +211,7 @@ impl Kv {
     /// The highest revision that a watch can continue from. `None` if this node cannot tell now.
     #[cfg(feature = "http")]
     pub(crate) async fn present_revision(&self) -> Option<u64> {
+        // Without a leader, or while this node lags, the linearizable read below could wait long.
         let state = self.state.as_ref().filter(|state| !state.cluster().shared().may_be_outdated())?;
         let (keys, through) = state.latest_keys().await.ok()?;
         Some(keys.revision_at(through).0)
@@ -321,6 +322,7 @@ impl Write {
     fn grows(&self) -> bool {
         self.writes.iter().any(|KeyWrite { key, value, .. }| {
             let Some(value) = value else { return false };
+            // Small values under the library's prefix are exempt, so that schedules keep running.
             let is_of_schedule = key.starts_with(LIBRARY_PREFIX) && value.len() <= LIBRARY_VALUE_BYTES_MAX;
             !is_of_schedule && self.kv.get_local(key).is_none_or(|old| old.value.len() < value.len())
         })

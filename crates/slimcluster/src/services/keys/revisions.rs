@@ -48,6 +48,8 @@ impl Replicated<Coordination> {
             return Ok(());
         }
         let present = self.read_applied(|state| state.keys().base()).map_err(|_| io::Refused::Failed)?;
+        // A cluster that already has a base in the style of release 0.1.2 keeps that style, because those bases are
+        // larger, and revisions must not go back.
         let base = needed_base(present, of_recovery, of_uuid);
         if present >= base {
             return Ok(());

@@ -157,6 +157,8 @@ impl Watch {
                 let (keys, through) = self.state.as_ref()?.local_keys().ok()?;
                 self.watcher.read(&keys, through);
             } else if std::mem::take(&mut self.is_stale) {
+                // The watch has caught up, and all its pending changes are returned. Report the end of a stale period,
+                // once.
                 return Some(Change::Current);
             } else {
                 self.receive_batch().await?;
@@ -197,10 +199,13 @@ impl Watch {
             self.watcher.heard_all(last_broadcast);
         }
         let continues = match timeout_at(self.next_check, events.recv()).await {
+            // `hear` queues the changes. It returns false if the batch only says that changes were skipped.
             Ok(Ok(batch)) => self.watcher.hear(&batch),
+            // The channel has overflowed, so batches are lost.
             Ok(Err(RecvError::Lagged(_))) => false,
             Ok(Err(RecvError::Closed)) => return None,
             Err(_) => {
+                // The check is due. Go on only if this node has a leader, and has no sign that it lags behind.
                 self.next_check = Instant::now() + CHECK_INTERVAL;
                 !self.state.as_ref()?.cluster().shared().may_be_outdated()
             }
@@ -215,6 +220,7 @@ impl Watch {
 
 impl From<Seen> for Change {
     fn from(seen: Seen) -> Self {
+        // The only other item is `Seen::Compacted`.
         let Seen::Change(Changed { position, key, value, has_expired }) = seen else { return Change::Compacted };
         let revision = position.revision.0;
         match value {

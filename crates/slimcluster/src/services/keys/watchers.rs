@@ -70,6 +70,7 @@ impl Watchers {
             // `through` is the last log entry whose changes may be broadcast. Read it before the keys. Later changes
             // may belong to an entry that is not completely applied yet.
             let through = shared.applied.borrow().index;
+            // The clone is cheap, and frees the state machine for further commands during the broadcast.
             let Ok(keys) = machine.read(|state| state.keys().clone()) else { continue };
             if self.subscribed.lock().unwrap_or_else(PoisonError::into_inner).skip_if_unwatched(&keys, through) {
                 continue;

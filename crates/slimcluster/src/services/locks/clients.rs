@@ -74,6 +74,7 @@ impl ClientLocks {
     }
 
     pub async fn renew(&self, lock: &str, owner: String, token: u64) -> Result<ClientAnswer, SubmitError> {
+        // `Extend` restarts the TTL. Like `Return` below, it works only if owner and fencing token match the holder.
         self.change(lock, token, Command::Extend { lock: lock.to_owned(), owner, token: Index(token) }).await
     }
 
@@ -110,6 +111,7 @@ impl ClientLocks {
     }
 
     fn describe(&self, Held { lock, owner, client, token, until }: Held) -> HeldLock {
+        // A lock without a client's name belongs to a process, so show the name of its node.
         let owner = client.unwrap_or_else(|| self.state.cluster().shared().names_of(&[owner.node]).concat());
         HeldLock { name: lock, owner, token: token.0, until }
     }
@@ -144,6 +146,7 @@ impl AcquireAttempt {
             let is_last = until <= asked + WAIT_AT_ONCE;
             let asks_again = tokio::select! {
                 granted = timeout_at(if is_last { until } else { asked + WAIT_RENEWED_EVERY }, self.granted()) => {
+                    // Ask again to take a granted lock, or to renew the waiter before it expires.
                     granted.is_ok() || !is_last
                 }
                 () = client.closed() => false,
@@ -190,6 +193,7 @@ impl AcquireAttempt {
         let owner = self.owner.clone();
         let mut reply =
             self.locks.state.submit(Command::AcquireForClient { lock, owner, lasts: self.lasts, wait }).await;
+        // `resubmit` repeats the command under its old id, so it is applied at most once.
         while let Err(SubmitError::Unknown { id }) = reply
             && timeout_at(until, sleep(RETRY_PAUSE)).await.is_ok()
         {
@@ -207,6 +211,8 @@ impl AcquireAttempt {
         let owner = &self.owner;
         loop {
             client_granted.mark_unchanged();
+            // `token_of` returns the fencing token if this client holds the lock. `eviction_by` returns a command only
+            // for the first client that still waits, so that the eviction enters the log once.
             match self.locks.state.read_local(|state| (state.token_of(lock, owner), state.eviction_by(lock, owner))) {
                 Ok((Some(_), _)) => return,
                 // If this fails, the lock is free after some seconds.

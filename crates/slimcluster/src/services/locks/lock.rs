@@ -132,6 +132,7 @@ impl Lock {
     /// # Errors
     /// Like [`Lock::acquire`].
     pub async fn try_acquire(&self) -> Result<Option<Guard>, LockError> {
+        // `false`: do not join the lock's queue.
         self.take(false).await
     }
 
@@ -194,6 +195,7 @@ impl Guard {
     pub async fn release(self) -> Result<(), LockError> {
         let shared = Arc::clone(&self.waiter.shared);
         let (answer, answered) = oneshot::channel();
+        // End the lease first. Clones of the hold must see the end before others get the lock.
         self.hold.grant().end();
         let request = Request::Release { waiter: self.waiter.number, answer: Some(answer) };
         let refused = |refused| LockError::Refused(Refused::new(refused, &shared));

@@ -31,6 +31,7 @@ impl ServiceRequest for Request {
     /// Only new requests count towards the limit of the inbox. A release must never be refused.
     fn room(&self) -> Room {
         match self {
+            // The request carries no payload, and is refused only if the inbox is full.
             Request::Acquire { .. } => Room::Whole { bytes: 0 },
             _ => Room::Always,
         }
@@ -105,6 +106,8 @@ impl LocksOnLoop {
             LockEvent::GiveBack { waiter } => self.grants.get(&waiter).into_iter().for_each(Grant::ask_to_finish),
             LockEvent::Lost { waiter } => self.end_grant(waiter),
             LockEvent::Refused { waiter, why } => {
+                // The log has refused the request, because the lock is busy or the queues are full. A release of this
+                // waiter then has nothing left to do, and succeeds.
                 let why = if why == Reply::Busy { NoLock::Busy } else { NoLock::Full };
                 self.waiting.remove(&waiter).map(|answer| answer.send(Err(why)));
                 self.releasing.remove(&waiter).map(|answer| answer.send(Ok(())));

@@ -82,6 +82,7 @@ impl HeldTaskLock {
         let mut drained = self.drained.clone();
         let end = async {
             drop(drained.wait_for(|drained| *drained && !self.was_drained).await);
+            // Tell the work that its hold is lost. The lease stays valid during the grace period.
             self.guard.grant().ask_to_finish();
             sleep(DRAIN_GRACE).await;
         };

@@ -30,6 +30,7 @@ impl Cluster {
     /// # Errors
     /// The error names the limit. Nothing was sent.
     pub fn broadcast(&self, topic: &str, bytes: impl Into<Bytes>) -> Result<(), MessageError> {
+        // `None`: a broadcast has no single recipient to check.
         let (topic, bytes) = self.checked(None, topic, bytes.into())?;
         Ok(self.shared().inbox.push_for_service(Request::Send(Input::Broadcast { topic, bytes }))?)
     }

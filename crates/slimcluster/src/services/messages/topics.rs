@@ -75,6 +75,7 @@ impl Subscribers {
     /// Delivers a message, or adds it to the backlog. `None` stands for missed messages. Returns whether a backlog has
     /// begun.
     fn take(&mut self, from: NodeId, message: Option<&Bytes>) -> bool {
+        // Once a backlog exists, new messages must queue behind it, so that the order is kept.
         let had_backlog = !self.backlog.round_robin.is_empty();
         if had_backlog || self.mailboxes.len() > DIRECT_MAILBOXES_MAX {
             self.backlog.push(from, message.cloned());
@@ -138,6 +139,7 @@ impl Topics {
 
     pub(super) fn on_missed(&self, from: NodeId) {
         let Registry { subscribed, round_robin, .. } = &mut *lock(&self.registry);
+        // The lost messages may have had any topic, so tell the subscriptions of all topics.
         for (topic, subscribers) in subscribed {
             if subscribers.take(from, None) {
                 round_robin.push_back(topic.clone());
@@ -166,6 +168,7 @@ impl Topics {
             let Some(subscribers) = subscribed.get_mut(&topic) else { continue };
             if let Some((from, message)) = subscribers.backlog.pop() {
                 subscribers.copy_to_all(from, message.as_ref());
+                // Count at least one, so that the slice also ends for a topic whose subscriptions are all gone.
                 copies += subscribers.mailboxes.len().max(1);
             }
             if !subscribers.backlog.round_robin.is_empty() {
@@ -193,6 +196,7 @@ impl Topics {
     ) -> Result<(JoinHandle<Bytes>, OwnedSemaphorePermit), Unanswered> {
         let mut registry = lock(&self.registry);
         let Handler { start, quotas } = registry.handlers.get_mut(topic).ok_or(Unanswered::NoHandler)?;
+        // Forget the senders without running requests. Their quota is full, like a new one.
         quotas.retain(|_, quota| quota.available_permits() < HANDLED_BYTES_MAX);
         let quota = quotas.entry(from).or_insert_with(|| Arc::new(Semaphore::new(HANDLED_BYTES_MAX)));
         let taken = Arc::clone(quota).try_acquire_many_owned(bytes.len().max(REQUEST_BYTES_MIN) as u32);
@@ -213,6 +217,7 @@ impl Mailbox {
             {
                 let mut unread = lock(&self.unread);
                 if unread.is_closed || !unread.round_robin.is_empty() {
+                    // In a closed mailbox, the waiting messages are returned first, and then `None`.
                     let (from, message) = unread.pop()?;
                     return Some(message.map_or(Message::Missed { from }, |bytes| Message::Heard { from, bytes }));
                 }
@@ -257,6 +262,7 @@ impl FairQueue {
         // A message that does not fit becomes a marker for missed messages. Consecutive markers are merged.
         let message = if fits { message } else { None };
         match queue.messages.back() {
+            // The sender had no queue, so it joins the round.
             None => self.round_robin.push_back(from),
             Some(None) if message.is_none() => return,
             Some(_) => {}

@@ -86,9 +86,11 @@ impl RateLimit {
     /// # Cancel safety
     /// Dropping the future spends no permit.
     pub async fn acquire(&self) -> Result<(), RateError> {
+        // `true`: this caller waits for its permit. That lets a strict limit reserve a later time slot for it.
         if self.budget.take_local(true) == Some(Ok(())) {
             return Ok(());
         }
+        // Count this caller, so that a fetch asks for enough permits for all who wait.
         let _caller = CountedCaller::new(&self.budget.callers);
         while let Err(wait) = self.take_or_fetch(true).await? {
             self.cluster.time().sleep(wait).await;
@@ -106,6 +108,7 @@ impl RateLimit {
 
     /// Like [`RateLimit::try_acquire`]. The inner error is the time until the next permit.
     pub(crate) async fn take(&self) -> Result<Result<(), Duration>, RateError> {
+        // `false`: this caller does not wait, so no later time slot is reserved for it.
         if let Some(known) = self.budget.take_local(false) {
             return Ok(known);
         }
@@ -147,6 +150,7 @@ impl RateLimit {
             if has_failed_meanwhile && let Some(error) = last_failure.as_ref() {
                 return Err(error.clone());
             }
+            // Fetched permits expire. Their lifetime counts from the request, because the reply may be delayed.
             let asked = self.budget.now();
             let permits = self.fetch_permits(waits).await.inspect_err(|error| {
                 *last_failure = Some(error.clone());
@@ -168,6 +172,7 @@ impl RateLimit {
                 let command = self.budget.local().question(budget_name, self.budget.now(), callers, waits);
                 match state.submit(command).await {
                     Ok(Reply::Permits(permits)) => Ok(permits),
+                    // The only other reply says that the cluster has too many budgets.
                     Ok(_) => Err(RateError::TooMany),
                     Err(SubmitError::NotCommitted(refused)) => Err(RateError::Refused(refused)),
                     Err(_) => Err(RateError::TimedOut),
@@ -181,6 +186,7 @@ impl RateLimit {
                     return Ok(permits);
                 }
             }
+            // `budget` derives the name of the replicated budget from this limit's name and numbers.
             submit(self.budget.limit.budget(&self.budget.name)).await
         })
     }
@@ -189,6 +195,7 @@ impl RateLimit {
     /// are identified by name and numbers. The old one stays in use unless two limits of this process have its name.
     async fn continues_plain_budget(&self, state: &Replicated<Coordination>) -> Result<bool, RateError> {
         let continues = |state: &Coordination| self.budget.limit.continues_plain_budget(&self.budget.name, state);
+        // The local read fails on a node that has not caught up since its start. A linearizable read waits for that.
         let continues = match state.read_local(continues) {
             Ok(continues) => continues,
             Err(_) => state.read(continues).await.map_err(|error| match error {

@@ -67,12 +67,14 @@ impl Replicas {
 
 /// Makes `host`, which runs the state machines, take samples, and starts their exchange with the peers.
 pub(in crate::services) fn start(services: &Arc<Services>, shared: &Arc<Shared>, host: &mut Host) {
+    // Each sample names the build, because the digests of two different builds may differ for the same state.
     host.take_samples(*BUILD_HASH);
     let exchange = Exchange { services: Arc::clone(services), shared: Arc::clone(shared) };
     exchange.answer(SAMPLES, |exchange, peer, bytes| Sample::encode_all(&exchange.on_samples(peer, bytes)));
     exchange.answer(TAKE_SAMPLE, |exchange, _, bytes| {
         if let Ok(at) = bytes.try_into().map(|at| LogTime(u64::from_le_bytes(at))) {
-            // Ignore a failure: the asking node then lists this one as not compared.
+            // Ignore a failure: the asking node then lists this one as not compared. The answer would only repeat the
+            // log time, so its receiver is dropped.
             let _ = exchange.shared.inbox.push(Request::Sample { at: Some(at), answer: oneshot::channel().0 });
         }
         Bytes::new()
@@ -103,6 +105,7 @@ impl Exchange {
         let mut changes = self.shared.changes.subscribe();
         // How many samples each peer has got.
         let mut sent = BTreeMap::<NodeId, u64>::new();
+        // Wait for the first sample. From then on, `count()` is at least 1.
         replicas.added.notified().await;
         loop {
             let peers = present_peers(&self.shared);
@@ -112,7 +115,7 @@ impl Exchange {
             let count = {
                 let comparison = replicas.extended(&self.shared);
                 for peer in peers {
-                    // A new peer gets only the latest sample.
+                    // A new peer starts one below the count, so it gets only the latest sample.
                     let unsent = comparison.after(*sent.entry(peer).or_insert(comparison.count() - 1));
                     if !unsent.is_empty() {
                         answers.push((
@@ -126,12 +129,15 @@ impl Exchange {
             for (peer, answer) in answers {
                 match answer.await {
                     Ok(bytes) => drop(self.on_samples(peer, &bytes)),
+                    // The peer runs an earlier release. Count the samples as sent, because a retry would not help.
                     Err(Unanswered::NoHandler) => {}
+                    // Leave `sent` as it is, so that this peer is asked again.
                     Err(_) => continue,
                 }
                 sent.insert(peer, count);
             }
             tokio::select! {
+                // Wake for a new sample, for a change of the members, or to retry a peer.
                 () = replicas.added.notified() => {}
                 _ = changes.changed() => {}
                 () = sleep(ANSWER_TIMEOUT), if sent.values().any(|sent| *sent < count) => {}
@@ -144,6 +150,7 @@ impl Exchange {
         let mut comparison = self.services.replicas.extended(&self.shared);
         let mut own: Vec<_> =
             Sample::decode_all(bytes).iter().flat_map(|theirs| comparison.compare(peer, theirs)).collect();
+        // Several samples of the peer may match the same one of ours.
         own.dedup();
         drop(comparison);
         self.report();
@@ -163,6 +170,7 @@ impl Exchange {
             reported.set_for(ProblemKind::ReplicasDiffer, machine, text);
             shown.insert(machine.to_owned());
         }
+        // Clear the problems of the machines that no longer differ.
         for machine in before.difference(&shown) {
             reported.set_for(ProblemKind::ReplicasDiffer, machine, None);
         }
@@ -186,6 +194,7 @@ pub(crate) fn difference(machine: &str, mut differing: Vec<String>, mut equal: V
     equal.sort_unstable();
     let others = differing.join(", ");
     let odd = match differing.len() {
+        // This node and its equals must outnumber the differing ones. `equal` does not count this node.
         count if count > equal.len() => String::new(),
         1 => format!(", so {others} is the odd node"),
         _ => format!(", so {others} are the odd nodes"),

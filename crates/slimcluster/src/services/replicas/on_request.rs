@@ -51,6 +51,7 @@ impl Cluster {
                 awaited.push(peer);
             }
         }
+        // Wait until this node has reached that log time, and has taken its own sample.
         timeout_at(deadline, requested.changed()).await.ok()?.ok()?;
         // This is the node's own sample. `first` is the first log entry after which the states were like this.
         let Sample { first, states, .. } = requested.borrow().clone();

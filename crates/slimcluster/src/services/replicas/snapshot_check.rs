@@ -18,6 +18,7 @@ pub(in crate::services) fn on_checked(
 ) {
     let text = check.err().map(|error| format!("no snapshot of {machine:?} can replace the log: {error}"));
     let was_known = services.reported.set_for(ProblemKind::SnapshotFailed, machine, text.clone());
+    // Log only the first failure, and not each repeated check.
     if !was_known && let Some(text) = text {
         log!(ERROR, node = shared.settings.node_name, "{text}");
     }

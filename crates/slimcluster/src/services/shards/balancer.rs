@@ -60,13 +60,14 @@ impl Balancer {
         // those shards would be unusable.
         cluster.watch_status().wait_for(|status| status.ready).await;
         loop {
+            // First apply all acknowledged commands. Without a leader, that fails, and is retried.
             if cluster.catch_up().await.is_err() {
                 sleep(RETRY_PAUSE).await;
                 continue;
             }
             let part = if *drained.borrow_and_update() { Part::Reserves } else { Part::Candidates };
-            // The semaphore has no real limit. Start over if the request takes longer than this process's lease in the
-            // log.
+            // The semaphore only lists the participants, so it has `u32::MAX` permits. Start over if the request takes
+            // longer than this process's lease in the log (its *presence*).
             let granted = timeout(presence_lasts(&cluster.shared().settings), self.acquire(part, u32::MAX)).await;
             let Ok(guard) = granted else { continue };
             tokio::select! {
@@ -88,6 +89,7 @@ impl Balancer {
             // is cheap, and releases its lock early.
             let is_current = shared.was_ready.load(Ordering::Relaxed);
             if is_current && let Ok(state) = coordination.read_applied(Coordination::clone) {
+                // `count` is the number of shards that the current owners use. It may differ from this node's.
                 let before = table.known().owners.count();
                 table.set_owners(table.set.owners(&state), &shared.view.load().configuration);
                 self.report(before);
@@ -136,6 +138,8 @@ impl Balancer {
         loop {
             let before: BTreeSet<u32> =
                 running.iter().filter(|(_, end)| end.is_some()).map(|(shard, _)| *shard).collect();
+            // The core fills this process's quota: first with the shards that it holds, then with those that it has
+            // asked for (both are in `before`), and then with free ones.
             let wanted = table.set.wanted(&table.known().owners, process.current(), &before);
             running.iter_mut().filter(|(shard, _)| !wanted.contains(shard)).for_each(|(_, end)| *end = None);
             for shard in wanted {
@@ -159,10 +163,12 @@ impl Balancer {
     async fn own_shard(self, number: u32, mut unwanted: oneshot::Receiver<()>) -> u32 {
         let table = &self.table;
         let usable = async {
+            // A semaphore with one permit is a plain lock.
             let guard = self.acquire(Part::Shard(number), 1).await;
             let token = Index(guard.fencing_token());
             // The lock alone is not enough: nodes with another shard count may still own the same keys (rule 52 in
             // `docs/extend/rules.md`).
+            // `may_use` holds once the table shows this fencing token as the owner, under this node's shard count.
             let becomes_owner = table.wait_for(|owners| table.set.may_use(owners, number, token).then_some(()));
             guard.run(becomes_owner).await.ok().map(|()| guard)
         };
@@ -175,6 +181,8 @@ impl Balancer {
         table.set_own(number, Some(shard.clone()));
         tokio::select! {
             () = guard.lost() => {}
+            // This process exceeds its quota. Tell the work on the shard that its hold is lost; the lease stays valid
+            // for now.
             _ = unwanted => guard.grant().ask_to_finish(),
         }
         // Keep the lock while the work on the shard finishes, so that the next owner does not start too early.
@@ -189,6 +197,7 @@ impl Balancer {
         loop {
             match cluster.semaphore(self.table.set.lock(part), permits).acquire().await {
                 Ok(guard) => return guard,
+                // The cluster's lock queues are full. An operator must see that, so show it as a failure of the task.
                 Err(error @ LockError::TooMany) => self.runner.update_progress(|progress| {
                     progress.stage = TaskStage::Failed;
                     progress.last_error = Some(error.to_string());

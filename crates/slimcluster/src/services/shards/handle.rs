@@ -135,6 +135,7 @@ impl Cluster {
                 boxed(balancer.balance()),
             ]
         };
+        // The loops run as one named task. That fails only if this node has a task of that name.
         self.spawn_task(format!("shards of {name}"), loops).map_err(|_| ShardError::InUse { name })?;
         self.services().shards.add(&table);
         Ok(Shards { cluster: self.clone(), table })
@@ -199,7 +200,9 @@ impl Shards {
         let table = &self.table;
         let own = self.cluster.services().owner.current();
         let is_own = |shard: &u32| owners.of(*shard).is_some_and(|(owner, _)| owner == own);
+        // The log may name this process as the owner a moment before the balancer has stored the shard's handle.
         let are_taken = || (0..table.set.count()).filter(is_own).all(|shard| table.own(shard).borrow().is_some());
+        // A drained node is no candidate, so it must not wait to become one.
         let takes_part = owners.is_candidate(own) || *self.cluster.shared().drained.borrow();
         match ShardError::of_count(table, owners) {
             Some(error) => Some(Err(error)),
@@ -258,6 +261,7 @@ async fn run_for(runner: Runner, table: Arc<Table>, number: u32, task: TaskFn<Sh
         let Ok(Some(shard)) = own.wait_for(is_held).await.map(|shard| shard.clone()) else { return };
         // A graceful move of the shard waits for this guard.
         let _work = shard.work_guard();
+        // This restarts the task after errors, and returns only when the shard is lost.
         runner.run_during(RunsAs::Owner(number), &shard, &|| task(shard.clone())).await;
     }
 }

@@ -54,6 +54,7 @@ impl Table {
 
     pub fn owner_of(&self, key: &[u8]) -> Option<Arc<Holder>> {
         let known = self.known();
+        // Use the owners' shard count, and not this node's, so that the key finds its owner even if the counts differ.
         known.holders[shard_of(key, known.owners.count()) as usize].clone()
     }
 

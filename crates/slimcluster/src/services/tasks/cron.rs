@@ -27,6 +27,7 @@ impl CronTimes {
     /// Returns the problem if the expression cannot be read, or has no due time after `now`.
     pub fn read(expression: &str, now: WallTime) -> Result<Self, String> {
         let words: Vec<&str> = clean(expression).split_whitespace().collect();
+        // The expression may begin with a time zone, as in `CRON_TZ=Europe/Berlin`.
         let named = words.first().and_then(|first| first.split_once('='));
         let (zone, fields) = match named {
             Some((variable, zone)) => (read_zone(variable, clean(zone))?, &words[1..]),
@@ -54,6 +55,7 @@ impl CronTimes {
     }
 
     fn date(&self, time: WallTime) -> Option<ZonedDateTime> {
+        // `WallTime` counts microseconds since 1970.
         let second = Timestamp::from_second(i64::try_from(time.0 / 1_000_000).ok()?).ok()?;
         Some(ZonedDateTime::new(second, self.zone.clone()))
     }
@@ -69,10 +71,12 @@ impl DueTimes for CronTimes {
     }
 
     fn last(&self, now: WallTime) -> Option<WallTime> {
+        // `true`: `now` itself counts, if it is a due time.
         self.cron.find_previous_occurrence(&self.date(now)?, true).ok().map(wall_time)
     }
 
     fn next(&self, time: WallTime) -> Option<WallTime> {
+        // `false`: the result is strictly after `time`.
         self.cron.find_next_occurrence(&self.date(time)?, false).ok().map(wall_time)
     }
 }
@@ -93,6 +97,7 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let from_start = |part: &str| part.strip_prefix("0/").map_or(part.to_owned(), |step| format!("*/{step}"));
     let fields: Vec<String> =
         fields.iter().map(|field| field.split(',').map(from_start).collect::<Vec<_>>().join(",")).collect();
+    // With six fields, the seconds come first, so the hour is one place later.
     let hour = fields.get(if fields.len() == 5 { 1 } else { 2 });
     // At a daylight saving change, an hourly job keeps running every hour. Any other time runs exactly once, even if
     // the clock skips or repeats it.
@@ -100,6 +105,7 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let is_hourly = is_hourly || fields.iter().any(|field| field.eq_ignore_ascii_case("@hourly"));
     // The rule tells the parser which expressions count as a fixed time of day, and so run exactly once.
     let rule = if is_hourly { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
+    // Sloppy ranges also accept a step without a range before it, such as `/10`.
     CronParser::builder().sloppy_ranges(true).fixed_time_rule(rule).build().parse(&fields.join(" "))
 }
 
@@ -126,6 +132,7 @@ fn wrong_field(fields: &[&str]) -> Option<String> {
         6 => &FIELDS[..],
         _ => return None,
     };
+    // Parse each field alone, with `*` in all others.
     let is_wrong = |at: &usize| {
         let mut alone = vec!["*"; fields.len()];
         alone[*at] = fields[*at];

@@ -42,6 +42,7 @@ pub(in crate::services) fn on_tenure(tenure: Option<Tenure>, state: &TaskState, 
     match (&before, tenure) {
         (Some(grant), Some(Tenure { until, is_ending, .. })) => {
             if !grant.extend(until) {
+                // A task may have seen the expiry, so the grant cannot be revived. The core must end this tenure too.
                 let _ = inbox.push_for_service(Request::TenureLost);
             }
             // The node is shutting down, so its tasks should finish.

@@ -51,6 +51,7 @@ impl Runner {
         let mut tenures = self.cluster.services().tasks.tenure.subscribe();
         let mut last = None;
         loop {
+            // Each tenure has its own fencing token, so another token means a new tenure.
             let is_new = |tenure: &Option<Grant>| tenure.as_ref().is_some_and(|grant| Some(grant.token()) != last);
             // The sender lives as long as the cluster handle.
             let Ok(grant) = tenures.wait_for(is_new).await.map(|tenure| tenure.clone()) else { return };
@@ -105,6 +106,8 @@ impl Runner {
             }
         }
         loop {
+            // Only leader tasks are counted, because a stopping leader waits for them before the next one may run its
+            // own.
             let running = (runs_as == RunsAs::Leader).then(|| RunningLeaderTask::begin(&self.cluster));
             // Check after counting the task. A leader that shuts down first revokes the hold, and then reads the count.
             // So either it waits for this task, or the task does not begin.
@@ -187,6 +190,7 @@ impl Drop for RunningLeaderTask<'_> {
     fn drop(&mut self) {
         let tasks = &self.0.services().tasks;
         let is_last = tasks.running.fetch_sub(1, Ordering::SeqCst) == 1;
+        // The tenure is ending, so tell the event loop that it need not wait for any task.
         if is_last && tasks.tenure.borrow().as_ref().is_some_and(|grant| !grant.is_held()) {
             // The push fails only if the node has already stopped.
             let _ = self.0.shared().inbox.push_for_service(Request::TasksEnded);

@@ -72,6 +72,7 @@ impl Cluster {
     fn spawn_schedule(&self, name: String, cron: &str, task: TaskFn<Tick>) -> Result<Task, TaskError> {
         let times = CronTimes::read(cron, self.time().wall())
             .map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
+        // The name becomes part of the schedule's keys, whose length is limited.
         let bytes_max = NAME_BYTES_MAX - PROGRESS_PREFIX.len();
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
@@ -83,6 +84,7 @@ impl Cluster {
             let task = Arc::clone(&task);
             async move { runner.run(hold, task).await }
         })?;
+        // The due times mark this task as a schedule, for the status and for `slimcluster run`.
         self.services().tasks.change(&name, |progress| progress.times = Some(times));
         Ok(running)
     }
@@ -92,6 +94,7 @@ impl Cluster {
     /// # Errors
     /// The mistake, and the remedy.
     pub fn check_cron(cron: &str) -> Result<(), String> {
+        // `WallTime(0)` is the Unix epoch, so the sum is the current time.
         let times = CronTimes::read(cron, WallTime(0) + UNIX_EPOCH.elapsed().unwrap_or_default());
         times.map(drop).map_err(|problem| format!("{problem}; for example, \"0 3 * * *\" is every day at 03:00 UTC"))
     }
@@ -115,6 +118,7 @@ impl Cluster {
     /// Lets the leader run a schedule as soon as possible.
     #[cfg(feature = "http")]
     pub(crate) async fn request_run(&self, name: &str) -> Result<u64, WriteError> {
+        // Only the existence of the key matters. The leader watches it, and deletes it when it accepts the request.
         self.kv().put(&format!("{REQUEST_PREFIX}{name}"), "").await
     }
 }
@@ -161,6 +165,7 @@ impl ScheduleRunner {
         let mut requests = kv.watch(&request_key);
         let mut has_ended_request = false;
         loop {
+            // The last argument says whether an operator's request is waiting.
             match schedule.step(&*self.times, hold.cluster().time().wall(), kv.get_local(&request_key).is_some()) {
                 // Store the progress and the plan. `ends_request` says that this accepts the operator's request.
                 Step::Note(Notes { progress, plan, ends_request }) => {
@@ -177,6 +182,7 @@ impl ScheduleRunner {
                     };
                 }
                 Step::Run(due) => {
+                    // A new run ends the status's warning about a clock that has jumped backwards.
                     hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = None);
                     // A due time that does not match the cron expression comes from a request, which an earlier leader
                     // may have accepted.

@@ -72,6 +72,7 @@ pub(super) async fn delete(
     Path(key): Path<String>,
     Parameters(conditions): Parameters<Conditions>,
 ) -> Result<Response> {
+    // Without a value, the write is a delete. It may name a reserved key, so that an operator can reset a schedule.
     write(&cluster, &key, conditions, None).await
 }
 
@@ -106,6 +107,7 @@ async fn write(cluster: &Cluster, key: &str, conditions: Conditions, value: Opti
         Err(WriteError::Conflict { revision, .. }) => Ok(conflict(revision)),
         // The lock of the query is no longer held with that fencing token.
         Err(WriteError::Lost) => {
+            // The body has the same form as for a conflict. Its revision comes from a local read, so it may be stale.
             let present = cluster.kv().get_local(key).map(|entry| entry.revision);
             Ok(([(FAILED, "lock")], conflict(present)).into_response())
         }

@@ -90,6 +90,7 @@ async fn acquire(cluster: Cluster, name: String, body: &Content, long_wait: Long
         }
     };
     Ok(match (locks.acquire((name, owner), lasts, wait, closing).await?, no_slot) {
+        // The client wanted to wait, but could not. So it gets a 503 and tries again, instead of a 409.
         (ClientAnswer::Busy { .. }, Some(reason)) => answers::not_applied(format_args!("not acquired: {reason}")),
         (answer, _) => response(answer),
     })
@@ -109,6 +110,7 @@ pub(super) async fn list(State(cluster): State<Cluster>, _: NoParameters) -> Res
         return Ok(answers::not_applied("the locks cannot be listed, because the log time is unknown: try again"));
     };
     let view = |HeldLock { name, owner, token, until }| json!({ "name": name, "owner": owner, "token": token, "remaining_ms": until.since(now).as_millis() as u64 });
+    // List all locks, without a limit on their count or a filter on their names.
     Ok(Json(locks.held(usize::MAX, |_| true)?.into_iter().map(view).collect::<Value>()).into_response())
 }
 

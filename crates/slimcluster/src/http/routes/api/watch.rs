@@ -48,11 +48,14 @@ pub(super) async fn watch(
 ) -> Result<Response> {
     let wrong = |from: &str| Invalid(format!("from={} is refused: give a revision, or the last id", Excerpt(from)));
     let from = from.as_deref().map(|from| read_id(from).ok_or_else(|| wrong(from))).transpose()?;
+    // Each watch occupies a connection, so their number is limited. A browser gets the refusal as an event.
     let slot = StreamSlot::take().map_err(|reason| streams::refused(&headers, reason))?;
     // A browser reconnects to the same URL, and adds `Last-Event-ID`, which therefore overrides `from`. An unreadable
     // id gets an empty cluster uuid. That matches no cluster, so the watch begins with `compacted`.
     let last = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let last = last.map(|id| id.to_str().ok().and_then(read_id).unwrap_or((0, Some(""))));
+    // Check only a bare revision in `from`. With a uuid, or after a reconnect, a wrong one leads to `compacted`
+    // instead.
     if let (None, Some((revision, None))) = (last, from) {
         check_revision(&cluster, revision).await?;
     }
@@ -61,6 +64,7 @@ pub(super) async fn watch(
     if let Some((revision, origin)) = start {
         changes = changes.from(revision);
         if let Some(uuid) = origin {
+            // If this cluster has another uuid, the revision means nothing here, and the watch begins with `compacted`.
             changes = changes.only_in(uuid);
         }
     }
@@ -121,10 +125,12 @@ impl Watcher {
             Change::Delete { key, revision } => (change_event("delete", &key, Value::Null, revision), revision),
             Change::Expire { key, revision } => (change_event("expire", &key, Value::Null, revision), revision),
             Change::Compacted => {
+                // Changes are missing, so the current keys follow. Start over with the id 0, as for the initial list.
                 self.is_listing = true;
                 self.last_sent_id = None;
                 (notice("compacted", None), 0)
             }
+            // This node has lost contact with the majority (`Stale`), or has caught up again (`Current`).
             Change::Stale { reason } => return Some(notice("stale", Some(reason))),
             Change::Current => return Some(notice("current", None)),
         };
@@ -144,6 +150,7 @@ impl Watcher {
 
     fn with_id(&mut self, event: Event, revision: u64) -> Event {
         self.last_sent_id = Some(revision);
+        // The watch reports the revision 0 until the list is complete, so the first higher id ends the listing.
         self.is_listing = self.is_listing && revision == 0;
         match self.cluster.shared().view.load().status.uuid {
             Some(uuid) if self.full_ids => event.id(format!("{revision}@{uuid}")),

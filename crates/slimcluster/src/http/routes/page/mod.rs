@@ -116,6 +116,7 @@ impl Dashboard {
     async fn nodes(&self) -> Arc<[Value]> {
         // Viewers who come at the same time wait for the same answers.
         let mut nodes = self.nodes.lock().await;
+        // Half an interval, so that a single viewer gets fresh views with each update.
         if nodes.fetched_at.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL / 2) {
             // The age counts from the last answer. Otherwise, one slow node makes each waiting viewer ask again.
             let answers = self.fetch_all().await;
@@ -148,7 +149,9 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
     // Another node may have the address by now.
     let mut view: Value =
         serde_json::from_slice(answer.body()).ok().filter(|view: &Value| view["node"]["id"] == id.to_string())?;
-    // The dashboard shows members and tables as this node sees them. But each copy of a database has its own numbers.
+    // Each extension lists its objects in a *table* of the status, such as "queue" or "database". The dashboard takes
+    // the members and most tables from this node. It keeps the other nodes' "database" tables, because each copy of a
+    // database has its own numbers.
     view.as_object_mut()?.remove("members");
     if let Some(Value::Array(tables)) = view.get_mut("tables") {
         tables.retain(|table| table["name"] == "database");
@@ -160,6 +163,7 @@ async fn view_of(id: NodeId, address: String) -> Option<Value> {
 /// The recent events of this node, such as leader changes.
 fn recent_events(cluster: &Cluster) -> Vec<Value> {
     let started = cluster.shared().started();
+    // The history has the latest events as *notes*. Their times count from the start of the node.
     let notes = cluster.shared().history.lock().unwrap_or_else(PoisonError::into_inner);
     let view = |note: &crate::driver::Note| {
         let mut view = json!({ "at": millis(started + note.since_start), "text": note.text });
@@ -177,6 +181,7 @@ fn locks(cluster: &Cluster) -> Option<Vec<Value>> {
     let locks = cluster.client_locks().ok()?;
     // The many locks of shards and tasks must not push those of the service off the page.
     let some = |of_library| locks.held(LOCKS_MAX, |name| name.starts_with("slimcluster/") == of_library).ok();
+    // First come the application's locks (`false`), and then the library's (`true`), each up to `LOCKS_MAX`.
     let held = some(false)?.into_iter().chain(some(true)?);
     let view = |HeldLock { name, owner, token, .. }| json!({ "name": name, "owner": owner, "token": token });
     Some(held.map(view).collect())
