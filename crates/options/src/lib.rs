@@ -236,6 +236,7 @@ fn try_bind(address: SocketAddr) -> io::Result<Socket> {
 
 /// Runs a node with `serve` if the command line and the environment have its options. Otherwise prints help.
 pub fn run(program: Program, serve: impl FnOnce(Options) -> slimcluster::Result<()>) -> ExitCode {
+    // `Infallible` stands for a program without subcommands, so the closure is never called.
     run_or(program, serve, |none: Infallible| match none {})
 }
 
@@ -247,6 +248,7 @@ pub fn run_or<C: Subcommand>(
 ) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let configured = std::env::vars_os().any(|(name, _)| name.to_string_lossy().starts_with("SLIMCLUSTER_"));
+    // The first argument is the name of the program, so the user has given nothing at all.
     if arguments.len() < 2 && !configured {
         eprintln!("{}\n{}", program.first_steps, clap_command::<C>(program).render_usage());
         return ExitCode::from(EXIT_REFUSED);
@@ -299,6 +301,7 @@ fn parse_arguments<C: Subcommand>(program: Program, arguments: Vec<OsString>) ->
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine { command: Some(command), .. } => Ok(Invocation::Command(command)),
         CommandLine { options: Some(options), build, zone, timing, .. } => {
+            // These three are no fields of `Options`, so `Options::builder` finds them in statics.
             TIMING.get_or_init(|| timing);
             if let Some(build) = build {
                 BUILD.get_or_init(|| build);

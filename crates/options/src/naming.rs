@@ -30,6 +30,7 @@ fn option_for(variable: &str) -> Option<String> {
     let is_typed = std::env::args_os().any(|argument| argument.to_string_lossy().split('=').next() == Some(&option));
     // `clean` strips white space and quotes. A variable with nothing else counts as not set.
     let is_set = std::env::var_os(variable).is_some_and(|value| !settings::clean(&value.to_string_lossy()).is_empty());
+    // Build clap's description of `Options`, only to look the option up.
     let exists = Options::augment_args(Command::new("")).get_arguments().any(|known| known.get_long() == Some(&long));
     (is_typed || exists && !is_set).then_some(option)
 }

@@ -43,6 +43,7 @@ pub fn explained(mut error: Error, command: &Command) -> Error {
     else {
         return error;
     };
+    // Clap writes the option with its placeholder, as in `--port <PORT>`, so take only the first word.
     if let Some(variable) = variable_of(command, option.split(' ').next().unwrap_or_default(), &value) {
         error.insert(ContextKind::InvalidArg, ContextValue::String(variable));
     }

@@ -24,6 +24,7 @@ pub(crate) fn endpoint(packets: Packets) -> Result<Endpoint, BoxError> {
     // `socket.rs` relies on these three settings to tell QUIC packets from the node's own datagrams.
     config.grease_quic_bit(false).cid_generator(|| Box::new(ConnectionIds)).max_udp_payload_size(RECEIVED_BYTES_MAX)?;
 
+    // The argument of `connection` is the number of streams that the peer may open. Only the dialler opens one.
     let mut server = ServerConfig::with_crypto(Arc::new(tls::server()?));
     server
         .transport_config(connection(1)?)

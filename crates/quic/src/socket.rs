@@ -154,6 +154,7 @@ impl AsyncUdpSocket for Packets {
     }
 
     fn max_transmit_segments(&self) -> usize {
+        // The kernel may send (GSO) and receive (GRO) several packets in one system call.
         self.port.upgrade().map_or(1, |port| port.state.max_gso_segments())
     }
 
@@ -178,6 +179,7 @@ pub(crate) struct ConnectionIds;
 impl ConnectionIdGenerator for ConnectionIds {
     fn generate_cid(&mut self) -> ConnectionId {
         let mut id = RandomConnectionIdGenerator::new(self.cid_len()).generate_cid();
+        // So no QUIC packet begins with `SLIM`, even if its first byte is `S`.
         id[0] = 0;
         id
     }

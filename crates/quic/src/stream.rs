@@ -71,6 +71,7 @@ impl AsyncWrite for QuicStream {
         let waiting = delivery.get_or_insert_with(|| {
             // This fails only after an earlier shutdown.
             let _ = writer.finish();
+            // This resolves once the peer has acknowledged all bytes, or has stopped reading.
             let stopped = writer.stopped();
             Box::pin(async { stopped.await.map(drop).map_err(io::Error::from) })
         });

@@ -174,6 +174,7 @@ impl Cluster {
         name: impl Into<String>,
         codec: C,
     ) -> Result<Replicated<S>, ReplicateError> {
+        // `MessagePack` is a codec of the library, so its id is in the reserved range that is refused below.
         if TypeId::of::<C>() == TypeId::of::<MessagePack>() {
             return self.attach(name.into(), Typed::new(), CommandCodec::Library(CODEC_MESSAGE_PACK));
         }
@@ -201,11 +202,14 @@ impl Cluster {
         let mut attached = shared.attached.lock().unwrap_or_else(PoisonError::into_inner);
         let (machine, wakers) = match attached.get(&name) {
             Some(Attached { machine, wakers }) => match machine.downcast_ref::<Typed<S>>() {
+                // A machine can decode the library's codecs, and those that it got when it was first attached.
                 Some(known) if known.reads(codec.id()) => (known.clone(), Arc::clone(wakers)),
                 Some(_) => return Err(ReplicateError::OtherCodec { name, id: codec.id() }),
                 None => return Err(ReplicateError::OtherType { name }),
             },
             None => {
+                // A program that attaches a machine only after a read or a write would hang in that call at its next
+                // start; see `late_attach.rs`. `false` means that the machine is not on disk.
                 self.warn_if_attached_late(&name, false);
                 // `Traced` gives each command a tracing span, and wakes the waiting callers through `wakers`.
                 let wakers = Arc::<Wakers>::default();
@@ -217,6 +221,7 @@ impl Cluster {
                 (machine, wakers)
             }
         };
+        // The untyped part of the handle. The journal buffers the machine's recent events for its subscribers.
         let mut attachment = Attachment::new(self.clone(), &name, wakers, machine.shared_journal());
         // The human-readable encoding needs a newer format of the log, which the handle asks for before its first use.
         attachment.format_wanted = S::HUMAN_READABLE.then_some(FORMAT_HUMAN_READABLE);
@@ -475,6 +480,7 @@ impl StatusWatch {
     pub async fn wait_for(&mut self, mut condition: impl FnMut(&Status) -> bool) -> Option<Status> {
         self.changes.mark_unchanged();
         let mut status = self.current();
+        // This begins as true, so that a condition that holds at once does not count as a wait.
         let mut was_ready = true;
         while !condition(&status) {
             was_ready = status.ready;

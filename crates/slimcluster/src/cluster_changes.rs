@@ -49,6 +49,7 @@ impl Cluster {
     /// Dropping the future does not take the request back.
     pub async fn change_voters(&self, names: &[impl AsRef<str>]) -> Result<(), ChangeError> {
         let view = self.shared().view.load();
+        // A node that came back without its data shares its name with its old self. The living one is meant here.
         let voters = names.iter().map(|name| node_named(&view, name.as_ref(), |id| is_alive(&view, id)));
         let voters: BTreeSet<NodeId> = voters.collect::<Result<_, _>>()?;
         if voters.is_empty() || voters.len() < names.len() {
@@ -98,6 +99,7 @@ impl Cluster {
         let voter = view.configuration.voters().find(is_meant);
         let result = match voter {
             Some(voter) => self.ask(|answer| Request::Change { change: Change::Lead(voter), answer }).await,
+            // The cluster has not formed yet, so the name may still become that of a voter.
             None if view.configuration.is_empty() => Err(Unchanged::Unavailable(view.status.why_no_leader())),
             None => Err(Unchanged::Refused(format!("the voters are {}", view.status.voters.join(", ")))),
         };
@@ -170,6 +172,7 @@ impl Cluster {
     pub fn drained(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut drained = self.shared().drained.subscribe();
         async move {
+            // The wait fails once the node and all its handles are gone. That is no drain, so never resolve.
             if drained.wait_for(|is_drained| *is_drained).await.is_err() {
                 std::future::pending().await
             }
@@ -199,6 +202,7 @@ impl Cluster {
 fn node_named(view: &View, name: &str, is_preferred: impl Fn(NodeId) -> bool) -> Result<NodeId, ChangeError> {
     let nodes = view.configuration.nodes();
     let named = nodes.iter().filter(|node| node.name == name || node.id.to_string() == name);
+    // `false` sorts first, so a preferred node is the minimum.
     named.map(|node| node.id).min_by_key(|id| !is_preferred(*id)).ok_or_else(|| {
         let mut names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         names.sort_unstable();

@@ -90,12 +90,14 @@ impl Cluster {
             }
             let (reader, end) = self.open_log().await?;
             let applied = self.shared().applied.borrow().index;
+            // Return only entries that all machines have applied, so that the archive gets no command that halts one.
             let last = self.applied_on_disks(end.min(applied)).await;
             let mut runs = Vec::new();
             if after < last {
                 let fetched =
                     spawn_blocking(move || reader.fetch(GroupId::DEFAULT, after.next(), last, bytes_max)).await;
                 runs = fetched.map_err(io::Error::other)?.map_err(io::Error::other)?.runs;
+                // A snapshot has replaced the entry after `after`, so the log no longer has it.
                 if runs.is_empty() {
                     return Ok(None);
                 }
@@ -135,6 +137,7 @@ impl Cluster {
             let wanted = disk.backlog.last().index.min(end);
             let mut state = disk.availability.subscribe();
             let has_followed = state.wait_for(|state| state.readable.unwrap_or_default().index() >= wanted);
+            // This machine is still behind, so the result ends with its last applied command.
             if timeout_at(deadline, has_followed).await.is_err() {
                 end = end.min(disk.availability.borrow().readable.unwrap_or_default().index());
             }

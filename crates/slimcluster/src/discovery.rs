@@ -66,6 +66,7 @@ impl Seeds {
     /// A lookup cannot be cancelled, and may block for half a minute. So each name has a thread of its own.
     fn look_up(&self, address: &str, lookup: &Arc<Mutex<Lookup>>) -> Option<oneshot::Receiver<()>> {
         let mut state = lock(lookup);
+        // An IP address with a port needs no lookup, so there is nothing to wait for.
         if let Ok(literal) = address.parse() {
             state.found = vec![literal];
             return None;
@@ -79,10 +80,12 @@ impl Seeds {
         let thread = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
             let answer = resolve(&address);
             let mut state = lock(&lookup);
+            // A success replaces the addresses. A failure keeps the old ones, and only records its reason.
             state.problem = answer.map(|found| state.found = found).err().map(|error| error.to_string());
             state.is_running = false;
             drop(end);
         });
+        // The lock is still held, so the new thread cannot store its result before these two lines.
         state.is_running = thread.is_ok();
         state.problem = thread.err().map(|error| error.to_string());
         Some(ended)
@@ -147,6 +150,7 @@ pub(crate) async fn wait_for_answers(lookups: Vec<impl Future>, has_addresses: i
             lookup.await;
         }
     });
+    // Check after each second whether some addresses are known.
     while timeout(SLOW_ANSWER, &mut all).await.is_err() && !has_addresses() {}
 }
 

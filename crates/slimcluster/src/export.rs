@@ -114,6 +114,7 @@ impl Cluster {
         let _exporting = self.shared().disks.exporting.lock().await;
         loop {
             let disks = self.shared().disks.all();
+            // A machine whose state is missing or damaged, or whose disk is full, is no source for a backup.
             let problems = self.status().problems;
             if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::StateOnDisk) {
                 return Err(format!("{}; ask another node", problem.text));
@@ -173,6 +174,7 @@ async fn image_at(disk: &DiskThread, last: LogId) -> Option<Arc<dyn Image>> {
         let may_come = disk.backlog.can_cut_at(last);
         if let Some(image) = disk.backlog.image_at(last) {
             let unserved_requests = Arc::clone(&disk.unserved_requests);
+            // The counter never goes back, so the limit counts from its present value.
             let unserved_max = unserved_requests.load(Ordering::Relaxed) + UNSERVED_MAX;
             return Some(Arc::new(ExportedImage {
                 backlog: Arc::clone(&disk.backlog),

@@ -66,6 +66,8 @@ impl Cluster {
         let shared = self.shared();
         let begin = Instant::now();
         loop {
+            // A node that has not announced its build yet counts as older. So an older node fails the call only after
+            // `ANNOUNCED_WITHIN`.
             let format = shared.format.load();
             if format.era.raised_to >= version {
                 return Ok(());

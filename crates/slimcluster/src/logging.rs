@@ -66,6 +66,7 @@ pub fn defer(level: Level, emit: Box<dyn FnOnce() + Send>) {
 
 /// Waits a moment for the waiting lines, because the process may be about to exit.
 pub(crate) fn flush() {
+    // Do not wait at all for a thread that has already been stuck in one line for that long.
     let is_at_work = |queue: &mut Queue| queue.busy_since.is_some_and(|since| since.elapsed() < FLUSH_MAX);
     drop(EMPTIED.wait_timeout_while(queue(), FLUSH_MAX, is_at_work));
 }

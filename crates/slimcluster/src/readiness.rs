@@ -38,6 +38,7 @@ fn reason_not_ready(status: &Status, has_consensus: bool) -> Option<String> {
     if let Stage::Stopped { reason } = &status.stage {
         return Some(format!("stopped: {reason}"));
     }
+    // The first cause that fails the probe. The causes do not cover a missing leader, which is checked below.
     let cause = status.condition.0.why_not_ready();
     if cause == Some(Cause::Stopping) {
         return Some("stopping".to_owned());

@@ -132,6 +132,7 @@ impl HttpServer {
 /// Advertises the kind of this node's HTTP server in a tag. If the application's tags leave no room for it, peers treat
 /// this node like one of an older release.
 pub(crate) fn announce_http(meta: &mut io::Meta, server: HttpServer) {
+    // Without an HTTP address, the empty value removes the tag.
     let value = if meta.http.is_some() { (server as u8).to_string() } else { String::new() };
     if let Err(error) = meta.tags.set(SERVER_TAG, &value) {
         crate::log!(

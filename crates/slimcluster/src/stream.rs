@@ -29,6 +29,7 @@ impl<S, T> Stream for Steps<S, T> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         let Some(pending) = &mut self.pending else { return Poll::Ready(None) };
         let (item, source) = ready!(pending.as_mut().poll(cx));
+        // Begin the next step only if this one has returned both an item and the source.
         self.pending = source.filter(|_| item.is_some()).map(self.step);
         Poll::Ready(item)
     }

@@ -118,6 +118,7 @@ impl KnownVersions {
         let mut has_changed = false;
         for (versions, written) in self.in_log.iter_mut().filter(|(versions, _)| versions.is_used) {
             let version = version_on(versions, own);
+            // Record this build's version if it is higher than any that has written data so far.
             if let Some(version) = version.filter(|version| *version > versions.in_force.max(*written)) {
                 *written = version;
                 has_changed = true;
@@ -138,6 +139,7 @@ impl KnownVersions {
     /// The names of the machines for which some node lists this command variant.
     pub fn names_with(&self, variant: &str) -> Vec<String> {
         let has_it = |machine: &&Versions| machine.variants.iter().flat_map(|(_, all)| all).any(|it| it == variant);
+        // Add the machines that only the snapshot knows.
         let stored = self.in_snapshot.iter().filter(|machine| machine.is_used && self.of(&machine.name).is_none());
         self.in_log.iter().map(|(machine, _)| machine).chain(stored).filter(has_it).map(|it| it.name.clone()).collect()
     }
@@ -154,6 +156,8 @@ impl KnownVersions {
             let others = configuration.nodes().iter().filter(|node| !is_listed(node.id)).map(|node| (node.id, None));
             let mut nodes: Vec<NodeVersion> = nodes.iter().copied().chain(others).map(node).collect();
             nodes.sort_by(|a, b| a.name.cmp(&b.name));
+            // If some node lacks the machine, a rollback removes it, which is safe only while it is unused. Otherwise
+            // there must be a newer build to roll back, and it must not have written data.
             let can_go_back = match nodes.iter().any(|node| node.version.is_none()) {
                 true => !is_used,
                 false => written <= in_force && nodes.iter().any(|node| node.version > Some(*in_force)),

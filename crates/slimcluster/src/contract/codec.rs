@@ -121,11 +121,13 @@ fn for_garbage<C: Command>(codec: &impl Codec<C>, samples: &[C], check: impl Fn(
         for at in (0..bytes.len()).step_by(step) {
             let (before, behind) = bytes.split_at(at);
             check(before);
+            // Replace one byte: by itself with a flipped bit, and by values at the limits of signed and unsigned bytes.
             for broken in [bytes[at] ^ 1 << random.below(8), 0, 0x7f, 0x80, 0xff] {
                 check(&[before, &[broken], &behind[1..]].concat());
             }
             // Insert the largest length that a decoder could read.
             check(&[before, &[0xff; 9], &[1], behind].concat());
+            // Continue with the second half of a random sample.
             let other = &encoded[random.below(encoded.len() as u64) as usize];
             check(&[before, &other[other.len() / 2..]].concat());
         }

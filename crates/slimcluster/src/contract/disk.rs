@@ -31,6 +31,8 @@ pub fn no_result_depends_on_the_batch<M: DiskStateMachine, V: PartialEq + Debug>
     samples: &[M::Command],
     view: fn(&M::Reader) -> V,
 ) {
+    // Applies the samples in batches of `size`, and perhaps restarts after each. The closure of `restart` could change
+    // the files while the machine is closed; here it does nothing.
     let result = |size: usize, restarts: bool| {
         let mut trial = Trial::new(make);
         let mut replies = Vec::new();
@@ -99,8 +101,10 @@ pub fn an_image_is_the_state_of_one_moment<M: DiskStateMachine, V: PartialEq + D
     let (first, second) = halves(samples);
     sender.apply(first);
     let exported = state(&sender, view);
+    // The closure runs once the image exists, so the sender's state changes during the transfer.
     receiver.import(&mut sender, |sender| drop(sender.apply(second)));
     assert_eq!(state(&receiver, view), exported);
+    // The import has given the receiver the sender's log, so it has commands to apply even without new ones.
     assert_eq!(receiver.apply([]).len(), second.len(), "the commands after the image are applied");
     assert_eq!(state(&receiver, view), state(&sender, view));
 }
@@ -114,6 +118,7 @@ pub fn an_import_replaces_the_whole_state<M: DiskStateMachine, V: PartialEq + De
     let mut sender = Trial::new(make);
     let mut receiver = Trial::new(make);
     sender.apply(samples);
+    // Give the receiver another state, whose remains would show in the comparison.
     receiver.apply(halves(samples).1);
     receiver.import(&mut sender, |_| ());
     assert_eq!(state(&receiver, view), state(&sender, view));
@@ -134,6 +139,7 @@ pub fn overwritten_files_are_reported_as_damage<M: DiskStateMachine, V: PartialE
     receiver.restart(|folder| {
         for path in files(folder) {
             let bytes = fs::read(&path).expect("a file can be read");
+            // Change every byte, but keep the length of the file.
             fs::write(path, bytes.iter().map(|byte| byte ^ 0x5a).collect::<Vec<_>>()).expect("a file can be written");
         }
     });

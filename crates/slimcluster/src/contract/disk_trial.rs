@@ -64,6 +64,7 @@ impl Drop for TempFolder {
 impl<M: DiskStateMachine> Trial<M> {
     /// Opens a machine in an empty folder.
     pub fn new(make: impl Fn() -> M + 'static) -> Self {
+        // `RandomState` has random keys, so the hash of 0 is a random number.
         let folder = std::env::temp_dir().join(format!("slimcluster-trial-{:016x}", RandomState::new().hash_one(0)));
         let mut trial = Trial { make: Box::new(make), commands: Vec::new(), process: None, folder: TempFolder(folder) };
         trial.restart(|_| ());
@@ -87,15 +88,19 @@ impl<M: DiskStateMachine> Trial<M> {
         change(self.files().folder());
         let machine = (self.make)();
         let readable = ReadableCommands { version: M::VERSION, variants: machine.variants(), codecs: Vec::new() };
+        // The backlog has no size limit, and its wake-up does nothing, because everything runs on this thread.
         let backlog = Arc::new(Backlog::new(usize::MAX, Box::new(|| ())));
         // `Deferred` stands in for the machine in the host, and only queues its commands. `readable` lists the commands
         // that this build can decode.
         let deferred = Deferred::new(Arc::clone(&backlog), readable, &machine.engine());
         let readable = Some(slimcluster_core::machine::Machine::readable(&deferred));
+        // `u64::MAX` is the number of log bytes between two snapshots, so none is ever due.
         let mut host = Host::new(NODE, Generation(1), Arc::new(MemorySnapshots::default()), u64::MAX);
         // Begin after entry 1, which forms a real cluster and is never applied.
         host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).expect("an empty state");
         host.register(NAME, Box::new(deferred)).expect("the only machine");
+        // A real node writes these two entries before its first command. One registers the machine, and the other opens
+        // the session in which the node numbers its commands.
         let announcement = MachineEntry { name: NAME.to_owned(), node: NODE, readable, format: None };
         let session = SessionEntry::Open { node: NODE, generation: Generation(1) };
         host.apply(vec![
@@ -124,6 +129,7 @@ impl<M: DiskStateMachine> Trial<M> {
     /// Replaces the state by an image of `source`, as after damage. `meanwhile` runs once the image exists. The
     /// commands of `source` become those of this copy.
     pub fn import(&mut self, source: &mut Trial<M>, meanwhile: impl FnOnce(&mut Trial<M>)) {
+        // A replica fetches an image only if it needs one, so declare its state damaged.
         self.process().backlog.report_damage("the trial replaces it".to_owned());
         self.run_until_idle();
         assert!(matches!(self.process().replica.trouble(), Some(Trouble::Unusable(_))), "the machine has failed");

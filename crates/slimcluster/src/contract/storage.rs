@@ -52,6 +52,7 @@ pub fn acknowledged_runs_are_read_back(mut trial: Trial) {
 
 /// A batch may hold two votes, or two runs for the same index. The later one counts.
 pub fn a_batch_is_executed_in_order(mut trial: Trial) {
+    // `vote` takes a term, and the id of the node that got the vote. `replace` takes the first index to replace.
     trial.vote(1, Some(5));
     trial.append(&[b"1", b"2", b"3"]);
     trial.vote(2, None);
@@ -89,6 +90,7 @@ pub fn a_fetch_keeps_to_its_range(mut trial: Trial) {
     append_ten_entries(&mut trial);
     for first in 1..=10 {
         for last in first..=12 {
+            // The log ends at entry 10, so a longer range is cut there.
             assert_eq!(trial.fetch(first, last, ALL), last.min(10) + 1, "the index after {first} to {last}");
         }
     }
@@ -98,6 +100,7 @@ pub fn a_fetch_keeps_to_its_range(mut trial: Trial) {
 pub fn a_fetch_keeps_to_its_bytes_but_returns_an_entry(mut trial: Trial) {
     append_ten_entries(&mut trial);
     let whole: usize = trial.expected.runs.iter().map(Run::encoded_len).sum();
+    // Try limits from 0 to a little more than the whole log.
     for bytes_max in (0..whole + 10).step_by(7) {
         for first in 1..=10 {
             // `fetch` checks the limit.
@@ -111,6 +114,7 @@ pub fn a_fetch_keeps_to_its_bytes_but_returns_an_entry(mut trial: Trial) {
 pub fn a_fetch_of_missing_entries_is_empty(mut trial: Trial) {
     append_ten_entries(&mut trial);
     let reader = trial.reader();
+    // Each range begins before or after the log, or ends before it begins.
     let ranges = [(0, 10), (0, 0), (11, 11), (11, 99), (5, 4), (9, 2), (u64::MAX, u64::MAX), (u64::MAX, 0)];
     for (first, last) in ranges {
         let fetched = reader.fetch(GROUP, Index(first), Index(last), ALL).expect("a fetch of missing entries succeeds");
@@ -139,6 +143,7 @@ pub fn large_runs_are_kept_whole(mut trial: Trial) {
 
 /// Entry 1 of a formed cluster is in the identity, not in the log (rule 23).
 pub fn the_log_of_a_formed_cluster_starts_at_index_2(mut trial: Trial) {
+    // The founders are the first voters. A node first promises to form a cluster with them, and then forms it.
     let founders = configuration(&trial);
     trial.enter(Phase::Promised(founders.clone()));
     trial.write();
@@ -178,6 +183,7 @@ pub fn readers_see_acknowledged_runs_at_once(mut trial: Trial) {
                 acknowledged.fetch_add(5, Ordering::Release);
             }
         });
+        // Read the whole log again and again, and once more after the writer has finished.
         let mut is_last = false;
         while !is_last {
             is_last = writing.is_finished();
@@ -188,6 +194,7 @@ pub fn readers_see_acknowledged_runs_at_once(mut trial: Trial) {
                     reader.fetch(GROUP, Index(next), Index(end), 2000).expect("a fetch during writes succeeds");
                 assert!(!fetched.runs.is_empty(), "entry {next} is missing, and all up to {end} are acknowledged");
                 for entry in fetched.runs.iter().flat_map(Run::entries) {
+                    // Each round writes five entries, which are filled with the number of that round.
                     assert_eq!((entry.index, entry.payload), (Index(next), &[((next - 1) / 5) as u8; 50][..]));
                     next += 1;
                 }
@@ -203,6 +210,7 @@ pub fn a_snapshot_is_read_back(mut trial: Trial) {
     let first = vec![5; PIECE_BYTES];
     keep_snapshot(&mut trial, 1, &[&first, b"the rest"]);
     let opened = trial.snapshots().open(Index(1)).expect("a snapshot that was kept can be opened");
+    // A storage needs to keep only two snapshots, so it may delete the one that is still open here.
     for index in 2..=4 {
         keep_snapshot(&mut trial, index, &[b""]);
     }
@@ -259,6 +267,7 @@ pub fn a_log_begins_anew_after_a_snapshot_of_another_node(mut trial: Trial) {
         append_ten_entries(&mut trial);
         let index = Index(100 * round);
         let last = LogId::new(Term(round), index);
+        // The snapshot is far beyond the end of this log. Its hash (`chain`) and its time are arbitrary.
         let baseline = Baseline { last, chain: round, log_time: LogTime(round), configuration: configuration(&trial) };
         trial.snapshots().write(index, 0, b"the state").expect("a piece can be written");
         trial.writer().keep_snapshot(&baseline).expect("a complete snapshot can be kept");
@@ -279,6 +288,7 @@ pub fn a_log_begins_anew_after_a_snapshot_of_another_node(mut trial: Trial) {
 /// A log with a hole cannot be recovered. The storage is the last part that can notice it (rules 2, 12).
 pub fn a_run_that_leaves_a_hole_stops_the_storage(mut trial: Trial) {
     append_ten_entries(&mut trial);
+    // Entry 11 is missing. The run goes into the batch without entering the model.
     let run = trial.expected.run(12, Term(1), &[b"after a hole"]);
     trial.next_write().runs.push(run);
     trial.write_must_fail();
@@ -290,6 +300,7 @@ pub fn a_run_that_leaves_a_hole_stops_the_storage(mut trial: Trial) {
 pub fn random_changes_agree_with_a_plain_list(mut trial: Trial) {
     let mut random = super::report::random();
     for _ in 0..500 {
+        // Mostly write a batch. Less often, read a random range, run the background work, or restart.
         match random.below(12) {
             0..=6 => {
                 for _ in 0..=random.below(4) {
@@ -389,6 +400,7 @@ pub fn a_storage_has_one_holder_at_a_time(mut trial: Trial) {
 
 /// A node that forgot its vote could vote twice in one term (rule 4).
 pub fn term_and_vote_survive(mut trial: Trial) {
+    // The values include the highest node id, and terms near `COUNTER_MAX`, the highest that a message may have.
     for (term, vote) in [(1, Some(7)), (2, None), (3, Some(u128::MAX)), (3, Some(u128::MAX)), (COUNTER_MAX - 2, None)] {
         trial.vote(term, vote);
         trial.write();
@@ -513,6 +525,7 @@ pub fn acknowledged_writes_survive_a_killed_process(new_trial: impl Fn() -> Tria
         trial.vote(round, Some(3));
         trial.append(&[b"a", &[round as u8; 300]]);
         trial.write();
+        // Every write fails from now on, so closing the storage saves nothing more, as if the process were killed.
         trial.set_fault(Some(Fault::FailAfter(0)));
         trial.close();
         trial.set_fault(None);
@@ -602,6 +615,7 @@ pub fn a_full_medium_is_not_a_failure(new_trial: impl Fn() -> Trial) {
     let refused = trial.try_write();
     assert!(matches!(refused, Err(StorageError::Full(_))), "`Full` was expected again, not {refused:?}");
     trial.check_log();
+    // A vote must still fit, although the medium is full.
     trial.vote(50, Some(1));
     trial.write();
 
@@ -626,6 +640,7 @@ fn must_have_stopped(trial: &mut Trial) {
 }
 
 fn append_ten_entries(trial: &mut Trial) {
+    // Four runs of 1, 2, 3 and 4 entries.
     let commands: [&[u8]; 4] = [&[1; 100], b"", &[3; 30], b"four"];
     for count in 1..=4 {
         trial.append_and_write(&commands[..count]);

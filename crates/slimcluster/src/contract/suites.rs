@@ -36,6 +36,7 @@ macro_rules! cases {
     ($module:ident: $($how:ident $name:ident $(= $promise:ident)?,)*) => {
         &[$((stringify!($name), |given| given.$how(cases!(@promise $module $($promise)? $name))),)*]
     };
+    // The first name counts: that of the promise if the case has given one, and otherwise that of the case.
     (@promise $module:ident $promise:ident $($name:ident)?) => {
         super::$module::$promise
     };
@@ -374,6 +375,7 @@ impl<C: PartialEq + Debug + Send + Sync + 'static> Codecs<C> {
                 given.any(|one, all| garbage_costs_little_memory(one, all, meter))
             }),
             ("what_earlier_releases_wrote_is_read", |given| {
+                // An error skips the case, here because there is nothing to check.
                 given.earlier.first().ok_or("no bytes were pinned: `written_before`")?;
                 given.any(|one, _| {
                     given

@@ -71,6 +71,7 @@ pub async fn a_burst_of_datagrams_is_not_altered(network: Network) {
 pub async fn a_long_datagram_is_cut_to_the_buffer(network: Network) {
     let (near, far) = network.bind_two().await;
     let sent = pattern(1500, 3);
+    // The last argument is the size of the receiver's buffer.
     let (received, _) = exchange(&near, &far, far.address, &sent, 100).await;
     assert!(received == sent[..100], "{} other bytes arrived", received.len());
     // The rest must not arrive as another datagram.
@@ -94,6 +95,7 @@ pub async fn the_source_of_a_datagram_can_be_answered(network: Network) {
 /// Members crash. A probe of a crashed member must not make the sender's socket unusable.
 pub async fn a_closed_port_does_not_harm_the_sender(network: Network) {
     let (near, far) = network.bind_two().await;
+    // The endpoint is dropped at once, so nothing listens at this address.
     let closed = network.bind(3).await.expect("node 3 binds").address;
     for _ in 0..100 {
         // The call may fail, and the datagram may be lost. Both are allowed.
@@ -295,6 +297,7 @@ pub async fn many_streams_are_kept_apart(network: Network) {
         streams.push(connect(&far, &near).await);
     }
     for round in 0..5 {
+        // Each round, stream and direction gets its own data, so that mixed-up bytes are noticed.
         let bytes = |number: usize, side| pattern(300, (round * 1000 + number * 2 + side) as u64);
         for (number, (dialled, accepted)) in streams.iter_mut().enumerate() {
             write_and_flush(dialled, &bytes(number, 0)).await;
@@ -328,6 +331,7 @@ pub async fn a_dial_to_a_closed_port_is_refused(network: Network) {
     let near = network.bind(1).await.expect("node 1 binds");
     // Another process may take one of the free ports, but is unlikely to take all three.
     for number in 2..=4 {
+        // The endpoint is dropped at once, which closes its port.
         let closed = network.bind(number).await.expect("the node binds").address;
         if near.streams.connect(closed).await.is_err() {
             return;

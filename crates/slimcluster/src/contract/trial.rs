@@ -172,6 +172,7 @@ impl Trial {
 
     /// Adds a phase of the identity to the batch. If the phase contains entry 1, the log must be empty.
     pub(super) fn enter(&mut self, phase: Phase) {
+        // In a formed cluster, entry 1 is part of the identity, and the log begins after it.
         if self.expected.runs.is_empty() {
             self.expected.log = phase.founding_log(GROUP);
         }
@@ -189,6 +190,7 @@ impl Trial {
     /// Adds a run to the batch, at the end of the log.
     pub(super) fn append(&mut self, commands: &[&[u8]]) {
         let last = self.expected.log.last();
+        // An empty log has term 0, but entries begin with term 1.
         self.splice(self.expected.run(last.index.0 + 1, last.term.max(Term(1)), commands));
     }
 
@@ -244,6 +246,7 @@ impl Trial {
             next = run.last().next().0;
         }
         let bytes: usize = fetched.runs.iter().map(Run::encoded_len).sum();
+        // A single entry may exceed the limit.
         assert!(bytes <= bytes_max || next == first + 1, "{bytes} bytes were read, and {bytes_max} allowed");
         let is_in_log = Index(first) > self.expected.log.base().index && Index(first) <= self.expected.log.last().index;
         assert!(next > first || !is_in_log || first > last, "nothing was read at {first}");
@@ -276,6 +279,7 @@ impl Contents {
 
     fn splice(&mut self, run: &Run) {
         self.log.splice(run).expect("the test writes runs that fit");
+        // Truncate the log before the new run. A run that it overlaps keeps only its earlier entries.
         while let Some(last) = self.runs.pop_if(|last| last.last() >= run.first()) {
             self.runs.extend(last.slice(last.first(), run.first().prev()));
         }
@@ -293,6 +297,8 @@ impl Contents {
         let before = Index(first).prev();
         // Each run carries the hash of the log before it.
         let chain = self.runs.iter().find_map(|run| run.chain_at(before));
+        // A storage does not interpret the codec, the version, the machine and the times, so their values are
+        // arbitrary.
         let header = RunHeader {
             group: GROUP,
             kind: RunKind::Command,

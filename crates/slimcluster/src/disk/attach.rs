@@ -47,6 +47,8 @@ impl Cluster {
         let mut variants = machine.variants();
         // The check whether all nodes can read a command finds its variant by binary search.
         variants.sort_unstable();
+        // The node announces this in the log: the commands that its build can decode. `codecs` would list codecs of the
+        // application, but an on-disk machine always uses MessagePack.
         let readable = ReadableCommands { version: M::VERSION, variants, codecs: Vec::new() };
         // The log stores the engine's name as one more variant, so it counts toward the limits. A leading space tells
         // it from a real variant.
@@ -59,6 +61,8 @@ impl Cluster {
         if attached.contains_key(&name) {
             return Err(refused("the name is in use: attach each machine once, and clone its handle".to_owned()));
         }
+        // A program that attaches a machine only after a read or a write would hang in that call at its next start; see
+        // `late_attach.rs`. `true` means that the machine is on disk.
         self.warn_if_attached_late(&name, true);
         // The buffer of the machine's recent events, for its subscribers.
         let journal = Arc::default();
@@ -78,6 +82,7 @@ impl Cluster {
         attached.insert(name.clone(), Attached { machine: Box::new(()), wakers: Arc::clone(&thread.wakers) });
         drop(attached);
 
+        // `transfer` serves and fetches copies of the whole state, and `comparison` exchanges the digests.
         let started =
             transfer::start(self, &name, &thread, files).and_then(|()| comparison::start(self, &name, &thread));
         started.map_err(|error| refused(error.to_string()))?;

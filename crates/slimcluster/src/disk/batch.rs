@@ -39,6 +39,7 @@ type Apply<'a> = dyn FnMut(&ApplyContext, &[u8], &mut Digest) -> Option<Reply> +
 
 impl Commands for RawBatch<'_> {
     fn apply_next(&mut self, apply: &mut Apply<'_>) -> bool {
+        // The result is `Ok(false)` if no command is left, and an error if `apply` has failed.
         RawBatch::apply_next(self, |cx, bytes, digest| apply(cx, bytes, digest).ok_or(())) == Ok(true)
     }
 
@@ -67,6 +68,7 @@ impl<'a, M: DiskStateMachine> Batch<'a, M> {
         &mut self,
         apply: impl FnOnce(&ApplyContext, M::Command, &mut Digest) -> Result<M::Reply, E>,
     ) -> Result<bool, E> {
+        // End the batch early. The remaining commands come with the next one.
         if self.reply_bytes >= REPLY_BYTES_MAX {
             return Ok(false);
         }

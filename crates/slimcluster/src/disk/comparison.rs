@@ -56,6 +56,7 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
                             let _ = cluster.send(peer, &topic, bookmark.to_bytes());
                         }
                     }
+                    // The names of the peers whose digests equal this node's (`true`), or differ from it (`false`).
                     let mut names = |are_equal| cluster.shared().names_of(&comparison.peers(clock.now(), are_equal));
                     let differing_peers = names(false);
                     let equal_peers = names(true);

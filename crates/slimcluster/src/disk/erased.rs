@@ -47,17 +47,20 @@ impl<M> Erased<M> {
 
 impl<M: DiskStateMachine> DiskMachine for Erased<M> {
     fn open(&mut self) -> Result<Bookmark, DiskError> {
+        // Lock the folder before anything in it is touched.
         self.labeller()?;
         let folder = self.files.folder();
         // This calls the closure only if a received image waits.
         self.files.import(|file| self.machine.import(folder, file))?;
         let bookmark = self.machine.open(folder)?;
+        // This reports damage if the state has a command that the log has lost through `slimcluster recover`.
         self.labeller()?.on_opened(bookmark.last())?;
         Ok(bookmark)
     }
 
     fn apply(&mut self, batch: &mut RawBatch<'_>) -> Result<(), DiskError> {
         self.machine.apply(&mut Batch::new(batch, &self.is_stopping))?;
+        // This only remembers the position. The label gets it at the next sync, when the state is durable.
         self.labeller()?.on_applied(batch.bookmark().last());
         Ok(())
     }
@@ -81,10 +84,12 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
     }
 
     fn before_import(&mut self, last: LogId) -> Result<(), DiskError> {
+        // The image may be ahead of this node's log, so the label must name it before it replaces the state.
         self.labeller()?.before_import(last)
     }
 
     fn on_damage(&mut self, reason: &str) {
+        // Record the damage in the label, where `slimcluster recover` finds it.
         if let Some(labeller) = &mut self.labeller {
             labeller.on_damage(reason);
         }

@@ -100,6 +100,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         // If only the wait for the machine has timed out, the command is committed, and its log index is known.
         let index = match self.thread.answers.take_timed_out(id) {
             Some(index) => index,
+            // Otherwise ask the log. `committed` returns the id, the index and the host's reply.
             None => self.attachment.committed(self.attachment.resubmit(id).await?)?.1,
         };
         self.reply(id, index, deadline).await
@@ -108,6 +109,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Encodes a command, and adds the fence if this handle has a hold. `CommandKind` has its machine, codec and
     /// version.
     fn encoded(&self, machine: MachineId, command: M::Command) -> Result<(CommandKind, Vec<u8>), Refused> {
+        // `since` is the machine version that this command needs. It must not exceed that of this build.
         let version = checked_version(M::since(&command), M::VERSION)?;
         let mut bytes = encode::<M>(&command)?;
         Ok((self.attachment.prepare(CommandKind { machine, codec: CODEC_DISK, version }, &mut bytes)?, bytes))
@@ -127,6 +129,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         drop(bytes);
         // While no caller waits, the machine's thread pauses between batches. End that pause.
         self.thread.wakers.batching.on_caller_waiting();
+        // The host has only queued the command, so its reply is not the real one. That comes from the machine's thread.
         let (id, index, _) = self.attachment.committed(outcome.await.or(Err(SubmitError::NodeStopped))?)?;
         self.reply(id, index, deadline).await
     }
@@ -165,6 +168,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn latest(&self) -> Result<&M::Reader, ReadError> {
+        // `false`: a majority confirms the read, not the leader's lease.
         self.catch_up(false).await.map(|_| &self.reader)
     }
 
@@ -189,14 +193,17 @@ impl<M: DiskStateMachine> OnDisk<M> {
         // The floor is the last command that this node may have shown before its restart. It is unknown until the node
         // has caught up.
         let Some(local_read_floor) = self.thread.local_read_floor(self.cluster().shared()) else {
+            // `check_local` tells a halted node from one that is only behind.
             return Err(self.attachment.check_local().err().unwrap_or(ReadError::Behind));
         };
+        // `None` stands for the usual request timeout, which then begins only if the call has to wait.
         self.wait_until_readable(local_read_floor, None).await.map(|_| &self.reader)
     }
 
     /// Returns the reader once its state is as new as the locks, the queues and the other machines in the memory of
     /// this node. So it has each command that came before a job or a lock of this node. No other node is asked.
     pub async fn applied(&self) -> Result<&M::Reader, ReadError> {
+        // The last command in the backlog is the newest one that the host has seen for this machine.
         self.wait_until_readable(self.thread.backlog.last(), None).await.map(|_| &self.reader)
     }
 
@@ -230,6 +237,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
         &self,
         mut condition: impl FnMut(M::Reader) -> C,
     ) -> Result<F::Value, E> {
+        // Begin with the latest state, as `latest` does.
         self.catch_up(false).await?;
         loop {
             // Register for the notification before checking the condition, so that no change in between is missed.
@@ -302,6 +310,7 @@ impl<M: DiskStateMachine> OnDisk<M> {
     /// Waits until the state includes every command that any node acknowledged before this call.
     pub(super) async fn catch_up(&self, by_lease: bool) -> Result<Bookmark, ReadError> {
         let deadline = self.cluster().shared().deadline();
+        // After this, the backlog has every acknowledged command. The machine's thread must then apply them.
         self.attachment.catch_up(by_lease, deadline).await?;
         self.wait_until_readable(self.thread.backlog.last(), Some(deadline)).await
     }

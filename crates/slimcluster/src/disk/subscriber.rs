@@ -63,6 +63,7 @@ impl<E: StateEvent> DiskSubscriber<E> {
 
     /// The items of [`next`](DiskSubscriber::next), as a stream. It ends after the first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Emitted<E>, EventError>> + Send + Unpin {
+        // Each step returns an item, and the subscriber for the next step. Without the subscriber, the stream ends.
         from_steps(self, |mut this| {
             Box::pin(async move {
                 let next = this.next().await;

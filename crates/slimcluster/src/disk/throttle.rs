@@ -39,6 +39,7 @@ impl TransferThrottle {
     /// How long the piece that is ready for `peer` must wait. Call [`TransferThrottle::resume`] after a pause.
     pub fn pause(&mut self, now: Instant, peer: NodeId, commit: Index) -> Option<Duration> {
         self.0.retain(|transfer| now - transfer.working_since < ENDED_AFTER);
+        // The first piece of a transfer never waits, because no time has been measured yet.
         let Some(transfer) = self.of(peer) else {
             self.0.push(Transfer { peer, began: now, working_since: now, commit, busy_until: now });
             return None;

@@ -41,6 +41,7 @@ const PARTIAL_IMAGE_KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// A number that no other process has.
 pub(super) fn nonce(cluster: &Cluster) -> u64 {
+    // `RandomState` has random keys, so the hash also differs between two starts of one node.
     RandomState::new().hash_one(cluster.node_id())
 }
 
@@ -115,6 +116,8 @@ struct ImageFetcher {
 impl ImageFetcher {
     async fn run(&self) {
         loop {
+            // The machine's thread signals when it needs an image. After a long time without that, delete the file of
+            // an interrupted transfer.
             if timeout(PARTIAL_IMAGE_KEPT_FOR, self.thread.needs_image.notified()).await.is_err() {
                 let mut part = self.files.incoming();
                 let _ = spawn_blocking(move || part.discard()).await;
@@ -134,6 +137,7 @@ impl ImageFetcher {
     /// Returns when this node needs no image any more.
     async fn fetch(&self) -> Result<(), String> {
         let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(self.files.incoming()), PIECE_BYTES);
+        // An empty response means "no image". The first step ignores it, and only makes the first request.
         let mut response = PieceResponse::default();
         let mut rotation = PeerRotation::new();
         let node = self.cluster.node_name();
@@ -154,11 +158,13 @@ impl ImageFetcher {
                     rotation.on_piece();
                     self.set_status(Some(Receiving { index, bytes, of }), None);
                 }
+                // The file is complete, and the replica imports it now.
                 Fetched::Whole => {
                     let name = &self.name;
                     let took = began.elapsed();
                     log!(INFO, node, "the state of {name:?} has arrived, in {sent} bytes and {took:.1?}");
                 }
+                // The peer has not answered, or has no image yet. Pause, unless this node no longer needs one.
                 Fetched::Nothing if request.is_some() => sleep(RETRY_INTERVAL * rotation.backoff_factor).await,
                 Fetched::Nothing => {}
             }
@@ -211,6 +217,7 @@ impl PeerRotation {
 
     /// The peer is alive, and may only need more time for its image. So give it the longer timeout of this round.
     fn on_answer(&mut self) {
+        // The factor is 1 in the first round, 2 in the second, 4 in the third, and so on.
         self.backoff_factor = 1 << self.rounds.saturating_sub(1).min(DOUBLINGS_MAX);
     }
 

@@ -117,6 +117,8 @@ impl Callers {
             }
             Callers::One(caller, parts) => {
                 parts.insert(first, outcomes);
+                // The outcomes come in parts. The map sorts them by position, so joining them gives the order of the
+                // commands.
                 if let Some(caller) = caller.take_if(|_| are_last) {
                     let join = |mut all: Vec<Outcome>, mut part: Vec<Outcome>| {
                         all.append(&mut part);
@@ -140,6 +142,7 @@ pub(super) struct Submits {
 
 impl Submits {
     pub fn add(&mut self, callers: Callers, count: usize, arrived: Instant) -> RequestId {
+        // Reserve one id for each command of the batch.
         let first = self.last + 1;
         self.last += count as u64;
         self.batches.insert(first, (callers, count, arrived));

@@ -81,6 +81,7 @@ impl Arrivals {
     /// Waits while the queue is full.
     pub async fn wait_for_room(&self) {
         while self.0.bytes.get() >= ARRIVED_BYTES_MAX {
+            // The event loop runs on this thread, and empties the queue once it gets its turn.
             tokio::task::yield_now().await;
         }
     }

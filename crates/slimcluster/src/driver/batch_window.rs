@@ -69,11 +69,13 @@ impl BatchWindow {
         let has_group_returned = self.expected > 1 && self.expected < taken.callers + 2 && !self.expects_reads;
         // Waiting for a group pays only if it returns in much less time than an fsync takes.
         let is_quick = (GROUP_MIN..CALLERS_MAX).contains(&group) && now.since(self.began) < sync / 2;
+        // The commands of this group are now in flight. Hold new commands back until the group has its answers.
         if self.group_in_flight_until.is_none() && has_group_returned && is_quick {
             let group_in_flight_until = Some(now + IN_FLIGHT_MAX.min(IN_FLIGHT_SYNCS_MAX * sync));
             *self = BatchWindow { group_in_flight_until, arrived_before: group, ..BatchWindow::default() };
         }
         let Some(until) = self.group_in_flight_until else { return self.wait_for_answered(now, taken, answered) };
+        // The next batch should have the callers that are held in the inbox, and each caller that gets its answer now.
         self.expected = self.expected.max(taken.left) + answered.commands;
         if now >= until {
             *self = BatchWindow::default();
@@ -92,11 +94,13 @@ impl BatchWindow {
 
     /// The usual window: waits for the callers that were just answered.
     fn wait_for_answered(&mut self, now: Instant, taken: Taken, answered: Answered) -> Option<(Threshold, Instant)> {
+        // A window is open only while at least two callers are expected, because one alone forms no batch.
         let was_waiting = self.expected > 1;
         self.expected = self.expected.saturating_sub(taken.callers);
         self.taken += taken.callers;
         // The callers have returned, or the time is up: close this window, and begin the next one.
         if self.expected < 2 || self.end(taken.left) <= now {
+            // Remember how many callers have really come. `end` allows the next window more time for each of them.
             let arrived_before = if was_waiting { self.taken + taken.left } else { self.arrived_before };
             *self = BatchWindow { began: now, arrived_before, ..BatchWindow::default() };
             if taken.left > 0 {

@@ -96,6 +96,7 @@ impl<O: ApplyObserver> EventLoop<O> {
             self.shared.inbox.set_threshold(threshold.unwrap_or_default());
             sleeper.wait(&self.shared.inbox, deadline.into_iter().chain(window_end).min()).await;
         };
+        // No further turn is due (`None`), so the time that the shutdown takes does not count as a stall.
         self.shared.stall_detector.beat(self.clock.now(), None);
         let hung_storage = self.end(end, &mut services).await;
         publisher.stopped("the node was shut down", hung_storage);
@@ -114,6 +115,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         // valid after the read arrived.
         self.shared.inbox.take(work);
         let now = self.clock.now();
+        // The core gets the time once per turn. It writes the date into log entries, and compares it with the peers.
         self.node.begin_turn(now, crate::time::system_date());
         #[cfg(feature = "testing")]
         {
@@ -149,6 +151,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                 request => self.handle_request(request, arrived, answers, services),
             }
         }
+        // The core checks its timeouts only now, so that a heartbeat of this turn prevents an election.
         self.node.end_turn();
         // The core also stops by itself, after it has left the cluster.
         if self.node.is_stopping() {
@@ -219,6 +222,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                 self.node.handle(Input::HandOver { request });
             }
             Request::RaiseFormat(version) => self.node.handle(Input::RaiseFormat(version)),
+            // `damaged: None` means that no stored snapshot has to be replaced.
             Request::TakeSnapshot => self.carry_out(Output::TakeSnapshot { damaged: None }, services),
             // Without a snapshot or a cluster, `answer` is dropped. The `Head` has everything of a backup but the
             // state.
@@ -234,6 +238,7 @@ impl<O: ApplyObserver> EventLoop<O> {
             }
             Request::ReadLog { answer } => {
                 if let (Some(workers), Some(raft)) = (&self.workers, self.node.raft()) {
+                    // The caller may read only entries that are both in this node's storage and committed.
                     let _ = answer.send((workers.reader(), raft.durable_index().min(raft.commit_index())));
                 }
             }
@@ -291,6 +296,7 @@ impl<O: ApplyObserver> EventLoop<O> {
         }
         self.shared.inbox.close();
         if let (TurnOutcome::Stopped, Some(workers), Some(raft)) = (end, &self.workers, self.node.raft()) {
+            // Keep the storage open for a moment, so that a backup can archive the last committed entries.
             self.shared.stop.offer_log(workers.reader(), raft.durable_index().min(raft.commit_index())).await;
         }
         self.workers?.end()

@@ -64,7 +64,7 @@ pub(crate) enum Request {
     Backup {
         answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,
     },
-    /// Ask for the reader of the log, and its last durable entry. There is no answer without a cluster.
+    /// Ask for the reader of the log, and its last durable and committed entry. There is no answer without a cluster.
     ReadLog {
         answer: oneshot::Sender<(Arc<dyn StorageReader>, Index)>,
     },
@@ -132,8 +132,10 @@ impl Request {
         // The send fails if the caller no longer waits.
         match self {
             Request::Submit { commands, mut callers } => {
+                // Answer the whole batch at once: from position 0, with no outcome left to come (`true`).
                 callers.answer(0, vec![Outcome::NotCommitted(io::Refused::ShuttingDown); commands.count()], true);
             }
+            // The earlier attempt may have been committed, so "not committed" could be wrong.
             Request::Resubmit { id, answer } => drop(answer.send(Outcome::Unknown { id })),
             Request::Change { answer, .. } | Request::TransferLeadership { answer } | Request::Leave { answer } => {
                 drop(answer.send(Err(io::Unchanged::Unavailable("this node is stopping".to_owned()))))
@@ -241,6 +243,7 @@ impl Queue {
         if self.closed {
             return Err(Refusal::Stopped);
         }
+        // Requests with `Room::Always` have no load, so they pass even if the queue is full.
         if more.count > 0 && (load.count > QUEUE_MAX.count / divisor || load.bytes > QUEUE_MAX.bytes / divisor) {
             return Err(Refusal::Overloaded);
         }
@@ -275,6 +278,7 @@ const COPIED_BYTES_MAX: usize = 32 << 10;
 impl Inbox {
     pub(crate) fn push(&self, request: Request) -> Result<(), Refusal> {
         let mut queue = self.lock();
+        // The divisor 2 leaves such a request only half of the limits.
         queue.admit(request.load(), if matches!(request.room(), Room::Half { .. }) { 2 } else { 1 })?;
         queue.requests.push_back((request, Instant::now()));
         wake(queue);
@@ -297,8 +301,10 @@ impl Inbox {
             return self.push(Request::Submit { commands, callers: Callers::Each(vec![Some(answer)]) });
         }
         let mut queue = self.lock();
+        // Commands may use the whole queue, so the divisor is 1.
         queue.admit(Load { count: 1, bytes: command.len() }, 1)?;
         let Queue { requests, last_batch, .. } = &mut *queue;
+        // `push` returns false if that batch is full, or is for another machine, codec or version (`kind`).
         if let Some((Request::Submit { commands, callers: Callers::Each(callers) }, _)) = requests.back_mut()
             && commands.push(kind, command)
         {
@@ -357,6 +363,7 @@ impl Inbox {
         {
             let Load { count, bytes } = request.load();
             queue.load = Load { count: queue.load.count - count, bytes: queue.load.bytes - bytes };
+            // A request without a load counts as one here, so that their number in a turn is limited, too.
             taken = Load { count: taken.count + count.max(1), bytes: taken.bytes + bytes };
             work.requests.push((request, arrived));
         }

@@ -130,6 +130,7 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
         next_snapshot: now,
         full_until: now,
     };
+    // The first measurement runs here, because the rest of the start needs the limit.
     let mut pause = watch.poll();
     if let Some(usage) = shared.memory.usage() {
         log!(INFO, node, "it has a {}", limit_text(&usage));
@@ -183,10 +184,12 @@ impl MemoryWatch {
             self.next_limit_lookup = now + LIMIT_LOOKUP_INTERVAL;
         }
         if self.limits.is_empty() {
+            // Without a limit, the caches may grow freely, and the level is `Fine`.
             self.shared.memory.fit_caches(None);
             self.publish(now, None);
             return LIMIT_LOOKUP_INTERVAL;
         }
+        // The sizes of the log and of the newest snapshot, from which the snapshot reserve is estimated.
         let stored = *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner);
         // A measurement fails if the process has no descriptor left. The last one then stays in force.
         let Some(mut usage) = self.measure(now, stored) else { return PAUSE_MAX };
@@ -203,6 +206,7 @@ impl MemoryWatch {
         // The node is full, and a snapshot may help. In memory, it frees the log. On disk, it corrects a reserve for
         // snapshots that is too high, because the estimate may count a cache of the application as state.
         let saved = stored.snapshot.map_or(0, |saved| saved.bytes);
+        // On disk, the reserve is suspect once it is more than twice the size of the last snapshot.
         if self.is_in_memory || usage.snapshot_reserve > saved.saturating_mul(2).max(ESTIMATE_CHECKED_FROM) {
             self.request_snapshot(now, stored.snapshot);
         }
@@ -247,6 +251,7 @@ impl MemoryWatch {
         if is_full {
             self.full_until = now + FULL_DURATION_MIN;
         }
+        // An empty value removes the tag.
         if let Err(error) = self.shared.advertise(|meta| meta.tags.set(MEMORY_TAG, if is_full { FULL } else { "" })) {
             log!(
                 WARN,
@@ -260,8 +265,10 @@ impl MemoryWatch {
     /// Asks for a snapshot, at a limited rate. Deleted data stays in the log and in the old snapshots, and without
     /// writes no new snapshot would replace them.
     fn request_snapshot(&mut self, now: Instant, snapshot: Option<StoredSnapshot>) {
+        // A new snapshot would equal the last one unless entries were applied since.
         if now >= self.next_snapshot && snapshot.is_none_or(|saved| saved.index < self.shared.applied.borrow().index) {
             let bytes = snapshot.map_or(0, |saved| saved.bytes);
+            // The larger the state, the longer the pause before the next request.
             self.next_snapshot = now + FULL_DURATION_MIN + Duration::from_micros(bytes / SAVED_PER_MICROSECOND);
             // The push fails only if the node has stopped.
             let _ = self.shared.inbox.push(Request::TakeSnapshot);

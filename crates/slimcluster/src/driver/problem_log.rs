@@ -30,6 +30,7 @@ impl ProblemLog {
             let effect = if problem.kind.stops_writes() { "commands fail" } else { "the cluster is at risk" };
             log!(WARN, node, problem = problem.name(), "{effect}, because {problem}");
         }
+        // These kinds have no current problem.
         for (name, history) in self.0.iter_mut().filter(|(name, _)| problems.iter().all(|it| it.name() != **name)) {
             // Log the end only of a problem whose beginning was logged.
             if history.since.take().is_some_and(|since| history.warned >= Some(since)) {

@@ -98,6 +98,7 @@ impl Publisher {
         if refresh {
             // Look for a voter that has announced full memory.
             self.shared.memory.check_voters(node);
+            // A blocked log output, and a storage that cannot check its files.
             self.thread_problems = crate::logging::problem().into_iter().chain(self.verify_problem()).collect();
         }
         // The health problems that the core does not know of.
@@ -107,6 +108,7 @@ impl Publisher {
         self.shared.disks.add_to_status(&mut status, &mut added);
         // A problem that is being replaced is listed twice for a moment.
         added.dedup();
+        // Publish the commit index in every iteration, because it causes no new view.
         self.shared.commit_index.store(status.commit.0, Ordering::Relaxed);
         // The indices and the progress of a transfer change all the time. Leave them out of the comparison, so that
         // they alone cause no new view.
@@ -129,8 +131,10 @@ impl Publisher {
         let before = self.shared.view.load();
         let mut view = make_view(node, &self.shared, status);
         view.status.problems.extend_from_slice(&added);
+        // The condition says which work this node takes, and these problems may limit that, too.
         view.status.condition.add_reported(&added);
         self.last_added = added;
+        // Between two refreshes, keep the members and the counters of the previous view.
         if !refresh {
             view.members = Arc::clone(&before.members);
             view.dropped = Arc::clone(&before.dropped);
@@ -146,8 +150,10 @@ impl Publisher {
             self.shared.note(text, None);
         }
         self.problems.update(now, &self.shared.settings.node_name, &view.status.problems);
+        // A refresh that has changed only `last_seen` or the counters must not wake the watchers of the status.
         let differs = changed || !same_members(&before.members, &view.members);
         drop(before);
+        // The services learn of the new state first, before any caller can see the view.
         services.before_view(node);
         self.shared.view.store(Arc::new(view));
         self.events.drain(..).for_each(|event| self.shared.emit(event));
@@ -177,6 +183,7 @@ impl Publisher {
         }
         view.status.stage = Stage::Stopped { reason };
         view.status.problems = Problem::of_stage(&view.status.stage).into_iter().collect();
+        // Only a leader tells how many voters and which zones may fail, and a stopped node hears no leader.
         view.status.tolerates = None;
         view.status.critical_zones = None;
         view.status.role = io::Role::None;
@@ -204,6 +211,7 @@ impl Publisher {
             io::Event::Isolated => EventKind::Isolated,
             io::Event::Reconnected => EventKind::Reconnected,
             io::Event::LeaderChanged(leader) => {
+                // The event does not say when the leader was elected, so `make_leader` gets `None` for that.
                 let members = make_members(node, &self.shared);
                 EventKind::LeaderChanged(
                     leader.map(|leader| make_leader(node, &self.shared, members.iter(), leader, None)),
@@ -216,6 +224,7 @@ impl Publisher {
             io::Event::Warning(text) => EventKind::Warning(text),
             io::Event::ConsensusStopped(reason) => {
                 self.shared.failed.send_replace(Some(reason.as_str().into()));
+                // No state machine will change any more, so the callers that wait for one must get their error.
                 self.shared.wake_watchers();
                 EventKind::ConsensusStopped(reason)
             }
@@ -248,6 +257,7 @@ impl Publisher {
         let new = leader.map(|leader| leader.id);
         let members = node.members();
         let former = members.iter().find(|member| Some(member.id) == self.last_leader && self.last_leader != new);
+        // Keep the last leader while none is known, so that the line about its successor can still name it.
         self.last_leader = new.or(self.last_leader);
         let Some(former) = former else { return String::new() };
         let state = match former.state {

@@ -238,6 +238,7 @@ impl Shared {
     pub fn status(&self) -> Status {
         let view = self.view.load();
         let mut status = view.status.clone();
+        // The version of each state machine on each voter and learner.
         status.machines = self.versions.lock().unwrap_or_else(PoisonError::into_inner).show(&view.configuration);
         let applied = self.applied.borrow().index;
         // The apply thread is ahead of the view, but never reports entry 1, which forms the cluster. So take the larger
@@ -349,6 +350,7 @@ impl Shared {
     }
 
     pub fn end_events(&self) {
+        // Dropping the sender ends the stream of each subscriber.
         self.events.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 

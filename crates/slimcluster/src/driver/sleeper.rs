@@ -58,6 +58,7 @@ impl Sleeper {
         // The election timeout must not expire while the leader's heartbeat is still unread in a socket.
         let must_poll = is_starving || deadline.is_some_and(|deadline| deadline <= self.clock.now());
         self.has_skipped_poll = has_work && !must_poll;
+        // Tokio polls the sockets before it continues a task that has yielded.
         if must_poll {
             tokio::task::yield_now().await;
         }
@@ -74,6 +75,7 @@ impl Sleeper {
     async fn spin(&mut self, inbox: &Inbox, until: Instant) -> bool {
         let mut now = self.clock.now();
         while self.has_several_cpus && now < until && self.spin_policy.allows_spinning(now) {
+            // The first yield is for other threads. The second one polls the sockets, and runs their tasks.
             std::thread::yield_now();
             tokio::task::yield_now().await;
             let yielded_at = std::mem::replace(&mut now, self.clock.now());

@@ -57,6 +57,7 @@ pub(crate) async fn start<T: Send + 'static>(
     let (report, started) = oneshot::channel();
     let thread = std::thread::Builder::new().name(format!("node-{}", settings.node_name));
     let report = move |opened: Result<_, _>| {
+        // A program may exit at once after a failed start, so write the waiting log lines first.
         crate::logging::flush();
         // The send fails if the caller no longer waits.
         drop(report.send(opened.map(handle)));
@@ -107,6 +108,7 @@ fn run(
                     // A custom transport runs on this thread, and may panic.
                     let reason = "the node's event loop panicked";
                     log!(ERROR, node = shared.settings.node_name, "{reason}");
+                    // Publish a last status, because the loop could not. `None`: no storage is known to hang.
                     Publisher::new(shared).stopped(reason, None);
                 }
             }
@@ -130,6 +132,7 @@ struct EndGuard<H: Hooks> {
 impl<H: Hooks> Drop for EndGuard<H> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.take() {
+            // After a panic, the event loop may have skipped these steps. Repeating them does no harm.
             shared.stop.advance_to(StopPhase::NodeEnds);
             shared.inbox.close();
             shared.disks.stop();
@@ -193,6 +196,7 @@ async fn open<H: Hooks>(
     // A list of keys that includes `none` counts as a key here: it accepts plaintext explicitly, like
     // `allow_insecure()`.
     let mut options = BindOptions::new(settings.has_key(), settings.allow_insecure);
+    // With this flag, a multicast group of the wrong IP version fails the start, instead of causing a warning.
     options.depends_on_multicast = needs_others && is_fresh && sources.is_empty();
     let endpoint = plug_ins.transport.bind(options).await?;
     let address = advertised(settings.advertise.as_deref(), endpoint.address, &sources).await?;
@@ -208,6 +212,7 @@ async fn open<H: Hooks>(
     let shared = Arc::new(Shared::new(settings, own, address));
     let settings = &shared.settings;
     let clock = shared.clock();
+    // The random number seeds the core's generator. The node's clock has just started, so the time is zero.
     let node = Node::new(node_options, recovered, random_u64()?, Instant::ZERO).map_err(StartError::State)?;
     let workers = match store {
         Some(store) => {
@@ -229,6 +234,7 @@ async fn open<H: Hooks>(
     if settings.handle_signals {
         stop_on_signals(&shared)?;
     }
+    // This task sleeps until a stop is requested, and then lets the application's servers end before the node.
     spawn_local(stop_after_servers(Arc::clone(&shared)));
     let encryption = Encryption::new(settings.ring.clone()).map_err(StartError::Thread)?;
     let arrivals = Arrivals::new(Arc::clone(&shared));
@@ -314,6 +320,7 @@ fn consensus_options(
     let is_localhost = address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST;
     let listen_first = match &settings.membership {
         _ if is_localhost || !has_discovery => Duration::ZERO,
+        // A running cluster that has this node as a seed contacts it within this time.
         Membership::Swim(swim) => swim.options.finds_seed_within(),
         // A static list names all nodes, so this node finds a running cluster itself.
         Membership::Static(_) => Duration::ZERO,
@@ -333,6 +340,7 @@ fn consensus_options(
             is_discovery_complete: settings.are_seeds_complete,
             listen_first,
             may_vote: raft.may_vote,
+            // Unlike the count above, this one is also set on a node that only joins.
             voters_asked: raft.node_count,
             ..bootstrap
         },

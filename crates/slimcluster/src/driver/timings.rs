@@ -21,6 +21,7 @@ impl Timings {
     /// Counts `count` operations that have each taken `time`.
     pub fn add(&self, time: Duration, count: u64) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        // The bucket is the first one whose bound is at least `micros`.
         self.counts[BOUNDS_MICROS.partition_point(|bound| *bound < micros)].fetch_add(count, Ordering::Relaxed);
         self.sum_micros.fetch_add(micros.saturating_mul(count), Ordering::Relaxed);
         self.last_micros.store(micros, Ordering::Relaxed);

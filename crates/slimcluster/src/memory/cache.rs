@@ -51,6 +51,7 @@ pub(crate) fn cache_budget(usage: &Usage, held: u64) -> u64 {
     let before_refusal = (held + usage.room()).saturating_sub(headroom);
     let before_warning = before_refusal.saturating_sub(usage.warning_room());
     let basic = BASIC_BYTES.min(usage.usable() / BASIC_SHARE_OF_LIMIT);
+    // Stay below the warning if possible. The basic size may cause a warning, but never a refusal.
     let budget = before_warning.max(before_refusal.min(basic));
     // Each shrinking makes the allocator return memory to the system, which is slow. So a small excess may stay.
     if held <= budget + headroom / 2 { budget.max(held) } else { budget }

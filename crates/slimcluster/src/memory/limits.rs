@@ -44,6 +44,8 @@ impl Limits {
     /// The most memory that the system would give to this process, whatever the setting says.
     pub fn of_system() -> Option<u64> {
         let host = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| field(&text, "MemTotal:"));
+        // Ignore the setting (`None`). Only the limit matters here, so the heap and the snapshot reserve are left
+        // empty.
         let nearest = Limits::find(None).measure(Heap::default(), 0).map(|usage| usage.usable());
         host.map(|kib| kib.saturating_mul(1024)).into_iter().chain(nearest).min()
     }
@@ -61,6 +63,7 @@ impl Limits {
 
     fn nearest(&self, status: &str, heap: Heap, snapshot_reserve: u64) -> Option<Usage> {
         let bytes_of = |name| field(status, name).map(|kib| kib.saturating_mul(1024));
+        // `RssAnon` leaves out mapped files, which the kernel can reclaim. Old kernels have only the total.
         let resident = bytes_of("RssAnon:").or_else(|| bytes_of("VmRSS:"))?;
         let used = heap.used_of(resident);
         // Memory that the program has freed, but the allocator has kept.
@@ -72,6 +75,7 @@ impl Limits {
             |origin, limit| Usage { origin, limit, unusable: 0, used, retained, snapshot_reserve, is_setting: false };
         let usages = self.0.iter().filter_map(|limit| match *limit {
             Limit::Setting(bytes) => Some(Usage { is_setting: true, ..own("its setting", bytes) }),
+            // The limit of a cgroup is for all its processes together, so its own count replaces `used`.
             Limit::Cgroup(ref group) => {
                 Some(Usage { used: group.used()?.saturating_sub(retained), ..own("its cgroup", group.limit) })
             }

@@ -29,6 +29,7 @@ impl SnapshotReserve {
 
     /// The size of the reserve, given the newest snapshot, the size of the log, and the memory in use.
     pub fn bytes(&mut self, snapshot: Option<StoredSnapshot>, log_bytes: u64, used: u64) -> u64 {
+        // A new snapshot has the true size of the state, so the growth counts from the present usage again.
         self.used_min = if snapshot == self.snapshot { self.used_min.min(used) } else { used };
         self.snapshot = snapshot;
         let saved = snapshot.map_or(0, |saved| saved.bytes);

@@ -34,6 +34,7 @@ impl Usage {
     /// The new level, given the level `before`. It has hysteresis: leaving a level needs more room than entering it, so
     /// that it does not flap.
     pub fn level(&self, before: Level) -> Level {
+        // A node that is at `level` or worse leaves it only with an eighth of the margin as additional room.
         let slack = |level| if before >= level { self.margin() / 8 } else { 0 };
         match self.room() {
             room if room <= slack(Level::Full) => Level::Full,
@@ -61,6 +62,7 @@ impl Usage {
         // things, and refusing its few keys would not help. The reserve for snapshots stands for the size of the state.
         let by_state =
             if self.is_setting { u64::MAX } else { self.snapshot_reserve.saturating_mul(2).max(MARGIN_OF_SMALL_STATE) };
+        // Usually a fifth of the usable memory.
         (self.usable() / 5).min(by_state).clamp(MARGIN_MIN, MARGIN_MAX)
     }
 

@@ -59,6 +59,7 @@ fn health(all: &mut Metrics, cluster: &Cluster, status: &Status) {
 }
 
 fn nodes(all: &mut Metrics, cluster: &Cluster, status: &Status) {
+    // These three states always get a sample, also while no member has them.
     let mut members =
         BTreeMap::from([MemberState::Alive, MemberState::Suspect, MemberState::Dead].map(|state| (state, 0)));
     cluster.members().iter().for_each(|member| *members.entry(member.state).or_default() += 1);
@@ -141,6 +142,7 @@ fn tables(all: &mut Metrics, cluster: &Cluster) {
 
 fn histogram(timings: &Timings) -> Histogram {
     let buckets = timings.buckets();
+    // The buckets are cumulative, so the last one has the total.
     Histogram { count: buckets.last().map_or(0, |(_, count)| *count), sum: timings.sum_seconds(), buckets }
 }
 

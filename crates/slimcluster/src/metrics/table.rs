@@ -112,6 +112,7 @@ impl Cluster {
             let (table, rows) = tables.entry(source.table.name).or_insert((source.table.clone(), BTreeMap::new()));
             for (name, mut values) in (source.rows)() {
                 values.resize(table.columns.len(), 0);
+                // If two tables of one name have the same row, the first one counts.
                 rows.entry(name).or_insert(values);
             }
         }

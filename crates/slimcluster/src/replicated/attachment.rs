@@ -114,6 +114,7 @@ impl Attachment {
                 .prefix(kind.codec)
                 .ok_or_else(|| Refused::Codec("the proof of its hold (its fence) is too long".to_owned()))?;
             bytes.splice(..0, prefix);
+            // The prefix has the original codec. This id tells each node to check the fence before it decodes the rest.
             kind.codec = CODEC_FENCED;
         }
         let bytes_max = ProposalOptions::default().command_bytes_max;
@@ -148,6 +149,7 @@ impl Attachment {
                 Ok((id, index, reply))
             }
             Outcome::NotCommitted(refused) => Err(self.refused(refused).into()),
+            // A halted node can never learn the outcome, so report the halt instead.
             Outcome::Unknown { id } => Err(self.halted(id).unwrap_or(SubmitError::Unknown { id })),
             Outcome::Forgotten { id } => Err(self.halted(id).unwrap_or(SubmitError::Forgotten { id })),
         }
@@ -169,10 +171,13 @@ impl Attachment {
     /// Waits until the host has applied every command that any node acknowledged before this call.
     pub async fn catch_up(&self, by_lease: bool, deadline: Instant) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
+        // The state can be read only once the log has registered the machine.
         if self.id.get().is_none() {
             self.machine_id(deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         }
         let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
+        // `on_waited` records that the program has waited for the cluster. A state machine that it attaches from now on
+        // causes a warning; see `late_attach.rs`.
         wait_applied(shared, index, deadline).await.inspect(|()| shared.late_attach.on_waited())
     }
 
@@ -185,6 +190,7 @@ impl Attachment {
         let is_recent = self.cluster.shared().clock().now().since(mark.heard) < UNCONFIRMED_AGE_MAX;
         match mark.index.filter(|_| is_recent && self.id.get().is_some()) {
             Some(index) => wait_applied(self.cluster.shared(), index, deadline).await.map(|()| Some(mark)),
+            // Fall back to the usual read with a quorum round (`false`: no lease), which needs no later confirmation.
             None => self.catch_up(false, deadline).await.map(|()| None),
         }
     }
@@ -211,6 +217,7 @@ impl Attachment {
     /// Fails until this node has caught up after its start. An earlier local read could go back in time.
     pub fn check_local(&self) -> Result<(), ReadError> {
         let shared = self.cluster.shared();
+        // The machine is listed once the log has registered it, and it has its state.
         let is_loaded = shared.machines.borrow().contains_key(&*self.name);
         if !is_loaded && shared.applied.borrow().halted.is_some() {
             return Err(ReadError::failed(shared));
@@ -307,6 +314,7 @@ async fn wait_applied(shared: &Shared, index: Index, deadline: Instant) -> Resul
     };
     match waited {
         Some(Ok(applied)) if applied.index >= index => Ok(()),
+        // The node has halted before it reached `index`.
         Some(Ok(_)) => Err(ReadError::failed(shared)),
         Some(Err(_)) => Err(ReadError::ShuttingDown),
         None => Err(ReadError::Behind),

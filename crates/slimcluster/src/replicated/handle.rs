@@ -88,6 +88,7 @@ impl<S: StateMachine> Replicated<S> {
         let span = tracing::debug_span!("submit", machine = self.name(), command = tracing::field::Empty);
         // Commands name their machine by an id, which the log assigns once the cluster has formed.
         let machine = self.attachment.known_id().await?;
+        // The first `?` is for the encoding, and the second one for the queue into the event loop.
         let outcome =
             span.in_scope(|| self.encoded(machine, &command, |kind, bytes| self.attachment.send(kind, bytes)))??;
         // The future of a waiting caller must not keep a second copy.

@@ -20,6 +20,7 @@ impl<S: StateMachine> Replicated<S> {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn read<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
+        // `false`: a majority confirms the read, not the leader's lease.
         self.read_latest(false, read).await
     }
 
@@ -41,6 +42,7 @@ impl<S: StateMachine> Replicated<S> {
     }
 
     async fn read_latest<R>(&self, by_lease: bool, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
+        // This gets the leader's commit index (Raft's ReadIndex), and waits until this node has applied it.
         self.attachment.catch_up(by_lease, self.cluster().shared().deadline()).await?;
         self.read_applied(read)
     }

@@ -61,6 +61,7 @@ impl<S: StateMachine> Replicated<S> {
                 Some(commands) => self.submit_part(commands).await,
                 None => Ok(Vec::new().into_iter()),
             };
+            // Restore the order of the list. Each command that was not refused takes the next outcome.
             for refused in part.refused {
                 let result = match (refused, &mut outcomes) {
                     (Some(refused), _) => Err(SubmitError::from(*refused)),
@@ -92,6 +93,7 @@ impl<S: StateMachine> Replicated<S> {
                 // Begins a batch with this command, and reserves room for the remaining ones at the same size, plus
                 // four bytes for each length.
                 let begin = || CommandBuffer::new(kind, bytes, (commands.len() + 1).saturating_mul(bytes.len() + 4));
+                // `push` fails if the batch is full, or if the command has another `kind` (codec or version).
                 match &mut part.commands {
                     Some(batch) => *next = (!batch.push(kind, bytes)).then(begin),
                     None => part.commands = Some(begin()),

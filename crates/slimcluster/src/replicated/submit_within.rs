@@ -35,6 +35,7 @@ impl<S: StateMachine> Replicated<S> {
         let attachment = &self.attachment;
         let retries = Retries::new(time);
         let machine = retries.known_id(attachment).await?;
+        // Encode only once. Each attempt sends a copy, because `send` may take the buffer.
         let (kind, bytes) = self.encoded(machine, &command, |kind, bytes| (kind, bytes.clone()))?;
         drop(command);
         let attempt = || async {
@@ -61,6 +62,7 @@ impl Retries {
     pub async fn known_id(&self, attachment: &Attachment) -> Result<MachineId, Refused> {
         loop {
             match attachment.known_id().await {
+                // The guard sleeps, and is true only if another attempt should follow.
                 Err(refused) if self.pause(pause_after(&refused)).await => {}
                 machine => return machine,
             }

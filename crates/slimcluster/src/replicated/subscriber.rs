@@ -76,6 +76,7 @@ impl<S: StateMachine> Replicated<S> {
         &self,
         read: impl FnOnce(&S) -> R,
     ) -> Result<(R, Subscriber<S, E>), ReadError> {
+        // Take the position within the read, because no command is applied meanwhile.
         let (value, place) = self
             .read(|state| {
                 // Begin at the applied index if that is after the last event. A later position is more likely to be
@@ -112,6 +113,7 @@ impl<S: StateMachine, E: StateEvent> Subscriber<S, E> {
 
     /// The items of [`next`](Subscriber::next), as a stream. It ends after the first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Emitted<E>, EventError>> + Send + Unpin {
+        // Each step returns an item, and the subscriber for the next step. Without the subscriber, the stream ends.
         from_steps(self, |mut this| {
             Box::pin(async move {
                 let next = this.next().await;

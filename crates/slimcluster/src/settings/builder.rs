@@ -342,6 +342,7 @@ impl ClusterBuilder {
             || (is_durable || deployment.is_some()) && environment::wants_backups(values::variable);
         settings.lacks_backups = wants_backups && settings.has_consensus() && !known_variables.covers(BACKUP);
         if let Some(deployment) = deployment {
+            // Apply the operator's variables again, in case the program has overwritten them.
             deployment.enforce(&mut settings, &plug_ins)?;
             environment::warn_of_template_leftovers(&settings.cluster_id, &settings.node_name);
         }
@@ -400,6 +401,7 @@ impl ClusterBuilder {
         settings.zone = zone.map(|(origin, name)| checked_zone(origin, name)).transpose()?;
         // Until `Cluster::serve` says otherwise, the tags describe the HTTP server as one of the program.
         announce_http(&mut settings.meta, HttpServer::Custom);
+        // For the key and the following settings, a value of the builder has priority over the environment variable.
         let key = self.key.map_or_else(KeySource::from_environment, |key| Ok(Some(key)))?;
         settings.ring = key.map_or_else(|| Ok(Keyring::plaintext()), KeySource::read)?;
         settings.requires_token =
@@ -425,6 +427,7 @@ impl ClusterBuilder {
             ),
             None => environment::sql_cache()?,
         };
+        // Gossip tells the other members whether this node takes part in consensus.
         settings.meta.consensus = settings.has_consensus();
         Ok((settings, plug_ins))
     }
@@ -443,6 +446,8 @@ impl ClusterBuilder {
         self.only_joins_in = Some(self.wal_directory());
         let only_joins = self.deployment.as_ref().is_some_and(|given| given.joins || given.never_votes);
         let raft = self.settings.consensus.as_mut()?;
+        // `take` clears the flag, and returns its old value. The operator's variables clear it only in `finish`, so
+        // they need a check of their own here.
         (std::mem::take(&mut raft.may_found) && !only_joins).then_some(raft.node_count)
     }
 }

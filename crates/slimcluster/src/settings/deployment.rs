@@ -111,6 +111,7 @@ fn overridden_variables(given: &Raft, used: &Raft) -> impl Iterator<Item = &'sta
             ("SLIMCLUSTER_LEASES", format!("{:?}", raft.lease_drift)),
         ]
     };
+    // `Raft::nodes(1)` only supplies the defaults.
     let all = values(given).into_iter().zip(values(used)).zip(values(&Raft::nodes(1)));
     let others =
         all.filter(|((given, used), default)| given != used && given != default).map(|((given, _), _)| given.0);
@@ -119,6 +120,7 @@ fn overridden_variables(given: &Raft, used: &Raft) -> impl Iterator<Item = &'sta
 
 /// Whether the directory has files, or this process could write there.
 fn could_hold_data(directory: &Path) -> bool {
+    // A directory that does not exist yet would be created in its nearest existing parent.
     let nearest = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     has_content(directory) || access(nearest, Access::WRITE_OK | Access::EXEC_OK).is_ok()
 }

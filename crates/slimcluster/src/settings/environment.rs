@@ -31,6 +31,7 @@ pub(crate) fn builder_from_env() -> Result<ClusterBuilder, StartError> {
     match development::data() {
         Some(data) => build_from_variables(&development::variable, Some(data)),
         None => build_from_variables(&values::variable, None).map_err(|mut error| {
+            // This is the first required variable, so the error names it if nothing is set. Explain how to try a node.
             if let StartError::Missing { variable: "SLIMCLUSTER_NODES", remedy } = &mut error {
                 remedy.push_str(development::HINT);
             }
@@ -50,6 +51,7 @@ fn build_from_variables(
     let variable = |name| variable(name).inspect(|_| read_names.borrow_mut().push(name));
     let variables = Variables(&variable);
     let remedy = "give tcp, or quic to a program that calls slimcluster_quic::from_env()";
+    // This only checks the value. `slimcluster_quic` handles `quic` itself, and passes `tcp` on to this function.
     variables.read("SLIMCLUSTER_TRANSPORT", |text| values::word(text, &["tcp"]).map_err(|_| remedy.to_owned()))?;
     let nodes = variables.read("SLIMCLUSTER_NODES", values::nodes)?;
     let joins = variables.flag("SLIMCLUSTER_JOIN")?;
@@ -57,6 +59,7 @@ fn build_from_variables(
     let seeds = variables.get("SLIMCLUSTER_SEEDS").unwrap_or_default();
     let seeds = values::list(&seeds);
     let transport = IpTransport::from_variables(variable)?;
+    // A node that forms a cluster by itself needs no way to find others.
     let is_alone = nodes == Some(1) && !joins && !never_votes;
     let finds_others = !seeds.is_empty() || variables.get("SLIMCLUSTER_MULTICAST").is_some();
     // `get` removes spaces and quotes around a value.
@@ -264,6 +267,7 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         let http = self.read("SLIMCLUSTER_HTTP", values::address)?;
         let Some(http) = http.filter(|http| http.ip().is_unspecified()) else { return Ok(builder) };
         let advertised = with_port(&host, http.port());
+        // `with_port` puts an IPv6 address into brackets.
         if http.is_ipv4() && advertised.starts_with('[') {
             let remedy = format!("this serves only IPv4, but {host} is advertised: give [::]:{}", http.port());
             return Err(StartError::option("SLIMCLUSTER_HTTP", http, remedy));

@@ -44,6 +44,7 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
         if let Some(time) = self.read("SLIMCLUSTER_PROBE_INTERVAL", |text| time_in(text, 10 * MILLISECOND..=MINUTE))? {
             swim = swim.probe_interval(time).probe_timeout(time / 2);
         }
+        // The timeout must be below the interval, to leave time for the indirect probes.
         let longest = swim.options.probe_interval - MILLISECOND;
         let timeout = self.read("SLIMCLUSTER_PROBE_TIMEOUT", |text| {
             time_in(text, MILLISECOND..=longest)
@@ -68,6 +69,7 @@ impl<F: Fn(&'static str) -> Option<String>> Variables<F> {
 fn election_timeout(text: &str) -> Result<Range<Duration>, String> {
     let text = values::clean(text);
     let (start, end) = text.split_once("..").map_or((text, None), |(start, end)| (start, Some(end)));
+    // The range must be at least one heartbeat interval wide, and that interval may be a quarter of `start`.
     let range = time_in(start, 10 * MILLISECOND..=MINUTE)
         .and_then(|start| Ok(start..end.map_or(Ok(2 * start), |end| time_in(end, start + start / 4..=2 * MINUTE))?));
     range.map_err(|_| {

@@ -14,8 +14,10 @@ use slimcluster_seal::Keyring;
 
 /// The value without white space, line ends, a byte order mark and quotes around it.
 pub fn clean(text: &str) -> &str {
+    // The two characters are the byte order mark and the zero-width space.
     let text = text.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&c));
     let quotes = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}')];
+    // Clean the inner text again, because it may have further spaces or quotes.
     quotes.iter().find_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(*close)).map_or(text, clean)
 }
 
@@ -91,6 +93,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let text = clean(text).to_lowercase();
     let with_units =
         || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok();
+    // Try a plain number of seconds first.
     let found = text.parse().map_or_else(|_| with_units(), |seconds| Duration::try_from_secs_f64(seconds).ok());
     found.ok_or_else(|| "give a number of seconds, or a time such as 60s, 500ms or 1h30m".to_owned())
 }
@@ -197,6 +200,7 @@ pub fn keys(text: &str) -> Result<Keyring, String> {
     if text.contains('#') {
         return Err("it contains a comment; give only the key".to_owned());
     }
+    // The parser of `Keyring` takes a list with commas, so normalize all other forms to that.
     list(text).join(",").to_lowercase().parse::<Keyring>().map_err(|error| error.to_string())
 }
 

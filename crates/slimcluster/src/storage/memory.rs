@@ -94,6 +94,7 @@ impl Log {
             self.bytes = 0;
         }
         for run in &write.runs {
+            // The summary refuses a run that does not continue the log, so it comes first.
             self.summary.splice(run).map_err(|error| error.to_string())?;
             self.splice(run.clone());
         }
@@ -120,6 +121,7 @@ impl Log {
         while let Some(last) = self.runs.last_entry().filter(|last| last.get().last() >= first) {
             let before = last.remove();
             self.bytes -= before.encoded_len();
+            // The new run may begin in the middle of this one. Keep the entries before it.
             if let Some(kept) = before.slice(before.first(), first.prev()) {
                 self.insert(kept);
             }
@@ -135,6 +137,7 @@ impl Log {
     /// Like [`StorageReader::fetch`]. Returns nothing if `first` is not in the log.
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Vec<Run> {
         let mut runs = Vec::new();
+        // The run that contains `first` is the last one that begins at or before it.
         let Some((&start, _)) = self.runs.range(..=first).next_back() else { return runs };
         if first > last || first > self.summary.last().index {
             return runs;
@@ -164,6 +167,7 @@ struct Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
+        // Refuse further pieces, so that a thread that still writes a snapshot ends soon.
         self.snapshots.close();
     }
 }
@@ -199,6 +203,7 @@ impl StorageWriter for Writer {
     }
 
     fn keep_snapshot(&mut self, baseline: &Baseline) -> Result<(), StorageError> {
+        // This also deletes all snapshots before the previous one.
         self.snapshots.keep(baseline.last.index);
         Ok(())
     }
@@ -209,6 +214,7 @@ impl StorageWriter for Writer {
         Ok(false)
     }
 
+    // The addresses only serve a restart, which this storage does not survive.
     fn remember_peers(&mut self, _: &[KnownPeer]) -> Result<(), StorageError> {
         Ok(())
     }

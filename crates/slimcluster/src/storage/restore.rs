@@ -111,11 +111,13 @@ impl StagedRestore {
                 check_cluster_id(id)?;
                 // A clone with another cluster id cannot disturb the original cluster, so it need not ask.
                 asks_first = false;
+                // The uuid of a cluster is a hash of its id and its founders, so compute it again for the new id.
                 backup.head.uuid = founding_uuid(id, &backup.head.founders);
                 id.clone_into(&mut backup.head.cluster_id);
             }
             let staging = Staging::begin(directory)?;
             let ids = FreshIds { node: NodeId(random_u128()?), store: StoreId(random_u128()?) };
+            // This creates a store with the state of the backup. The node is no voter in it yet.
             let mut wal = backup.restore(staging.disk()?, ids)?;
             // Each run of entries must continue the log: at the next index, and with the hash of the log so far.
             let mut next = (backup.head.baseline.last.index.next(), backup.head.baseline.chain);

@@ -80,6 +80,8 @@ impl Storage for Wal {
 /// Like [`Storage::open`].
 pub fn open_log_on(disk: Arc<dyn Disk>, sizes: Options, options: &OpenOptions) -> Result<Opened, StorageError> {
     let fresh = FreshIds { node: options.node, store: options.store };
+    // If the store is damaged, this creates a new one beside it, and `recovered` reports the damage. `fresh` has the
+    // ids for a new store.
     let (wal, recovered) = slimcluster_wal::Wal::open_or_repair(disk, sizes, &options.cluster_id, fresh)?;
     let reader = Arc::new(wal.reader());
     let snapshots = Arc::new(wal.snapshots());

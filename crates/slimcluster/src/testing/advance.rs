@@ -48,6 +48,7 @@ impl<T> TestCluster<T> {
             wait_for(Instant::now() + TASKS_BEGIN_WITHIN, || have_tasks_begun(&nodes).then_some(()).ok_or(())).await;
         let cut: Vec<Cluster> = cut.into_iter().map(|(_, cluster)| cluster).collect();
         let jumped = jump(&leader, &nodes, &cut, time).await;
+        // All nodes share this clock. Its sleepers wake only now, so that they find the state after the jump.
         leader.time().wake_sleepers();
         jumped.map_err(|error| TestError::Unavailable { reason: error.to_string() })
     }
@@ -55,7 +56,9 @@ impl<T> TestCluster<T> {
 
 fn have_tasks_begun(nodes: &[Cluster]) -> bool {
     let tasks: Vec<_> = nodes.iter().flat_map(Cluster::tasks).collect();
+    // A task counts as begun if it has left the stage `Waits` on at least one node.
     let has_begun = |name| tasks.iter().any(|(other, progress)| other == name && progress.stage != TaskStage::Waits);
+    // A schedule must also have stored its start time, and no shard may still be moving.
     tasks.iter().all(|(name, _)| has_begun(name))
         && nodes.iter().all(|node| node.have_schedules_begun() && node.have_shards_settled())
 }
@@ -77,6 +80,7 @@ fn jump<'a>(
         for cluster in cut {
             cluster.end_locks().await;
         }
+        // `log_time` appends an entry, waits until it is applied, and returns its time.
         let goal = leader.log_time().await? + time;
         let began = Instant::now();
         leader.time().skip(time);

@@ -250,6 +250,7 @@ fn name_of(node: usize) -> String {
 }
 
 fn port_of(node: usize) -> u16 {
+    // The memory network refuses port 0.
     node as u16 + 1
 }
 

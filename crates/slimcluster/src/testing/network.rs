@@ -80,6 +80,7 @@ impl DatagramSocket for Filtered<Box<dyn DatagramSocket>> {
     }
 
     fn try_send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+        // As in a real partition, the datagram is lost without an error. Filtering the sender covers both directions.
         self.filter.check(to).map_or(Ok(()), |()| self.inner.try_send(bytes, to))
     }
 }

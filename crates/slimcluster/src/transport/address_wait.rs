@@ -80,6 +80,7 @@ impl Display for Missing<'_> {
 
 /// Whether the host lacks this address. That includes an IPv6 address while the system checks that it is unique.
 pub(crate) fn is_absent(mut address: SocketAddr) -> bool {
+    // Bind any free port, because only the IP address is in question.
     address.set_port(0);
     UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }

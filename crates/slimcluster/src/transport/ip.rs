@@ -104,12 +104,14 @@ impl IpTransport {
         let mut wait = AddressWait::new(options.address_wait_max);
         loop {
             let found = self.resolve().await;
+            // `allowed` refuses a wrong address at once, without a wait. `is_absent` is true while the host lacks it.
             let missing = match found {
                 Ok(wanted) if is_absent(self.allowed(wanted, options)?) => Missing::Address(wanted),
                 Ok(wanted) => return Ok(wanted),
                 Err(_) => Missing::Name(&self.host),
             };
             if !wait.waits_for(missing).await {
+                // The time is up. An absent address is still returned, so that binding it fails with the usual error.
                 return found;
             }
         }

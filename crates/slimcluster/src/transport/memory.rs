@@ -59,6 +59,7 @@ impl Transport for MemoryTransport {
             let (datagrams, datagrams_received) = mpsc::channel(DATAGRAMS_MAX);
             let (streams, streams_accepted) = mpsc::channel(BACKLOG);
             let mut mailboxes = self.network.lock();
+            // A stopped node leaves its mailbox behind with closed channels. Its port is then free again.
             if mailboxes.get(&address).is_some_and(|mailbox| !mailbox.streams.is_closed()) {
                 return Err(StartError::address(
                     address,

@@ -77,6 +77,7 @@ pub(super) async fn join(
     let interfaces = loop {
         let found = matching_interfaces(group.address, bound)
             .map_err(|error| refuse(format!("the interfaces of this host cannot be listed ({error})")))?;
+        // A node on all addresses waits for a real network, as at boot. After the timeout, it takes what there is.
         let lacks_network = bound.is_unspecified() && !found.iter().any(|interface| interface.leads_out);
         if !lacks_network || !wait.waits_for(Missing::Network).await {
             break found;
@@ -168,6 +169,7 @@ impl Multicast {
                 join(&|socket| socket.join_multicast_v4(&group, &address))?;
                 sender.set_multicast_if_v4(&address)?;
                 sender.set_multicast_ttl_v4(1)?;
+                // The other nodes of this host get the announcements only through this loopback.
                 sender.set_multicast_loop_v4(true)?;
             }
             (IpAddr::V6(group), _) => {

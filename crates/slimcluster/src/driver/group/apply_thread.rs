@@ -76,6 +76,7 @@ pub(super) struct ApplyThread<O> {
 impl<O: ApplyObserver> ApplyThread<O> {
     pub fn start(node_name: &str, host: Host, observer: O, shared: Arc<Shared>) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
+        // The speed of the machines is unknown, so the first slice has one entry. `step` then adapts the size.
         let applier = Applier { host, observer, entries_max: 1, warned_at: None };
         let work = Arc::new(SharedApplier { applier: Mutex::new(applier), queued: AtomicUsize::new(0), shared });
         // This queue needs no limit, because the host begins only one snapshot and two samples at a time.
@@ -93,6 +94,7 @@ impl<O: ApplyObserver> ApplyThread<O> {
         let builder = std::thread::Builder::new().name(format!("apply-{node_name}"));
         let thread = builder.spawn(move || {
             on_thread.run(&queue, &snapshot_jobs);
+            // Closing the queue ends the snapshot thread after its remaining jobs.
             drop(snapshot_jobs);
             if let Err(panic) = writer.join() {
                 resume_unwind(panic);
@@ -185,6 +187,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
                     Some(applied) => self.publish(&mut applier, applied),
                     // The next entry must wait for a sample. Go round again, so that `take_sample` takes it.
                     None if applier.host.has_stopped_for_sample() => {}
+                    // No entry can be applied now. Sleep until the next job comes, or until a sample is due.
                     None => break applier.host.sample_timeout().map_or(Duration::MAX, |at| at.since(clock.now())),
                 }
                 drop(applier);
@@ -206,6 +209,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             self.shared.change_versions(|known| known.note_snapshot(self.shared.view.load().own));
         }
         let work = match snapshot {
+            // Frozen copies do not change, so the snapshot thread can write them while commands go on.
             Some(snapshot) if snapshot.is_frozen() => SnapshotJob::Write(snapshot),
             // The lock keeps the event loop from applying commands meanwhile.
             Some(snapshot) => SnapshotJob::ReadBack(snapshot.write()),
@@ -220,6 +224,8 @@ impl<O: ApplyObserver> SharedApplier<O> {
         let Applier { host, observer, .. } = &mut *self.applier();
         let checks = match finished {
             SnapshotJobResult::Snapshot { written, checks } => {
+                // `None` if a newer snapshot has replaced this one, or if an on-disk state machine must sync first. In
+                // the latter case, `take_snapshot` reports it later.
                 if let Some(taken) = host.end_snapshot(written) {
                     self.shared.inbox.report(Input::SnapshotTaken(taken));
                 }
@@ -230,6 +236,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
                 checks
             }
             SnapshotJobResult::Sample { sampled, cost } => {
+                // The host adapts the period of the samples to their processor time.
                 host.end_sample(&sampled, cost);
                 observer.on_sample(sampled.sample, sampled.is_requested);
                 sampled.checks
@@ -283,6 +290,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
         if !applier.host.is_inline() || !applier.fits_slice(&runs) {
             return Some(Job::Apply(runs));
         }
+        // If a sample was already planned, the apply thread already sleeps with a timeout for it.
         let had_timer = applier.host.awaits_sample();
         applier.host.apply(runs);
         let mut began = Instant::now();
@@ -340,6 +348,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             let node = &self.shared.settings.node_name;
             log!(INFO, node, "entry {at} has converted the data of release 0.1.0; older builds cannot open it");
         }
+        // The built-in services act before and after readers can see the slice; see `ApplyObserver`.
         applier.observer.before_publish(&self.shared);
         // A halted state machine, as after a panic in `apply`, applies nothing more. Its callers must not wait for it.
         let halted = match &applied.waiting {
@@ -404,11 +413,13 @@ impl<O> Applier<O> {
         let before = self.host.applied();
         let applied = self.host.step(Budget { entries_max: self.entries_max, bytes_max: SLICE_BYTES_MAX });
         let end = clock.now();
+        // The host relates the log time to the clock, so that it can time a sample while no entries come.
         self.host.note_time(end);
         // The clock counts microseconds, and a quick slice takes less.
         let took = end.since(begin).max(Duration::from_micros(1));
         let count = self.host.applied().0 - before.0;
         if count > 0 {
+            // The number of entries that would take one `SLICE` at this speed.
             let of_slice = u128::from(count) * SLICE.as_nanos() / took.as_nanos();
             self.entries_max = usize::try_from(of_slice).unwrap_or(usize::MAX).clamp(1, SLICE_ENTRIES_MAX);
         }

@@ -45,6 +45,7 @@ impl Batching {
 
     fn pause_for(&self, time: Duration, now: Instant) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        // The wait below returns at once if this is false, and early if `on_caller_waiting` clears it.
         state.is_pausing = state.awaited_at.is_none_or(|at| now - at >= AWAITED_FOR);
         let waited = self.ended.wait_timeout_while(state, time, |state| state.is_pausing);
         waited.unwrap_or_else(PoisonError::into_inner).0.is_pausing = false;

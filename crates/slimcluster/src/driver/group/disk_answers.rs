@@ -44,6 +44,8 @@ impl DiskAnswers {
     pub fn wait(&self, index: Index) -> Awaited {
         let (answer, awaited) = oneshot::channel();
         let mut answers = self.lock();
+        // The command is already applied, so its reply is either unclaimed or lost. After `close`, neither branch keeps
+        // `answer`, and dropping it tells the caller that the machine has stopped.
         if index <= answers.through {
             let reply = answers.unclaimed.remove(&index);
             answers.unclaimed_bytes -= reply.as_ref().map_or(0, size);

@@ -95,6 +95,7 @@ impl DiskThread {
             wake,
             thread: Default::default(),
         });
+        // The replica needs the backlog and the stop flag of this value, so the caller's closure builds it only now.
         let replica = replica(&disk);
         let on_thread = Arc::clone(&disk);
         let shared = Arc::clone(shared);
@@ -106,6 +107,7 @@ impl DiskThread {
 
     fn run(&self, mut replica: Replica, woken: &Receiver<()>, shared: &Shared) {
         let clock = shared.clock();
+        // The bookmark at which the thread last ran out of work. A different one shows that it has applied a batch.
         let mut last_batch = None;
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
             // Fix the floor before the next step. If it were fixed later, it could include a slow command, and local
@@ -148,6 +150,7 @@ impl DiskThread {
         // The node has been ready once since its start, and the log has registered this machine.
         let has_caught_up =
             || shared.was_ready.load(Ordering::Relaxed) && shared.machines.borrow().contains_key(&self.name);
+        // `backlog.last()` is the newest command that the apply thread has queued for this machine.
         let known = self
             .local_read_floor
             .get()
@@ -202,6 +205,7 @@ impl DiskThread {
         };
         let problem =
             text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slow_apply_problem(&health));
+        // `difference` is set if a peer's replica differs, and `reported` has the machine's own problems.
         (problem.iter().chain(&health.difference).chain(&health.reported).cloned().collect(), health.receiving)
     }
 
@@ -212,6 +216,7 @@ impl DiskThread {
         let applied = self.availability.borrow().readable?.index();
         let is_explained = health.reported.iter().any(|problem| problem.kind.stops_writes());
         let text = format!("{:?} has applied none of its waiting commands for seconds", self.name);
+        // Commands wait only if the backlog has a later one than the state.
         (applied < self.backlog.last().index && !is_explained).then(|| Problem::new(ProblemKind::SlowApply, text))
     }
 
@@ -224,6 +229,7 @@ impl DiskThread {
     /// A machine that does not return in time is left running. It keeps its folder locked until it ends.
     pub(super) fn join(&self) {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // A thread that has left its loop only closes its files, so it gets more time.
         let is_closing = || self.availability.borrow().has_ended;
         let ends = |thread| ends_within(END_WAIT_MAX, &thread) || is_closing() && ends_within(CLOSE_WAIT_MAX, &thread);
         if !thread.is_none_or(ends) {

@@ -38,6 +38,7 @@ impl<S: StateMachine> Traced<S> {
 
     /// Runs `change`, and then wakes the callers. If `change` panics, the apply thread halts, and wakes them instead.
     fn change_and_wake<R>(&self, change: impl FnOnce() -> R) -> R {
+        // The end of the journal moves if `change` emits an event. Only then are the subscribers woken.
         let before = self.machine.journal().end();
         let result = change();
         self.wakers.state.notify_waiters();
@@ -90,6 +91,7 @@ impl<S: StateMachine> Machine for Traced<S> {
         self.machine.type_name()
     }
 
+    // An `Era` has the format version of the log, which decides the encodings that the machine may write.
     fn follow_era(&self, era: Era) {
         self.machine.follow_era(era);
     }
@@ -118,6 +120,7 @@ impl<S: StateMachine> Machine for Traced<S> {
         self.change_and_wake(|| self.machine.restore(state))
     }
 
+    // The state was restored from a snapshot at `index`. Wake the subscribers, because they may have missed events.
     fn continue_after(&self, index: Index) {
         self.change_and_wake(|| self.machine.continue_after(index));
     }

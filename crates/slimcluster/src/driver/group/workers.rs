@@ -54,6 +54,8 @@ impl<O: ApplyObserver> Workers<O> {
             description,
             shared: Arc::clone(shared),
         };
+        // On-disk state machines keep their files in the same data directory, and must be able to wake the apply
+        // thread.
         shared.disks.start(workers.snapshots.folder(), durability, workers.apply.waker());
         Ok(workers)
     }
@@ -63,19 +65,23 @@ impl<O: ApplyObserver> Workers<O> {
         match output {
             Output::Write(write) => self.wal.send(write_queue::Job::Write(write)),
             Output::RememberPeers(peers) => self.wal.send(write_queue::Job::RememberPeers(peers)),
+            // A restart will begin with this snapshot.
             Output::KeepSnapshot(baseline) => self.wal.send(write_queue::Job::KeepSnapshot(baseline)),
             // The node has its data again from its peers, so the damaged files can be moved aside.
             Output::GiveUpDamaged => self.wal.send(write_queue::Job::GiveUpDamaged),
             Output::FreeLog(baseline) => self.wal.send(write_queue::Job::FreeLog(baseline)),
+            // Read these entries back from the log.
             Output::Fetch { group, first, last, bytes_max } => self.read.fetch(group, first, last, bytes_max),
             Output::ReadPiece { to, index, piece } => self.read.read_piece(to, index, piece),
             Output::Restore(baseline) => self.apply.send(Job::Restore(baseline)),
             Output::Apply(runs) => self.apply.apply(runs),
+            // On-disk state machines may now apply the commands up to `index`, because the log has them durably.
             Output::Durable(index) => self.shared.disks.on_durable(index),
             // The node has taken a new id.
             Output::Renamed { node, generation } => self.apply.send(Job::ChangeOwner(node, generation)),
             // `damaged` names a stored snapshot that the new one must replace.
             Output::TakeSnapshot { damaged } => self.apply.send(Job::TakeSnapshot { damaged }),
+            // Store a piece of another node's snapshot.
             Output::Receive { index, piece } => self.apply.send(Job::Receive(index, piece)),
             output => return Some(output),
         }
@@ -105,6 +111,7 @@ impl<O: ApplyObserver> Workers<O> {
 
     /// Ends the threads. Returns the description of the storage if its disk does not answer.
     pub fn end(self) -> Option<String> {
+        // This only signals the threads, so that they end while the others do. `join` below waits for them.
         self.shared.disks.stop();
         // False if the WAL thread hangs, and so still holds the storage.
         let is_free = self.wal.end();

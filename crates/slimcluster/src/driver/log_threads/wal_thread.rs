@@ -60,6 +60,7 @@ impl WalThread {
             // The first step writes, and the second one finds out whether the storage is full.
             (0..2).for_each(|_| work.step(&mut queue));
             if queue.poll_timeout().is_some() {
+                // The queue has work left for later, so the thread must wake up to learn of its deadline.
                 self.wake(None);
             }
         } else {
@@ -93,6 +94,7 @@ struct SharedWriter {
 impl SharedWriter {
     fn run(&self, waiting: &Receiver<Option<Job>>) {
         loop {
+            // Wait for a job, but only until the queue has work of its own. That is at once if writes are waiting.
             let due = self.queue().poll_timeout();
             let first = match due {
                 Some(at) => waiting.recv_timeout(at.since(self.clock.now())),
@@ -103,6 +105,7 @@ impl SharedWriter {
                 // The node is stopping. Finish the queued writes, and report their results.
                 return queue.close(self.clock.now()).into_iter().for_each(|input| self.report(input));
             }
+            // Take all waiting jobs, so that their writes share one fsync. `flatten` skips the mere wake-ups.
             for job in first.into_iter().chain(waiting.try_iter()).flatten() {
                 queue.push(job);
                 self.sent.fetch_sub(1, Ordering::SeqCst);
@@ -114,6 +117,7 @@ impl SharedWriter {
     /// Reports under the lock of the queue, so that the acknowledgements of both threads stay in order.
     fn step(&self, queue: &mut WriteQueue) {
         let began = self.clock.now();
+        // A step makes the next call of the storage, and returns its result for the core, if there is one.
         let input = queue.step(began);
         if matches!(input, Some(Input::Written(_))) {
             // Record the duration of this write and its fsync, for the metrics.

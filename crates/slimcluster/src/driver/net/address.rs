@@ -47,6 +47,7 @@ pub(super) async fn advertised_within(
     }
     loop {
         let guess = guess(bound, sources).await;
+        // The host has no network towards its seeds yet, as before DHCP has answered. Pause, and guess again.
         if guess.lacks_network && wait.waits_for(Missing::Network).await {
             continue;
         }
@@ -64,6 +65,7 @@ pub(super) async fn advertised_within(
 
 /// Returns at least one address, and the best one first.
 pub(super) async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Result<Vec<SocketAddr>, StartError> {
+    // An IP address or a name without a port gets the port of the bound socket.
     let bare = advertise.trim_start_matches('[').trim_end_matches(']');
     if let Ok(ip) = bare.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, bound.port())]);
@@ -93,6 +95,7 @@ pub(super) async fn resolve_advertise(advertise: &str, bound: SocketAddr) -> Res
 fn why_unserved(advertised: SocketAddr, bound: SocketAddr) -> Option<String> {
     let ip = advertised.ip().to_canonical();
     let own = bound.ip().to_canonical();
+    // A socket at `::` is dual-stack, so it accepts IPv4, too.
     let serves_both = own.is_ipv6() && own.is_unspecified();
     let is_local = || if_addrs::get_if_addrs().unwrap_or_default().iter().any(|interface| interface.ip() == ip);
     let is_other_ip_with_same_port =

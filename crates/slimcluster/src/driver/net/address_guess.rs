@@ -51,6 +51,8 @@ pub(super) async fn guess(bound: SocketAddr, sources: &[Arc<dyn Discover>]) -> A
     usable.retain(|interface| !interface.address.is_loopback() && serves(bound, interface.address));
     // Prefer an interface that leads out, and then IPv4.
     let best = usable.iter().min_by_key(|interface| (!interface.leads_out, interface.address.is_ipv6()));
+    // An unresolved name alone may be a seed that has not started yet. It shows a missing network only if no interface
+    // leads out.
     let lacks_network = lacks_route || lacks_names && !best.is_some_and(|best| best.leads_out);
     let ip = best.map(|best| best.address).or(loopback).unwrap_or(Ipv4Addr::LOCALHOST.into());
     AddressGuess { ip, is_ambiguous: lacks_network || usable.len() > 1, lacks_network }

@@ -55,6 +55,7 @@ pub(in crate::driver) struct EstablishedStream {
 
 impl Encryption {
     pub fn new(ring: Keyring) -> io::Result<Self> {
+        // The random bytes are the id of this sender, under which it numbers its datagrams against replays.
         let sealer = RefCell::new(DatagramSealer::new(&ring, random()?));
         let opener = RefCell::new(DatagramOpener::new(&ring));
         let started = Instant::now();
@@ -97,6 +98,7 @@ impl Encryption {
         to: SocketAddr,
         purpose: Purpose,
     ) -> io::Result<EstablishedStream> {
+        // Without a key to seal with, there is no handshake, and the stream stays plaintext.
         let Some(key) = self.ring.sealing() else {
             return Ok(EstablishedStream { stream, session: None, first_bytes: BytesMut::new(), from: to, key: None });
         };
@@ -144,18 +146,21 @@ impl Encryption {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let (ring, opening, ephemeral) = (Arc::clone(&self.ring), first_bytes.clone(), random()?);
+            // The opening names its purpose. That claim is not proven yet, so it only chooses the thread for this step.
             let accepted = self
                 .run_key_exchange_step(Purpose::claimed_by(&first_bytes), move || accept(&ring, &opening, ephemeral))
                 .await?;
             match accepted.map_err(|reason| self.refuse(from, reason))? {
                 // The opening is incomplete, so read more.
                 Accepted::NotYet => {}
+                // The dialler has sent no handshake, and this node accepts plaintext. The bytes so far are its data.
                 Accepted::Plain => {
                     return Ok(EstablishedStream { stream, session: None, first_bytes, from, key: None });
                 }
                 Accepted::Sealed(session, answer, name) => {
                     stream.write_all(&answer).await?;
                     stream.flush().await?;
+                    // These bytes were the opening, and are no data of the stream.
                     first_bytes.clear();
                     return Ok(EstablishedStream {
                         stream,

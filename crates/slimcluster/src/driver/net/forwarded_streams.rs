@@ -75,6 +75,7 @@ impl ForwardedStreams {
             // A refused request drops the sender.
             let _ = dials.send((to, answer)).await;
         } else {
+            // The node has not started. Without its sender, the wait below fails at once.
             drop(answer);
         }
         self.detach(established.await.map_err(|_| io::Error::other("this node has stopped"))??, to)
@@ -102,6 +103,7 @@ impl ForwardedStreams {
         peer: SocketAddr,
     ) -> io::Result<ForwardedStream> {
         let session = session.ok_or_else(|| io::Error::other("this node has no key"))?;
+        // Only a TCP socket can move to another runtime. Any other stream is passed on as it is.
         if !(&*stream as &dyn Any).is::<tokio::net::TcpStream>() {
             let permit = Arc::clone(&self.non_tcp_permits).try_acquire_owned();
             let permit = permit

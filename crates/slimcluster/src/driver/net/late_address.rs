@@ -84,8 +84,10 @@ async fn after_early_guess(
     let has_consensus = shared.settings.has_consensus();
     loop {
         sleep(POLL_INTERVAL).await;
+        // The member list includes this node.
         let is_alone = shared.view.load().members.len() == 1;
         let has_worked = if has_consensus { shared.was_ready.load(Ordering::Relaxed) } else { !is_alone };
+        // A node that works alone needs no address for other hosts, so it is not stopped for one.
         let needs_others = !is_alone || has_consensus && !has_worked;
         if needs_others {
             let guess = guess(bound, sources).await;

@@ -77,6 +77,7 @@ impl Links {
             async move {
                 let begin = async { encryption.handshake_as_dialler(dial.await?, to, Purpose::Link).await };
                 let begun = timeout(CONNECT_TIMEOUT, begin).await;
+                // A refusal, unlike a timeout, tells the core that no process listens at this address.
                 let is_refused = matches!(&begun, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
                 let reason = match begun {
                     Ok(Ok(established)) => {
@@ -122,6 +123,7 @@ impl Links {
                     }
                     Err(error) => error.to_string(),
                 };
+                // Only a dial can be refused, so `is_refused` is false for an accepted link.
                 arrivals.push_ended(link, reason, false);
             }
         });
@@ -162,6 +164,7 @@ impl Links {
     /// Closes a link. Queued frames are still sent, but for at most [`CLOSE_TIMEOUT`].
     pub fn close(&mut self, id: LinkId) {
         if let Some(link) = self.links.remove(&id) {
+            // The link has not finished its handshake, so it could not send its queued frames anyway.
             if !link.lanes.connected.get() {
                 return link.task.abort();
             }
@@ -253,6 +256,7 @@ async fn serve(
     let EstablishedStream { stream, session, first_bytes, from, key } = established;
     let (reader, writer) = tokio::io::split(stream);
     let (sealer, opener) = session.map(|session| (session.sealer, session.opener)).unzip();
+    // A failed decryption ends the link. Each valid read is recorded, so that the status shows the keys in use.
     let on_decrypted = |opened: Result<bool, Refused>| {
         if opened.map_err(|reason| encryption.refuse(from, reason))? {
             encryption.record_key_use(from, key);
@@ -314,6 +318,7 @@ async fn read_frames(
         }
         let before = plain.len();
         let opened = opener.as_mut().map_or(Ok(()), |opener| opener.open(&mut sealed, &mut plain));
+        // A read may end within an encrypted record. It then yields no plaintext, and proves nothing about the peer.
         let has_opened = opener.is_none() || plain.len() > before;
         on_decrypted(opened.map(|()| has_opened))?;
         is_authenticated |= has_opened;
@@ -340,6 +345,7 @@ async fn write_frames(
                 batch.reserve(WRITE_BYTES);
             }
             if is_direct && frame.len() >= DIRECT_BYTES_MIN {
+                // Only the length goes into the batch. The frame follows it in the same write.
                 batch.put_u32_le(frame.len() as u32);
                 uncopied_frame = frame;
             } else {

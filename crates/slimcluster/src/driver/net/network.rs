@@ -115,6 +115,7 @@ impl Network {
                 }
             }
             Output::Connect { link, to } => self.links.connect(link, to),
+            // A lane that exceeds `lane_bytes_max` shows that the peer has stopped reading, and fails the link.
             Output::Frame { link, lane, bytes } => self.links.queue(link, lane, bytes, node.lane_bytes_max(lane)),
             Output::Close(link) => self.links.close(link),
             output => return Some(output),

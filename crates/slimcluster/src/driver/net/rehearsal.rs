@@ -86,6 +86,7 @@ fn memory(setting: Option<u64>) -> Result<String, String> {
         return Ok("the node knows no limit".to_owned());
     };
     let limit = format!("the node has a limit of {} MiB, from {}", usage.limit >> 20, usage.origin);
+    // The level depends on the previous one, to prevent flapping. A new node begins at `Fine`.
     match usage.level(Level::Fine) {
         Level::Fine => Ok(limit),
         _ => Err(format!("{limit}, and is near it even without data: raise the limit")),
@@ -107,6 +108,7 @@ async fn seeds(names: &[String], bound: Option<SocketAddr>) -> Vec<Seed> {
     let deadline = Instant::now() + ANSWER_WAIT_MAX;
     let mut seeds = Vec::new();
     for (name, answer) in names.iter().zip(asked) {
+        // From the outside in, the three results are those of the timeout, of the task, and of the lookup.
         let found = match timeout_at(deadline, answer).await {
             Ok(Ok(Ok(found))) => reachable(found, bound).map_err(|problem| format!("{name}: {problem}")),
             Ok(Ok(Err(problem))) => Err(format!("{problem}; check the name with `getent hosts`")),

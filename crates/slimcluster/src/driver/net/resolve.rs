@@ -75,6 +75,7 @@ impl DiscoverySources {
             let idle = sources.iter().filter(|source| !source.running.replace(true));
             let asked = idle.map(|source| spawn_local(Rc::clone(source).ask())).collect();
             let all = || sources.iter().flat_map(|source| source.found.borrow().clone());
+            // Wait for all sources. Once any address is known, wait at most a second more for the slow ones.
             wait_for_answers(asked, || all().next().is_some()).await;
             let mut found: Vec<SocketAddr> = all().collect();
             found.sort_unstable();

@@ -31,6 +31,7 @@ pub(in crate::driver) async fn check_seeds(
 
 /// The reason and the remedy, if there are seeds and each of them is out of reach.
 pub(super) fn why_none_works(seeds: &[SocketAddr], bound: SocketAddr, advertised: SocketAddr) -> Option<String> {
+    // One reachable seed makes this `None`. Otherwise the reason of the first seed stands for all.
     let reasons: Option<Vec<String>> = seeds.iter().map(|seed| why_unreachable(*seed, bound, advertised)).collect();
     reasons?.into_iter().next()
 }
