@@ -33,6 +33,7 @@ impl Answer {
 
     pub async fn wait(&self) -> Outcome {
         poll_fn(|cx| {
+            // One swap takes the outcome, if there is one, and leaves the waker for `give`.
             let waiting = Slot { outcome: None, waker: Some(cx.waker().clone()) };
             let Slot { outcome, .. } = std::mem::replace(&mut *lock(&self.0), waiting);
             outcome.map_or(Poll::Pending, Poll::Ready)

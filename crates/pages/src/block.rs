@@ -64,6 +64,7 @@ pub(crate) fn read_bytes<E>(
 ) -> Result<(), E> {
     for Piece { number, in_block, in_buffer } in pieces(offset, buffer.len()) {
         let piece = &mut buffer[in_buffer];
+        // A piece that covers a whole block is read in place. A smaller one needs a copy.
         if let Some(whole) = piece.first_chunk_mut() {
             read(number, whole)?;
         } else {

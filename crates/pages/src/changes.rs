@@ -67,6 +67,7 @@ impl Changes {
 
     pub fn write(&mut self, pages: &Pages, number: u32, block: &Block) -> Result<(), PageError> {
         match &mut self.blocks {
+            // A block that is written again reuses its allocation.
             Blocks::Small(blocks) => match blocks.get_mut(&number).and_then(Arc::get_mut) {
                 Some(written) => *written = *block,
                 None => drop(blocks.insert(number, Arc::new(*block))),

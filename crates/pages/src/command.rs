@@ -96,6 +96,7 @@ impl Command {
 
     /// A command that changes neither the file nor the token.
     pub fn nothing() -> Self {
+        // Writers have random ids, so the default one is not in the queue, and its leaving has no effect.
         Command::new(WriterId::default(), 0, Action::Pass(Pass::Leave))
     }
 }

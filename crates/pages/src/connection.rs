@@ -36,6 +36,7 @@ pub enum Intent {
     /// node, too.
     WriteCaughtUp,
     /// The same without catching up, which saves a round trip. Only its commit proves that it has read the latest data.
+    /// If it rolls back instead, as after a duplicate key, its reads may have been stale.
     Write,
 }
 
@@ -43,7 +44,8 @@ pub enum Intent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Ordinary,
-    /// No other transaction sees the commit while it is pending.
+    /// No other transaction sees the commit while it is pending, so the next writer waits for its outcome. A change of
+    /// the schema needs this, because SQLite would keep a lost schema in its cache.
     Hidden,
     /// A hidden commit that copies an existing file.
     Import,
@@ -120,6 +122,9 @@ impl Connection {
         if intent != Intent::Write {
             catch_up.await?;
         }
+        // `None` stands for a transaction without the write lock, which reads the committed version. `acquire` waits
+        // for the lock, and its `BaseVersion` says whether pending commits may remain then (`Latest`) or not
+        // (`Committed`).
         let view = match intent {
             Intent::Read => None,
             // Without the lock, this transaction goes on as a plain reader.
@@ -131,6 +136,7 @@ impl Connection {
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = view.tip.id;
         self.state = TransactionState::Reading(view);
+        // The caller's cache is valid if it has last seen this very version.
         Ok(self.seen.replace(id) == Some(id) || mutant!(CacheKept))
     }
 
@@ -141,6 +147,7 @@ impl Connection {
         // `begin` may have taken the lock on a prediction. `confirm` fails if it was revoked since.
         let holds_lock = self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times)));
         if !holds_lock {
+            // Forgets a revoked request, and queues again. `AlreadyRead` fails unless `id` is still the latest version.
             self.release();
             self.state = TransactionState::Reading(self.acquire(BaseVersion::AlreadyRead(id), times).await?);
         } else if let (Some(kept), Some(_)) = (self.lock, &self.view()?.committed) {
@@ -197,6 +204,7 @@ impl Connection {
     /// Returns a block from the shared cache, without copying it. With `None`, the caller must [read](Connection::read)
     /// it, which also reports errors.
     pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
+        // The cache has only committed blocks, so own writes and pending commits must not be in the way.
         let TransactionState::Reading(View { pin, tip, committed: None }) = &self.state else { return None };
         if tip.blocks.contains_key(&number) || number >= block::count_of(tip.bytes) { None } else { pin.cached(number) }
     }
@@ -207,6 +215,7 @@ impl Connection {
             changes.bytes = changes.bytes.max(end);
             block::pieces(offset, bytes.len()).try_for_each(|Piece { number, in_block, in_buffer }| {
                 let piece = &bytes[in_buffer];
+                // A whole block replaces the old one. A part of a block is merged into its present content.
                 if let Some(whole) = piece.first_chunk() {
                     return changes.write(pages, number, whole);
                 }
@@ -232,8 +241,11 @@ impl Connection {
 
     /// Gives the commit a command of its own. Call this right before the commit, which is then like [`Kind::Hidden`].
     pub fn mark(&mut self, mark: Mark) -> Result<(), PageError> {
+        // The 0 says that this change does not extend the file.
         self.change(0, |pages, _, changes| {
             changes.mark = Some(mark);
+            // The commit will add a block of zeros for each new block that was never written. Adding them now gives the
+            // true count, which decides whether the blocks and the note fit into one command.
             changes.fill_holes(pages)?;
             changes.spill_unless_fits(pages, mark.note_bytes / BLOCK_BYTES)
         })
@@ -241,18 +253,24 @@ impl Connection {
 
     /// Releases the write lock, and waits for the log. After an error, the transaction can only end.
     pub async fn commit(&mut self, kind: Kind) -> Result<(), PageError> {
+        // `false` is `keeps_lock`.
         self.commit_and(kind, false).await
     }
 
     /// With `keeps_lock`, other writers go on waiting, so that this connection can `reserve` again.
     pub async fn commit_and(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), PageError> {
+        // The ledger refuses a commit that lacks any block by which the file grows. So `fill_holes` writes zeros into
+        // the new blocks that the transaction has skipped. The 0 says that this does not extend the file.
         self.change(0, |pages, _, changes| changes.fill_holes(pages))?;
         let changes = Arc::new(self.enter(TransactionState::Reading).ok_or(PageError::Displaced)?);
         let lock = self.lock.ok_or(PageError::Displaced)?;
         if !keeps_lock {
             self.lock = None;
         }
+        // The commit fails if a pending commit before it is lost, so its own outcome covers its reads.
         self.read_dependency = None;
+        // This queues the commit. The thread is about to wait anyway, so `lend_thread_to_sender` lets the host submit
+        // the command on it, which saves waking the host's sender task.
         let (id, answer) = self.pages.writers_then(Host::lend_thread_to_sender, |writers, now| {
             writers.commit(now, lock, Arc::clone(&changes), kind, keeps_lock)
         })?;
@@ -335,6 +353,7 @@ impl Connection {
         end: u64,
         change: impl FnOnce(&Pages, &View, &mut Changes) -> Result<(), PageError>,
     ) -> Result<(), PageError> {
+        // The caller's cache now has uncommitted writes. It is valid again only after a successful commit.
         self.seen = None;
         let result = match &mut self.state {
             TransactionState::Failed(_, error) => Err(error.clone()),

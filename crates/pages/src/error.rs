@@ -28,6 +28,7 @@ pub enum PageError {
     Unavailable(String),
     #[error(transparent)]
     Disk(#[from] DiskError),
+    // The check must be a part of the repeated write transaction. The commit can still be applied after a plain read.
     #[error("the commit may have happened, or may still happen: {0}; check before you repeat the transaction")]
     Unknown(String),
 }

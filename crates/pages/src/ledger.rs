@@ -78,6 +78,7 @@ impl Ledger {
         if self.holder() != holder {
             self.staged = None;
         }
+        // Even a refused command shows that the holder lives, and so defeats a `Take` that is under way.
         self.activity += u64::from(is_holder || self.holder() != holder);
         is_accepted
     }
@@ -88,6 +89,7 @@ impl Ledger {
             self.queue.push(writer);
         }
         if self.queue.len() > QUEUE_MAX {
+            // Place 0 is the holder, so this drops the first waiter.
             self.queue.remove(1);
         }
     }
@@ -144,6 +146,7 @@ impl Ledger {
         };
         let old = count_of(self.bytes);
         let new = count_of(commit.bytes);
+        // Block numbers cannot repeat, so the right count of added blocks proves that no new block is missing.
         commit.bytes <= FILE_BYTES_MAX
             && coverage.is_some_and(|coverage| coverage.end <= new && coverage.added == new.saturating_sub(old))
     }

@@ -91,6 +91,8 @@ impl Pages {
     /// The next command for the log. This may read from the disk. The host should keep the order of the commands.
     /// Each one must end: the store applies it, or the host calls [`Pages::on_failure`].
     pub fn poll_command(&self) -> Option<Command> {
+        // `send` only plans the command. Building its patch reads the old blocks from the pinned version, so that
+        // happens after the mutex is released.
         let (outgoing, pin) = self.writers(|writers, now| Some((writers.send(now)?, self.versions.pin())))?;
         let serial = outgoing.serial;
         pin.and_then(|pin| outgoing.build(&pin)).inspect_err(|error| self.on_failure(serial, error)).ok()
@@ -196,6 +198,7 @@ impl Pages {
     pub async fn confirm_reads(&self, lost_before: u64) -> bool {
         let outcome = lock(&self.writers).watch_reads();
         if let Some(outcome) = outcome {
+            // A failure raises `lost_reads`, so the comparison below covers it.
             let _ = outcome.wait().await;
         }
         self.lost_reads() == lost_before
@@ -239,6 +242,7 @@ impl Pages {
         let mut writers = lock(&self.writers);
         let now = self.host.now();
         let result = change(&mut writers, now);
+        // Any change may end waits: `advance` enforces the timeouts, and grants the write lock if it can.
         let answers = writers.advance(now);
         let needs_sender = writers.needs_sender(now);
         drop(writers);

@@ -25,6 +25,7 @@ pub(crate) struct BlockPatch<'a> {
 pub(crate) fn append(patch: &mut Vec<u8>, number: u32, old: &Block, new: &Block) {
     patch.extend(number.to_le_bytes());
     patch.extend(checksum(new).to_le_bytes());
+    // A placeholder for the size of the ranges, which the last line fills in.
     patch.extend([0; 2]);
     let ranges_at = patch.len();
     let old = old.as_chunks::<WORD_BYTES>().0;
@@ -48,6 +49,7 @@ pub(crate) fn parse(mut patch: &[u8]) -> Option<Vec<BlockPatch<'_>>> {
         let number = u32::from_le_bytes(take(&mut patch)?);
         let checksum = u32::from_le_bytes(take(&mut patch)?);
         let ranges = take_sized(&mut patch)?;
+        // The ranges are validated here, so that `apply` cannot write beyond a block.
         let mut rest = ranges;
         while !rest.is_empty() {
             take_range(&mut rest)?;

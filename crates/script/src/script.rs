@@ -103,10 +103,12 @@ impl Script {
             Kind::Pragma(Pragma { name, is_on }) if name == "writable_schema" => {
                 self.has_unchecked_schema = true;
                 connection.switch(Switch::NotDefensive)?;
+                // `RESET` switches the pragma off, and also reloads the schema.
                 connection.own(if is_on { "PRAGMA writable_schema = ON" } else { "PRAGMA writable_schema = RESET" })?;
             }
             Kind::Other => {
                 if self.lacks_commit && begins_with(sql, &["create", "table"]) {
+                    // The name of the table is the last word before the first parenthesis.
                     self.new_tables.extend(words(sql).take_while(|word| *word != "(").last().map(plain));
                 }
                 connection.execute(sql).or_else(|error| self.recover_insert(connection, sql, error))?;
@@ -139,6 +141,7 @@ impl Script {
         connection.own(&format!("EXPLAIN {sql}"))?;
         self.lacks_commit = *kind == Kind::Begin;
         self.new_tables.clear();
+        // Typed transactions become a savepoint, so that they can roll back. Other scripts skip `BEGIN` and `COMMIT`.
         let instead: &[&str] = match (self.origin, kind) {
             (Origin::Typed, Kind::Begin) => &["SAVEPOINT"],
             (Origin::Typed, Kind::Commit) => &["RELEASE"],
@@ -166,7 +169,9 @@ impl Script {
             return Err(error);
         }
         let reason = error.to_string().to_ascii_lowercase();
+        // The words are `INSERT INTO table VALUES`.
         let table = words(sql).nth(2).map(plain).unwrap_or_default();
+        // The parent row is missing, or its whole table is. SQLite names a missing parent table with its schema.
         let lacks_parent = ["foreign key", "no such table: main."].iter().any(|it| reason.contains(it));
         if lacks_parent && !self.are_keys_off && self.new_tables.contains(&table) {
             self.has_unchecked_keys = true;

@@ -26,12 +26,14 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
             format!("line {line} is not UTF-8: save the file as UTF-8, or unpack it")
         })?,
     };
+    // Drops the byte order mark.
     text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
     Ok(text)
 }
 
 /// Splits a script into its statements. The last one needs no semicolon.
 pub fn split(text: &str) -> impl Iterator<Item = Statement<'_>> {
+    // `start..end` is the previous statement, and `line` is the line on which it began.
     let (mut start, mut end, mut line) = (0, 0, 1);
     std::iter::from_fn(move || {
         let first = offset(text, words(&text[end..]).find(|word| *word != ";")?);
@@ -51,6 +53,7 @@ pub fn is_complete(text: &str) -> bool {
 pub fn words(mut sql: &str) -> impl Iterator<Item = &str> + Clone {
     let tokens = std::iter::from_fn(move || {
         sql = sql.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
+        // A name or a number runs up to this position. If that is 0, the token is a quote, a comment or a symbol.
         let name_end = sql.find(|it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !matches!(it, '_' | '$'));
         let token;
         (token, sql) =
@@ -107,8 +110,10 @@ fn statement_length(text: &str) -> usize {
     if is_command(text) {
         return text.lines().next().map_or(0, |line| line.trim_end().len());
     }
+    // Skips the optional words of `EXPLAIN QUERY PLAN CREATE TEMP TRIGGER`.
     let mut head = words(text).filter(|word| !is_among(word, "explain query plan temp temporary"));
     let is_trigger = ["create", "trigger"].iter().all(|wanted| head.next().is_some_and(|it| is_among(it, wanted)));
+    // The two words before the present one.
     let mut before = ["", ""];
     for word in words(text) {
         // The body of a trigger has semicolons of its own, so a trigger ends only at `; END ;`.

@@ -55,6 +55,7 @@ impl Reads {
 /// had the name before.
 pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> Arc<Replica> {
     let mut replicas = lock(&REPLICAS);
+    // No entry is ever removed, so the size of the map is a new number each time.
     let id = if replicas.contains_key(name) { format!("{name}.{}", replicas.len()) } else { name.to_owned() };
     let replica = Arc::new(replica(id.clone()));
     replicas.insert(id, Arc::downgrade(&replica));
@@ -123,7 +124,9 @@ pub(crate) fn running() -> Vec<Arc<Replica>> {
 pub(crate) fn unique(path: &str) -> Option<String> {
     static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
     let path = match split(path) {
+        // An empty suffix means the database itself, and none of its journals.
         Some((main, "")) => main.to_owned(),
+        // An address of release 0.1.4 lacks the extension, so it is added.
         None if path.starts_with(NO_FOLDER) => file_name(path),
         _ => return None,
     };

@@ -47,6 +47,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         // After the same wait as a query, the id of the last commit names the version. It comes from the store, because
         // the watch channel of `DatabaseFile::commits` may still be old when a commit returns.
         let version = replica.catch_up_statement(*reads).await.and_then(|()| replica.pages.head());
+        // Without a known version, the cache is neither read nor filled.
         let Ok(version) = version else { return load.await };
         if let Some(value) = lock(&self.entries).at(version).get(&key) {
             return Ok(value.clone());

@@ -19,6 +19,7 @@ impl DatabaseFile {
     /// Begins to watch the commits of all nodes. Call it before the first query, so that no commit falls between the
     /// two.
     pub fn commits(&self) -> Commits {
+        // An `unowned` handle does not keep the node running.
         Commits { cluster: self.replica.cluster().unowned(), head: self.replica.watch_head() }
     }
 }

@@ -119,6 +119,7 @@ impl DatabaseFile {
     /// Dropping the future drops `migrations` where they wait, and frees the migration lock.
     pub async fn migrate<T>(&self, migrations: impl Future<Output = T>) -> Result<T, Error> {
         let mut migrating = MIGRATING.try_with(Vec::clone).unwrap_or_default();
+        // A nested call runs under the lock of the outer one. Waiting for that lock would deadlock.
         let is_nested = migrating.iter().any(|outer| Arc::ptr_eq(outer, &self.replica));
         let _lock = if is_nested { None } else { Some(self.take_migration_lock().await?) };
         migrating.push(Arc::clone(&self.replica));
@@ -127,6 +128,7 @@ impl DatabaseFile {
 
     fn take_migration_lock(&self) -> BoxFuture<'_, Result<ExplicitLockGuard, Error>> {
         Box::pin(async move {
+            // The wait runs on the database's own runtime, because a driver may block that of the program.
             Ok(self.replica.background.run(Migrations::lock_explicitly(Arc::clone(&self.replica))).await??)
         })
     }
@@ -150,6 +152,7 @@ impl DatabaseFile {
         Box::pin(async move {
             let replica = Arc::clone(&self.replica);
             let import = move || {
+                // The stamp (size and modification time) is taken first, so that a change during the import is noticed.
                 let before = source::FileStamp::of(&file);
                 let is_imported = transfer::import(&replica, &file)?;
                 // Warns if the file differs from the imported one. After this node's own import, it is known to be

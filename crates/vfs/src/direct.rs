@@ -150,8 +150,10 @@ impl DirectFile {
         let since = self.0.replica.now();
         let times = LockTimes { since, deadline: since + wait, hold_max: Duration::MAX, is_essential };
         let mut file = self.lock();
+        // The last argument would wait until the node has caught up, which the caller has already done.
         let is_unchanged = block_on(file.connection.begin(intent, times, async { Ok(()) }))?;
         file.is_cache_outdated |= !is_unchanged;
+        // Allows writes at once, because SQLite's own locks do nothing on a direct file.
         if intent != Intent::Read {
             block_on(file.connection.reserve(times))?;
         }
@@ -228,6 +230,7 @@ impl DirectFile {
     /// The rollback journal needs no limit, because it is never much larger than the database.
     pub(crate) fn temporary_file(&self, is_rollback_journal: bool) -> Journal {
         let mut file = Journal::new(Arc::clone(&self.0.replica));
+        // `bytes_max` is below `u64::MAX` exactly while `limit_space` is on.
         if !is_rollback_journal && self.0.bytes_max.load(Ordering::Relaxed) < u64::MAX {
             file.bytes_max = TEMPORARY_BYTES_MAX;
         }

@@ -98,6 +98,7 @@ pub fn http_status(error: &(dyn std::error::Error + 'static)) -> StatusCode {
 
 #[cfg(feature = "http")]
 fn cause_of(error: &(dyn std::error::Error + 'static)) -> Option<Cause> {
+    // A `Failure` may be the error itself, or lie within this crate's `Error`, which a `slimcluster::Error` may wrap.
     let own = error.downcast_ref().or_else(|| error.downcast_ref::<slimcluster::Error>()?.downcast_ref());
     let failure = if let Some(Error::Failed(failure)) = own { Some(failure) } else { error.downcast_ref() };
     if let Some(failure) = failure {

@@ -21,7 +21,8 @@ thread_local! {
 pub enum Cause {
     /// `SQLITE_BUSY`, as with a local file. Run the transaction again.
     Busy = 0,
-    /// **The commit may have happened, or may still happen.**
+    /// **The commit may have happened, or may still happen.** So a plain read cannot prove that it has failed. Check
+    /// for its effect within the write transaction that repeats it, for example by a unique request id.
     Unknown = 200,
     /// This node reaches no majority, repairs its files, or has stopped. Try again, best on another node.
     Unavailable = 201,
@@ -54,6 +55,7 @@ impl Cause {
     pub fn of_code(extended_code: i32) -> Option<Self> {
         use Cause::*;
         let all = [Unknown, Unavailable, Interrupted, TooSlow, TooLarge, DiskFull, Refused];
+        // The low byte is SQLite's primary code, and the next one is the number of a `Cause`.
         match extended_code & 0xff {
             SQLITE_BUSY => Some(Busy),
             SQLITE_INTERRUPT => Some(Unknown),

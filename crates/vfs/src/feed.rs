@@ -68,6 +68,7 @@ impl DatabaseFile {
     {
         let replica = Arc::clone(&self.replica);
         let waiter = FeedWaiter { feeds: replica.feeds.clone(), replica, reads: self.reads, commits: self.commits() };
+        // Each step yields the next non-empty batch of rows, and continues after its highest id.
         let batches = stream::try_unfold((waiter, query, after), |(mut waiter, mut query, after)| async move {
             let mut was_woken = false;
             loop {
@@ -114,6 +115,7 @@ impl FeedWaiter {
         // The reference count is about the number of feeds.
         let spacing = SPACING.min(DELAY_MAX / Arc::strong_count(&self.feeds.0) as u32);
         let mut times = lock(&self.feeds.0);
+        // The new slot follows the last one. It is never in the past, and at most about `DELAY_MAX` ahead.
         times.last_slot = times.last_slot.clamp(now, now + DELAY_MAX) + spacing;
         times.last_slot.since(now)
     }
@@ -122,6 +124,7 @@ impl FeedWaiter {
     /// connections alone, so only that moves a client to another node.
     async fn follows_cluster(&self) -> bool {
         let now = self.replica.now();
+        // Local reads need no cluster, and one recent check serves all feeds.
         if self.reads == Reads::Local || now.since(lock(&self.feeds.0).caught_up) < CHECK_AFTER {
             return true;
         }

@@ -129,6 +129,8 @@ where
         // `poll_ready` was called on this value, and not on the clone.
         let mut ready = std::mem::replace(self, clone);
         match ready.forwarding.take() {
+            // The forwarding layer sends the request to the leader, or calls `ready`. That has no forwarding now, so it
+            // takes the other arm.
             Some(forwarding) => forwarding.layer(ready).call(request),
             None => Box::pin(async move {
                 let ConfirmService { layer: Confirm { replica, reads, checks_failures, .. }, mut inner, .. } = ready;

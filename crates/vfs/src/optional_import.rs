@@ -44,6 +44,7 @@ impl DatabaseFile {
                 // Only a node without the file answers. This fails if an earlier call has set that up.
                 let _ = replica.cluster().answer(&topic(replica), |_, _| ready(""));
             }
+            // A node that already has data needs no majority to know that nothing is left to import.
             tokio::select! {
                 caught_up = replica.wait_until_caught_up() => caught_up?,
                 () = has_data(replica) => {}
@@ -67,6 +68,7 @@ impl DatabaseFile {
 
     /// Imports the file. Meanwhile, a key names this node, so that nodes without the file wait for it.
     async fn announce_and_import(&self, file: &Path) -> Result<bool, Error> {
+        // No node waits once the database has data. `import` only finds out whether that data came from an import.
         if self.replica.pages.figures().bytes > 0 {
             return self.import(file).await;
         }
@@ -99,6 +101,7 @@ async fn all_lack_file(replica: &Replica) {
     let began = replica.now();
     let mut shown = None;
     while let Some(node) = first_unconfirmed_node(cluster, &topic(replica)).await {
+        // The health problem lasts as long as its value in `shown`. It is replaced when the awaited node changes.
         if replica.now().since(began) > WAIT_SHOWN_AFTER && shown.as_ref().is_none_or(|(last, _)| *last != node) {
             let text = format!("this node waits for {node}, which may have the file for {:?}", replica.name());
             let remedy = "Start that node with this build, with or without the file. Or give this node the file";
@@ -119,6 +122,7 @@ async fn first_unconfirmed_node(cluster: &Cluster, topic: &str) -> Option<String
     let members = cluster.members();
     for name in importer.into_iter().chain(status.voters).chain(status.learners) {
         match members.iter().find(|member| member.name == name && member.is_present()) {
+            // Any answer means "I lack the file", because only such a node answers on this topic.
             Some(member) if cluster.request(member, topic, "", ANSWER_WITHIN).await.is_ok() => {}
             _ => return Some(name),
         }

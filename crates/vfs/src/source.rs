@@ -45,6 +45,7 @@ impl FileStamp {
 /// A digest of the schema and the rows. A checkpoint, a `VACUUM` or another page size leaves it as it is.
 pub(crate) fn digest(file: &Handle) -> Result<String, SqliteError> {
     let mut all = Xxh3::new();
+    // Some libraries record their migrations in `user_version`, so it belongs to the contents.
     for query in ["PRAGMA user_version", SCHEMA] {
         all.update(&sum_of_rows(file, query)?);
     }
@@ -132,6 +133,7 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut checked: Option<FileSt
             && checked.as_ref() != Some(&stamp)
             && let Ok(entry) = cluster.kv().get(&key(replica)).await
         {
+            // Without a stored digest, there is nothing to compare with.
             let Some(imported) = entry else { return };
             let (own, path) = (Arc::clone(replica), file.to_owned());
             match replica.background.run_blocking(move || transfer::digest_of(own.cluster(), &path)).await.flatten() {
@@ -143,6 +145,7 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut checked: Option<FileSt
                     log!(WARN, node, "{text}. {REMEDY}");
                     shown = Some(cluster.show_problem(Problem::custom("import_differs", text, REMEDY)));
                 }
+                // The file was moved away while it was being read.
                 Err(_) if stamp_of(replica, file).await.is_none() => return,
                 Err(error) => log!(
                     WARN,

@@ -45,6 +45,7 @@ fn attach_stored_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<(), Error>
         let cluster = cluster.unowned();
         let listed = cluster.clone();
         background.run(async move { AUTO_ATTACHING.lock().await.push(listed) }).await?;
+        // The task owns `background`, so the thread lives until the node stops.
         background.runtime.clone().spawn(async move {
             attach_new_databases(cluster).await;
             AUTO_ATTACHING.lock().await.retain(|node| !node.is_stopped());
@@ -92,6 +93,7 @@ async fn attach_new_databases(cluster: Cluster) {
         let mut known = BTreeSet::from_iter(cluster.machines_with(VARIANT_OF_DATABASE));
         known.extend(address::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
         for name in names.into_iter().filter(|name| !known.contains(name)) {
+            // Each change of the status brings another attempt, but only the first failure of a name is logged.
             if let Err(error) = start(&cluster, &name, Options::default()).await
                 && failed.insert(name.clone())
             {
@@ -111,6 +113,7 @@ async fn attach_new_databases(cluster: Cluster) {
 
 async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
+    // The warning comes once, with the first database beyond the limit.
     if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
         let remedy = "let tenants share a database, or use several clusters";
         log!(WARN, node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");

@@ -37,6 +37,7 @@ pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
     if !needs_import(replica)? {
         return Ok(false);
     }
+    // A node that lacks the file waits for another node's import. If none comes, `copy_in` reports the missing file.
     if !path.exists() && replica.cluster().members().len() > 1 && arrives_from_elsewhere(replica, path)? {
         return Ok(false);
     }
@@ -94,11 +95,13 @@ fn copy_in(replica: &Replica, path: &Path) -> Result<(), Error> {
     let file = open_source(replica.cluster(), path, open_checked)?;
     let source = &file.connection;
     let digest = source::digest(source);
-    // This comes first, so that a crash after the commit leaves no import without its digest.
+    // This comes first, so that a crash after the commit leaves no import without its digest. With `false`, it replaces
+    // no digest, because another node's import may still win.
     source::remember(replica, &digest, false);
     // With `import=1`, the VFS refuses the transaction unless the database is empty, and records it as an import.
     let uri = format!("file:{}&import=1", replica.address(Reads::Linearizable));
     let copied = Handle::open(uri.as_ref(), SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI).and_then(|to| source.copy_to(&to));
+    // A failure of the cluster has left its details on the thread. Any other error concerns the file.
     copied.map_err(|error| Failure::take_from_thread().map_or_else(|| at(path)(error), Error::Failed))?;
     // This import has won. Its digest replaces that of any earlier attempt with another file.
     source::remember(replica, &digest, true);
@@ -162,8 +165,12 @@ fn open_source(
 /// Opens a file within a transaction, so that the checked version is the one that gets copied.
 fn open_version(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
     let source = Handle::open(path, flags)?;
+    // The old program may still write the file. The second pragma keeps `quick_check` from evaluating `CHECK`
+    // constraints.
     source.run(c"PRAGMA busy_timeout = 30000; PRAGMA ignore_check_constraints = ON")?;
+    // `BEGIN` alone takes no lock. The first read fixes the version.
     source.run(c"BEGIN; SELECT count(*) FROM sqlite_master")?;
+    // The schema may name collations that only the program's own connections have.
     source.accept_any_collation();
     Ok(source)
 }
@@ -176,6 +183,7 @@ fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
     if path.metadata().is_ok_and(|file| !file.len().is_multiple_of(page_bytes)) {
         return Err(SqliteError::damage("it ends within a page"));
     }
+    // The check stops at its first finding. Damage to the structure begins with `*** in database`.
     match source.run(c"PRAGMA quick_check(1)") {
         // Other findings concern rows, with which the program has lived so far.
         Ok(verdict) if verdict.starts_with("*** in database") => Err(SqliteError::damage(&verdict)),

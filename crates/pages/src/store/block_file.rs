@@ -64,6 +64,7 @@ impl BlockFile {
 impl GrowingFile {
     pub fn create(folder: &dyn Folder, number: u64) -> Result<Self, DiskError> {
         let file = folder.create(&BLOCKS.name(number))?;
+        // The name must be durable before a journal or the manifest refers to this file.
         folder.sync()?;
         Ok(GrowingFile { number, file, parts: VectorSync::default(), count: 0 })
     }

@@ -156,14 +156,17 @@ impl CachedFile {
         let key = self.key(number);
         let mut slot = self.slot(number);
         match &mut *slot {
+            // The present block uses up its second chance, and the new one is not cached.
             Some(entry) if entry.is_reused => entry.is_reused = false,
             Some(entry) => {
                 entry.key = key;
+                // `make_mut` allocates a new block if a reader still holds the old one.
                 Arc::make_mut(&mut entry.cached).bytes = *block;
             }
             None => {
                 let cached = Arc::new(CachedBlock { bytes: *block, margin: [0; 256] });
                 *slot = Some(Entry { key, is_reused: false, cached });
+                // `on_filled` locks the list and then slots, so this slot must be free first.
                 drop(slot);
                 self.cache.on_filled(self.index(number));
             }

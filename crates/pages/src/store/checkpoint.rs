@@ -126,9 +126,12 @@ impl Checkpoint {
         let plan = &mut self.plan;
         let main = &version.main;
         match &mut self.phase {
+            // The plan lists the layers that are already saved, so its length is the index of the next one.
             CheckpointPhase::Save { file, next } => match version.layers.get(plan.layers.len()) {
+                // The layer of a large commit is already a synced file.
                 Some(Layer::File(file)) => plan.layers.push(file.listing.clone()),
                 Some(Layer::Memory(layer)) => {
+                    // Each layer has a reserved file number, counting down from that of the new journal.
                     let number = plan.journal - 1 - plan.layers.len() as u64;
                     let open = file.take().map_or_else(|| GrowingFile::create(&*main.folder, number), Ok)?;
                     let part = layer.range(*next..).take(step_blocks).map(|(number, block)| (*number, **block));
@@ -145,6 +148,7 @@ impl Checkpoint {
             },
             CheckpointPhase::Copy { readers, numbers, done } if *done < numbers.len() => {
                 let part = &numbers[*done..numbers.len().min(*done + step_blocks)];
+                // Readers of older versions get their own copies of these blocks before the main file changes.
                 mutant!(OldReadersNotSaved skips readers.save(part, old_blocks_max));
                 copy(version, &part[..part.partition_point(|number| *number < version.count())])?;
                 *done += part.len();
@@ -174,6 +178,7 @@ impl Checkpoint {
             let checksums = lock(&main.checksums).clone();
             *manifest = Some(Manifest::create(&*main.folder, &checksums, &self.plan)?);
         }
+        // The open transactions that still read an earlier version, and so need the blocks that will be overwritten.
         let readers = pages.versions.older_than(&self.version);
         let changed = self.plan.entries().map(|entry| entry.number).filter(|number| *number < count);
         // The truncation destroys the blocks beyond the new end, so older readers need copies of those, too.
@@ -200,6 +205,7 @@ impl Checkpoint {
 /// Writes these blocks of a version into its main file, durably.
 fn copy(version: &Version, numbers: &[u32]) -> Result<(), DiskError> {
     let mut blocks = Vec::new();
+    // Consecutive blocks share one write.
     for neighbours in numbers.chunk_by(|before, after| before + 1 == *after) {
         blocks.resize(neighbours.len(), ZEROS);
         neighbours.iter().zip(&mut blocks).try_for_each(|(number, block)| version.read(*number, block))?;

@@ -41,6 +41,7 @@ impl<'a> Draft<'a> {
 
     /// Applies one command. `digest` is the hash by which nodes compare their states.
     pub fn apply(&mut self, command: Command, digest: Option<&mut Digest>) -> Result<(), DiskError> {
+        // The size in blocks before the ledger changes it. A patch treats the blocks from here on as zeros.
         let count_before = self.version.count();
         let ledger = &mut self.version.position.ledger;
         let is_accepted = ledger.apply(&command);
@@ -53,6 +54,8 @@ impl<'a> Draft<'a> {
         let effect = match command.action {
             _ if !is_accepted => return Ok(()),
             Action::Ask | Action::Take { .. } | Action::Pass(_) => return Ok(()),
+            // A chunk of a large commit goes to a file, and stays invisible (*staged*) until its commit. `before`
+            // counts the blocks of its earlier chunks.
             Action::Stage { before, numbers, blocks, .. } => {
                 Effect::Stage(self.staged(before == 0)?.append(&numbers, blocks.as_chunks().0)?)
             }

@@ -54,6 +54,7 @@ impl ExportedImage {
             _ => None,
         };
         let entries = staged.as_ref().map(|staged| staged.listing.entries.clone());
+        // The tail follows the blocks of the file and the staged ones.
         let tail_at = offset_of(version.count()) + offset_of(entries.as_ref().map_or(0, Vec::len) as u32);
         let summary = Summary { position: version.position.clone(), checksums: version.checksums(), staged: entries };
         let mut tail = records::encode(tail_at, &FORMAT)?;
@@ -80,6 +81,7 @@ impl Image for ExportedImage {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        // The part of the read before `tail_at` comes from blocks, and the rest from `tail`.
         let (blocks, tail) = buffer.split_at_mut(self.tail_at.saturating_sub(offset).min(buffer.len() as u64) as usize);
         tail.copy_from_slice(&self.tail[offset.saturating_sub(self.tail_at) as usize..][..tail.len()]);
         read_bytes(offset, blocks, |number, block| self.read_block(number, block))
@@ -111,6 +113,7 @@ impl Summary {
         let mut records = RecordReader::new(image, offset)?;
         records.expect_format()?;
         let summary: Summary = records.expect()?;
+        // Refuses a file size that exceeds the number of checksums, and counters that could overflow.
         summary.position.check(summary.checksums.len(), image)?;
         Ok(Some(summary))
     }

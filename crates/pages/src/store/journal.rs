@@ -33,12 +33,14 @@ pub(super) enum Effect {
 /// that point. If it does not, the node notices that the state ends too early, and fetches a snapshot.
 pub(super) fn replay(journal: &dyn File, version: &mut Version) -> Result<(), DiskError> {
     let mut records = RecordReader::new(journal, 0)?;
+    // Batches are numbered, so a record continues the version only if its number is the next one.
     while let Some(Batch { position, effects }) = records.next()?
         && position.batches.checked_sub(1) == Some(version.position.batches)
     {
         for effect in effects {
             match (effect, &mut version.staged) {
                 (Effect::Patch { count, patch }, _) => version.patch(count, &patch)?,
+                // The blocks of a chunk are already in their file. A chunk in another file begins a new large commit.
                 (Effect::Stage(chunk), Some(staged)) if staged.number == chunk.file => staged.extend(chunk.entries),
                 (Effect::Stage(chunk), staged) => *staged = Some(GrowingFile::open(&*version.main.folder, chunk)?),
                 (Effect::CommitStaged, _) => version.commit_staged()?,

@@ -80,6 +80,7 @@ impl Manifest {
 
     /// Verifies a part of the file. After damage, the next checkpoint writes it anew.
     pub fn scrub(&mut self, is_deleted: bool) -> Result<(), DiskError> {
+        // With a limit of 0, `has_room` is false.
         self.records.scrub(is_deleted).inspect_err(|_| self.bytes_max = 0)
     }
 
@@ -141,12 +142,14 @@ pub(super) fn load(folder: &Arc<dyn Folder>, cache: Option<CachedFile>) -> Resul
         recent: BlockMap::default(),
         staged: plan.staged.map(|listing| GrowingFile::open(&**folder, listing)).transpose()?,
     };
+    // A checkpoint begins its new journal before it records its plan. So journals after the plan's own may exist.
     let mut later: Vec<u64> = folder.list()?.iter().filter_map(|name| JOURNAL.number(name)).collect();
     later.retain(|number| *number > plan.journal);
     later.sort_unstable();
     for number in [plan.journal].into_iter().chain(later) {
         journal::replay(&*folder.open(&JOURNAL.name(number))?, &mut version)?;
     }
+    // Refuses a file size that exceeds the stored blocks.
     version.position.check(version.stored_blocks(), &*manifest)?;
     Ok(version)
 }

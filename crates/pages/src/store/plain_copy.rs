@@ -39,6 +39,8 @@ impl PlainCopy {
     pub fn apply(&mut self, command: Command) -> Result<(), DiskError> {
         // Each large commit may overwrite the file of the previous one.
         let mut last_file = 0;
+        // A draft applies the command as a running node does, so the same commits are accepted. The copy needs neither
+        // a digest (`None`) nor a position in the log (the default `Bookmark`).
         let mut draft = Draft::new(self.version.clone(), &mut last_file);
         draft.apply(command, None)?;
         let (mut next, ..) = draft.finish(Bookmark::default());
@@ -67,12 +69,14 @@ fn copy_blocks(from: &Version, numbers: impl Iterator<Item = u32>, to: &MainFile
     for number in numbers {
         from.read(number, &mut block)?;
         to.file.write(offset_of(number), &block)?;
+        // A later patch reads this block again, and each read verifies its checksum.
         overlay(&mut lock(&to.checksums), from.count(), std::iter::once(Entry { number, checksum: checksum(&block) }));
     }
     Ok(())
 }
 
 fn copy_staged(from: &BlockFile, to: &dyn Folder) -> Result<GrowingFile, DiskError> {
+    // The copy is `blocks-0`. `apply` gives later large commits the number 1.
     let mut copy = GrowingFile::create(to, 0)?;
     let mut places = 0..;
     for part in from.listing.entries.chunks(Limits::default().step_blocks) {

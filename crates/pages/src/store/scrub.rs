@@ -72,10 +72,12 @@ impl RecordWriter {
         if *debt > 0 || self.end == 0 {
             return Ok(());
         }
+        // Each pass begins by dropping the file from the kernel's page cache, so that it reads the disk.
         if *offset == 0 {
             self.file.drop_cached(0..self.end);
         }
         let reached = super::records::verify(&*self.file, *offset..self.end.min(*offset + RECORD_BYTES))?;
+        // The bytes that were just read become the debt. The end of a pass adds a pause before the next one.
         *debt = reached - *offset + if reached < self.end { 0 } else { PASS_BYTES };
         *offset = if reached < self.end { reached } else { 0 };
         Ok(())

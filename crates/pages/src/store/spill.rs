@@ -49,6 +49,7 @@ impl SpillFile {
     }
 
     pub fn write(&mut self, number: u32, block: &Block) -> Result<(), DiskError> {
+        // A known block is overwritten in place, and a new one is appended.
         let place = self.index.get(&number).map_or(self.places, |spilled| spilled.place);
         self.file.write(offset_of(place), block)?;
         self.index.insert(number, SpilledBlock { place, checksum: checksum(block) });

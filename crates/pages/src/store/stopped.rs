@@ -33,6 +33,7 @@ impl StoppedStore {
         let version = if image.exists() {
             match load_image(&image, scratch)? {
                 Some(version) => version,
+                // The folder belongs to this store, so an image without this store's summary is incomplete.
                 None if is_store(folder)? => return Err(DiskError::Damaged(format!("{} is torn", image.display()))),
                 None => return Ok(None),
             }
@@ -73,6 +74,7 @@ fn load_image(path: &Path, scratch: &Path) -> Result<Option<Version>, DiskError>
 }
 
 fn load(folder: &Path, main: PathBuf) -> Result<Version, DiskError> {
+    // A tool needs no block cache, hence the `None`.
     manifest::load(&(Arc::new(ReadOnly { path: folder.to_owned(), main }) as Arc<dyn Folder>), None)
 }
 

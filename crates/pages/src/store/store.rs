@@ -80,9 +80,11 @@ impl Store {
     /// Recovers the state from the files. Returns the position in the log that it has reached.
     pub fn open(&mut self, folder: &Arc<dyn Folder>) -> Result<Bookmark, DiskError> {
         let open = self.try_open(folder).inspect_err(|error| match error {
+            // This keeps the state `Opening`, so that the next attempt continues its checkpoint.
             DiskError::Full(_) => self.end_transactions(error.clone().into()),
             _ => self.close_with_error(error.clone().into()),
         })?;
+        // Readers get the recovered version. No command was applied, so there are no verdicts for the writers.
         self.pages.publish(&open.version, &[]);
         self.state = StoreState::Open(open);
         self.with_open(|open, _| Bookmark::from_bytes(&open.version.position.bookmark))
@@ -99,6 +101,7 @@ impl Store {
             let bookmark = fill(&mut draft)?;
             let (version, batch, verdicts) = draft.finish(bookmark);
             open.journal.append(&batch)?;
+            // The file for the chunks of a large commit is garbage once the new version has another one, or none.
             let staged = |version: &Version| version.staged.as_ref().map(|staged| staged.number);
             open.has_garbage |= staged(&open.version).is_some_and(|old| Some(old) != staged(&version));
             open.last_file = last_file;
@@ -153,6 +156,7 @@ impl Store {
         let to_reopen = self.with_open(|open, pages| {
             open.quiet_upkeeps = open.quiet_upkeeps.saturating_add(1);
             open.poll_checkpoints(pages)?;
+            // A running checkpoint replaces files, so the search for deleted ones waits until it has ended.
             let deleted = if open.running.is_none() {
                 DeletedFiles::in_folder(&*open.version.main.folder)?
             } else {
@@ -163,6 +167,7 @@ impl Store {
                 return Ok(None);
             }
             open.finish_checkpoint(pages)?;
+            // Copies the deleted main file back into the folder, from its open descriptor.
             write_back(&open.version)?;
             pages.host.on_repair(&format!("{} was deleted", open.version.main.file.name()));
             Ok(Some(Arc::clone(&open.version.main.folder)))
@@ -181,6 +186,7 @@ impl Store {
         self.pages.versions.close(stopped.clone());
         let result = self.state.as_open().map_or(Ok(()), |open| {
             open.finish_checkpoint(&self.pages)?;
+            // The journal has batches that the main file lacks.
             if open.journal.end > 0 {
                 mutant!(ClosedWithoutCheckpoint skips open.begin_checkpoint(&self.pages)?);
             }
@@ -275,9 +281,11 @@ impl OpenStore {
             }
             sometimes_if(is_overdue && pages.checkpoints.is_running(), Situation::CheckpointAwaited);
             self.finish_checkpoint(pages)?;
+            // The content is the same, but new readers no longer hold the layers that are in the main file now.
             pages.publish(&self.version, &[]);
         }
         let is_quiet = self.quiet_upkeeps >= QUIET_UPKEEPS && self.journal.end > 0;
+        // A layer that remains here comes from a large commit, and is moved into the main file at once.
         let is_required = self.backlog(pages, 0) >= 1 || !self.version.layers.is_empty() || self.has_garbage;
         if is_required || is_quiet {
             match self.begin_checkpoint(pages) {

@@ -128,6 +128,8 @@ impl Version {
         for patch in patch::parse(bytes).ok_or_else(|| DiskError::Damaged("a patch is malformed".to_owned()))? {
             let mut block = Arc::new(ZEROS);
             let content = Arc::make_mut(&mut block);
+            // The patch has only the changed bytes, so it needs the old block. `apply` then checks the result's
+            // checksum.
             self.read_within(ReadSource::Disk, count, patch.number, content)?;
             if !patch.apply(content) {
                 return Err(DiskError::Damaged(format!("block {} differs from that of the writer", patch.number)));
@@ -140,6 +142,7 @@ impl Version {
     /// Makes the staged blocks the newest layer.
     pub(super) fn commit_staged(&mut self) -> Result<(), DiskError> {
         let staged = self.staged.take().ok_or_else(|| DiskError::Damaged(STAGED_BLOCKS_MISSING.to_owned()))?;
+        // The recent blocks are older than this commit, so they must become a layer below it.
         self.freeze();
         self.layers.push(Layer::File(Arc::new(staged.complete())));
         Ok(())

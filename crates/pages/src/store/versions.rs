@@ -90,6 +90,7 @@ impl Versions {
         let is_older = |pinned: &Pinned| {
             let old = &pinned.version.position;
             let new = &new.position;
+            // A batch may only move the write token. With the same last commit (`head`), the content is the same.
             old.batches < new.batches && old.ledger.head != new.ledger.head
         };
         let mut readers = lock(&self.0).readers.clone();
@@ -110,6 +111,7 @@ impl Pin {
     pub fn cached(&self, number: u32) -> Option<Arc<CachedBlock>> {
         let reader = lock(&self.reader);
         let Pinned { version, saved } = reader.as_ref().ok()?;
+        // The cache follows the main file, so it may have a newer content for a block that was saved.
         if saved.as_ref().is_some_and(|saved| saved.contains(number)) { None } else { version.cached(number) }
     }
 
@@ -178,6 +180,7 @@ impl Pinned {
         let saved = self.saved.insert(saved);
         let mut block = ZEROS;
         for &number in numbers {
+            // A copy from an earlier checkpoint must stay, because the main file no longer has that content.
             if number < self.version.count() && !saved.contains(number) {
                 self.version.read(number, &mut block)?;
                 saved.write(number, &block)?;

@@ -5,7 +5,8 @@
 //! are processed in the order of sending.
 //!
 //! An election can reorder the commands. The ledger then refuses a commit only because it came before its predecessor.
-//! Such a commit is sent again, so that its caller does not notice the election.
+//! If all commands that remain in flight are refused, their commits are sent again, so that the callers do not notice
+//! the election. If one of them has another outcome, the refusal stands, and the commits fail.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -67,6 +68,7 @@ impl InFlight {
     /// The payload of all commands together. Only commits overlap, so any other command is alone.
     pub fn payload(&self) -> Payload {
         match self.commands.front().map_or(Payload::Nothing, |sent| sent.payload) {
+            // Normal builds always take this arm for commits: `mutant!` is false unless a test has planted that bug.
             Payload::Transactions(_) if !mutant!(LaterCommitNotCommitted) => Payload::Transactions(self.transactions()),
             payload => payload,
         }
@@ -79,6 +81,7 @@ impl InFlight {
     /// The earliest time for the next commit. `None` if it must wait for an outcome.
     pub fn next_send_at(&self) -> Option<Instant> {
         let Some(last) = self.commands.back() else { return Some(Instant::ZERO) };
+        // An outcome that is still here is not processed yet. It may be a refusal, which a further commit would share.
         let may_follow = self.may_be_followed && self.commands.iter().all(|sent| sent.outcome.is_none());
         let interval = SEND_INTERVAL_MIN.max(self.round_trip / COMMANDS_MAX as u32);
         let has_room = self.commands.len() < COMMANDS_MAX;

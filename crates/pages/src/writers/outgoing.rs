@@ -104,6 +104,7 @@ impl CommitGroup {
         self.bytes = changes.bytes;
         self.is_import |= kind == Kind::Import;
         self.mark = changes.mark.map(|mark| mark.number);
+        // A large transaction adds no blocks here, because its chunks have carried them.
         self.blocks.extend(changes.in_memory().map(|(number, block)| (*number, Arc::clone(block))));
     }
 
@@ -113,6 +114,7 @@ impl CommitGroup {
         }
         let mut bytes = Vec::new();
         let mut old = ZEROS;
+        // A later transaction of the group may have truncated the file. The ledger refuses blocks beyond its end.
         for (number, new) in self.blocks.range(..count_of(self.bytes)) {
             self.read_old(committed, *number, &mut old)?;
             patch::append(&mut bytes, *number, &old, new);

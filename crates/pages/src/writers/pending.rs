@@ -137,6 +137,7 @@ impl PendingCommits {
 
     /// A transaction begins to read the tip. Returns the future outcome of the tip, or `None` if it is committed.
     pub fn add_reader(&mut self) -> Option<Answer> {
+        // Commits without changes keep the id of `base`. If only those are pending, the reader sees committed data.
         let last = self.transactions.back_mut().filter(|last| last.id != self.base)?;
         last.readers += 1;
         Some(last.watch())
@@ -162,11 +163,15 @@ impl PendingCommits {
                 ));
             }
         }
+        // `before` is 0, unless this group commits the staged blocks of a large transaction. `follow` makes the last
+        // transaction in flight its predecessor.
         let mut group = CommitGroup::new(self.base, before);
         self.transactions.range(..sent).for_each(|earlier| group.follow(earlier.id, &earlier.changes));
         let mut count = 0;
         for transaction in self.transactions.range(sent..) {
             let fits = group.count() + transaction.changes.count() <= self.command_blocks_max;
+            // The first transaction always joins. A hidden one shares no command with earlier ones, and none is queued
+            // behind it.
             if count > 0 && !(fits && transaction.is_visible_while_pending()) {
                 break;
             }
@@ -183,6 +188,7 @@ impl PendingCommits {
             Payload::Chunk { count, end } => self.staged = StagedProgress { count, end },
             Payload::Transactions(count) => {
                 sometimes_if(count > 1, Situation::CommitsGrouped);
+                // The last transaction of the group is the new committed version.
                 self.base = self.transactions[count - 1].id;
                 self.finish(count, &Ok(()), answers);
                 self.commits += count as u64;
@@ -198,6 +204,7 @@ impl PendingCommits {
         if let Payload::Transactions(count) = payload {
             mutant!(UnknownIsNotCommitted skips self.finish(count, &Err(error.clone()), answers));
         }
+        // The remaining commits were never sent, so `for_unsent` turns `Unknown` into `Unavailable`.
         self.finish(self.count(), &Err(error.for_unsent()), answers);
     }
 

@@ -2,8 +2,10 @@
 //! holder.
 //!
 //! The *ledger* is the replicated state that accepts or refuses each command (its *verdict*). The token itself is the
-//! first place in the ledger's queue, so it moves only by commands in the log. The times here affect only speed, never
-//! safety: if a process is wrong about the token, the ledger refuses its commit.
+//! first place in the ledger's queue, so it moves only by commands in the log. The times here never affect the safety
+//! of a commit: if a process is wrong about the token, the ledger refuses its commit. But a transaction that skips the
+//! linearizable read (`Intent::Write`) and then fails, as on a duplicate key, gets no verdict. Its error is stale if
+//! another process has taken the token and committed unnoticed. `TRUSTED_FOR` makes that rare, but not impossible.
 //!
 //! | This process | Condition | It sends |
 //! |---|---|---|
@@ -118,7 +120,7 @@ impl WriteToken {
         self.ledger.queue.len() > 1
     }
 
-    /// Whether time alone can change the next action of an idle process.
+    /// Whether time alone can change the next action of an idle process: it must leave the queue after `IDLE_MAX`.
     pub fn needs_ticks(&self) -> bool {
         self.is_in_queue() && !self.is_kept_as_home()
     }
@@ -144,6 +146,7 @@ impl WriteToken {
 
     /// The last transaction has combined the writes of this many callers. Each counts as a transaction.
     pub fn on_shared(&mut self, callers: usize) {
+        // `on_transaction` has already counted one of them.
         self.transactions += callers.saturating_sub(1) as u64;
     }
 
@@ -156,6 +159,7 @@ impl WriteToken {
 
     /// Call this when no command is in flight any more.
     pub fn end_passing(&mut self) {
+        // If this process still holds the token, or holds it again, its next transaction begins a new time slice.
         if std::mem::take(&mut self.is_passing) {
             self.slice_began = None;
         }
@@ -170,6 +174,8 @@ impl WriteToken {
         if ledger.activity != self.ledger.activity {
             self.holder_active_at = now;
         }
+        // Silence counts only while this process is in the queue, because a long transaction causes keepalives only
+        // while another process waits.
         if ledger.activity != self.ledger.activity || !self.is_in_queue() {
             self.silent_since = now;
         }
@@ -187,6 +193,7 @@ impl WriteToken {
 
     /// Whether the holder passes the token on with its last pending commit.
     pub fn pass_with_commit(&self, now: Instant, demand: LocalDemand) -> Option<Pass> {
+        // The one expected write is done, and no other waits here. Leaving now saves the next writer a round.
         let is_done =
             self.expects_single_write && self.transactions == 1 && !demand.has_waiters() && !self.is_kept_as_home();
         match self.pass(now, demand) {
@@ -198,6 +205,7 @@ impl WriteToken {
 
     /// The next command while no commit is pending.
     pub fn next_action(&self, now: Instant, demand: LocalDemand) -> Option<Action> {
+        // These cases follow the table at the head of this file.
         if !self.is_in_queue() {
             return demand.has_waiters().then_some(Action::Ask);
         }
@@ -265,6 +273,7 @@ impl WriteToken {
             return false;
         }
         let has_waited_since_start = demand.waits_since.is_some_and(|since| since <= began);
+        // Each process in the queue gets an equal share of one rotation.
         let longest = TIME_SLICE.max(ROTATION_MAX / self.ledger.queue.len() as u32);
         now.since(began) >= if has_waited_since_start { longest } else { TIME_SLICE }
     }

@@ -121,6 +121,7 @@ impl WriteLock {
         if let Some(Waiter { id, base, times, answer }) = self.waiters.pop_front() {
             let hold_max =
                 if base == BaseVersion::CommittedSpeculative { SPECULATIVE_HOLD_MAX } else { times.hold_max };
+            // The time against `hold_max` runs from now on if another writer already waits.
             let awaited_since = (is_awaited_elsewhere || !self.waiters.is_empty()).then_some(now);
             self.holder = Some(Holder { id, hold_max, is_kept: false, awaited_for: Duration::ZERO, awaited_since });
             answers.push((answer, Ok(())));
@@ -145,6 +146,7 @@ impl WriteLock {
     /// Lowers the limit of a holder that has kept the lock.
     pub fn shorten_hold(&mut self, id: LockId) {
         if let Some(holder) = self.holder.as_mut().filter(|holder| holder.id == id) {
+            // `hold_max` is compared with the total in `awaited_for`, so this allows `KEPT_MAX` of further waiting.
             holder.hold_max = holder.hold_max.min(holder.awaited_for + KEPT_MAX).min(KEPT_TOTAL_MAX);
         }
     }
@@ -186,6 +188,7 @@ impl WriteLock {
     pub fn revoke_if_slow(&mut self, now: Instant, is_awaited_elsewhere: bool) {
         let is_awaited = is_awaited_elsewhere || !self.waiters.is_empty();
         let Some(Holder { hold_max, awaited_for, awaited_since, .. }) = &mut self.holder else { return };
+        // Adds the time since the last call, if a writer has waited then.
         *awaited_for += now.since(awaited_since.unwrap_or(now));
         *awaited_since = if is_awaited { Some(now) } else { None };
         if is_awaited && awaited_for >= hold_max {

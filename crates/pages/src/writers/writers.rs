@@ -91,6 +91,7 @@ pub(crate) struct Verdict {
 impl Writers {
     /// Queues for the write lock. The answer arrives when the lock is granted or refused.
     pub fn request(&mut self, base: BaseVersion, times: LockTimes) -> (LockId, Answer) {
+        // Callers have no identity, so any request counts as the return of one caller of the last group.
         self.last_group.absent_callers = self.last_group.absent_callers.saturating_sub(1);
         self.lock.request(base, times)
     }
@@ -133,6 +134,7 @@ impl Writers {
     ) -> Result<(CommitId, Answer), PageError> {
         let held = self.lock.check(holder);
         if keeps_lock && held.is_ok() {
+            // The holder's next transaction needs no grant, so it counts towards the token's time slice here.
             self.lock.keep();
             self.token.on_transaction(now);
         } else {
@@ -228,6 +230,7 @@ impl Writers {
             self.lock.revoke(PageError::Displaced);
         } else if self.is_displaced() {
             // This is also how a process without the token follows the head, and so builds on the latest commit later.
+            // `Payload::Nothing` says that none of the pending commits was sent.
             self.discard(Payload::Nothing, &PageError::Displaced);
         }
     }
@@ -243,6 +246,7 @@ impl Writers {
     pub fn on_store_error(&mut self, now: Instant, store_error: Option<PageError>) {
         if let Some(store_error) = &store_error {
             let payload = std::mem::take(&mut self.in_flight).payload();
+            // `None` means no verdict: no transaction begins until another command has gone through the log.
             self.token.on_answer(now, None);
             self.token.end_passing();
             match payload {
@@ -278,13 +282,16 @@ impl Writers {
     /// Enforces the timeouts, refuses the waiters that cannot succeed, and grants the write lock if possible. Returns
     /// the callers to wake.
     pub fn advance(&mut self, now: Instant) -> Answers {
+        // This restarts the idle time after which the token is given up. A commit that has just ended counts, too.
         if self.is_busy() || !self.answers.is_empty() {
             self.token.on_needed(now);
         }
         mutant!(SlowHolderStays skips self.lock.revoke_if_slow(now, self.token.is_awaited()));
         let is_unanswered = self.in_flight.oldest().is_some_and(|sent| now.since(sent) >= UNANSWERED_AFTER);
+        // A node that its health calls slow refuses ordinary writers; see `writers/throttle.rs`.
         let is_throttled = self.throttle.applies(now) && !mutant!(SlowWriterAdmitted);
         self.throttle.has_refused &= is_throttled;
+        // For each waiter, an error ends its wait, and `None` leaves it in the queue.
         self.lock.refuse(&mut self.answers, |waiter| match waiter.base {
             _ if self.store_error.is_some() => self.store_error.clone(),
             // This transaction may never write, so it goes on as a reader.
@@ -367,11 +374,13 @@ impl Writers {
         if !self.in_flight.is_empty() && self.is_displaced() {
             return None;
         }
+        // Commands in flight are spaced out over a round trip. `paced` is the earliest time that this spacing allows.
         let paced = self.in_flight.next_send_at()?;
         let sent = self.in_flight.transactions();
         let queued = self.pending.next_queued_at(sent)?;
         let AcknowledgedGroup { at: answered, absent_callers } = self.last_group;
         let window = if self.lock.waiting() >= LONG_QUEUE { LONG_QUEUE_WINDOW } else { USUAL_WINDOW };
+        // A holder that has kept the lock waits for its own commit, so no further transaction can join the group.
         let may_grow = self.pending.count() - sent < window.commits && !self.lock.is_kept();
         let due = if may_grow && self.lock.is_held() {
             // A transaction is running, and can join the group.

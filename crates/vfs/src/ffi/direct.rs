@@ -34,6 +34,7 @@ unsafe extern "C" fn open(
     flags: c_int,
     granted: *mut c_int,
 ) -> c_int {
+    // Each file but the database is a private `Journal`: the rollback journal, or a temporary file.
     let content = DirectFile::entered(|direct, _| match flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_MAIN_JOURNAL) {
         SQLITE_OPEN_MAIN_DB => Content::Direct(direct.clone()),
         kind => Content::Journal(direct.temporary_file(kind == SQLITE_OPEN_MAIN_JOURNAL)),

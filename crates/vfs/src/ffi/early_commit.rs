@@ -94,6 +94,7 @@ impl Hooks {
         if !self.nothing_else_decides(statement) {
             return;
         }
+        // The session remembers by this description whether writes have followed earlier runs of the statement.
         // SAFETY: the statement runs.
         let facts = unsafe { describe(statement) };
         let Some(Some(page_bytes)) = self.with_session(|session| session.may_commit_early(facts)) else { return };
@@ -102,19 +103,23 @@ impl Hooks {
         let is_intact = !self.is_write_lost() && self.with_session(|session| session.is_writing()) == Some(true);
         let commit = |file: &mut File| {
             file.call_session(SQLITE_IOERR, |session, owner| {
+                // Without a whole flush, there is no page. SQLite then commits as usual, after the last row.
                 let Some(page) = first_page else { return Ok(()) };
                 session.write(0, &page)?;
+                // With an open query, the connection keeps the write lock, because it cannot move to a newer version.
                 session.commit_early(facts, owner.has_open_query())
             })
         };
+        // If the write is undone or its commit fails, the veto turns the first row into an error.
         if !is_intact || self.with_file(commit) != Some(SQLITE_OK) {
             self.veto.watch(statement);
             self.veto.request();
         }
     }
 
-    /// Whether an early commit is safe. It is not if a commit hook or a deferred foreign key may still refuse the
-    /// commit, or if another running write would be a part of it.
+    /// Whether an early commit is safe. It needs a veto that works in this very step (`can_veto`, `was_called`). It is
+    /// not safe if a commit hook or a deferred foreign key may still refuse the commit, or if another running write
+    /// would be a part of it.
     fn nothing_else_decides(&self, statement: *mut sqlite3_stmt) -> bool {
         // SAFETY: see `Hooks`.
         unsafe {
@@ -142,14 +147,18 @@ impl Hooks {
             let mut pragma = ptr::null_mut();
             sqlite3_prepare_v2(connection, c"PRAGMA cache_spill = ON".as_ptr(), -1, &mut pragma, ptr::null_mut());
             sqlite3_finalize(pragma);
+            // Only `refuse_write` gives `SQLITE_MISMATCH`, so this code proves that step 1 has run to its planned
+            // failure.
             if code != SQLITE_MISMATCH || sqlite3_db_cacheflush(connection) != SQLITE_OK {
                 return None;
             }
+            // Step 3: beyond their empty size, the caches may hold only one page and its header.
             let overhead = self.shrink_caches() - self.early.empty_bytes.get() - page_bytes as i64;
             if !(0..PAGE_OVERHEAD_MAX).contains(&overhead) {
                 return None;
             }
             let mut bytes = 0;
+            // Step 4. SQLite holds the first page for the whole transaction, so the flush has not written it.
             self.early.wants_first_page.set(true);
             let copy = (functions.serialize)(connection, c"main".as_ptr(), &mut bytes, 0);
             self.early.wants_first_page.set(false);

@@ -130,9 +130,12 @@ impl File {
         let mut code = failure.code(primary);
         if let Content::Temporary(_) = self.content {
             // After `SQLITE_FULL`, SQLite may undo only the statement, and the rest of the transaction could commit.
+            // So the primary code in the low byte is replaced, and the cause in the second byte stays.
             code = code & !0xff | SQLITE_IOERR;
+            // A temporary file does not know its connection. The trace hook finds this flag on the thread instead.
             temporary::note_failure();
         }
+        // For `Failure::take_from_thread`, because the code has no room for the details.
         failure.leave_on_thread();
         // This code ends no transaction, and the busy handler may try again.
         if code != SQLITE_BUSY {
@@ -214,6 +217,7 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length
         Content::Journal(journal) | Content::Temporary(journal) => {
             journal.write(offset as u64, bytes).map(|()| SQLITE_OK)
         }
+        // Nothing is stored. The write names a journal of the transaction, and fails if another file was changed.
         Content::SuperJournal(_, main) => two_files::check(main, offset as u64, bytes).map(|()| SQLITE_OK),
     })
 }
@@ -255,10 +259,13 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         return SQLITE_SCHEMA;
     }
     file.call_session(SQLITE_CANTOPEN, |session, owner| {
+        // SQLite's `SHARED` lock begins a transaction, and `RESERVED` takes the write lock. Higher levels add nothing.
         let needs_lock = level >= SQLITE_LOCK_RESERVED && !session.is_writing();
         if session.is_reading() && !needs_lock {
             return Ok(());
         }
+        // The main database of the connection is a local file, so it lacks the hooks that keep a failed transaction
+        // from committing in part.
         if owner.is_local() {
             return Err(Failure::new(Cause::Refused, ATTACHED));
         }
@@ -267,6 +274,8 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         if owner.hooks().is_some_and(|hooks| hooks.is_stand_in() || needs_lock && hooks.is_lost()) {
             return Err(Failure::new(Cause::Interrupted, ROLLED_BACK));
         }
+        // The session predicts from the statement whether the transaction will write. Pending commits are those of this
+        // node that the log has not decided yet.
         let LockRequester { statement, may_read_pending } = owner.requester();
         if !session.is_reading() {
             session.begin(statement, may_read_pending)?;
@@ -275,6 +284,8 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
             let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
             session.reserve(statement)?;
             hooks.has_failed_write.set(false);
+            // An inferred migration is one that only its statements reveal. The trace hook then reports its pauses, in
+            // which it may hold up other writers only for the usual time.
             hooks.is_migrating.set(session.is_in_inferred_migration());
         }
         Ok(())
@@ -295,6 +306,8 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
         // After an early commit (`ffi/early_commit.rs`), a rollback leaves SQLite's cache different from the file. An
         // error makes SQLite drop its cache, and end its open queries.
         let code = if session.has_tried_early_commit() && level != SQLITE_LOCK_NONE { SQLITE_IOERR } else { SQLITE_OK };
+        // Both calls fail if the transaction has read a pending commit that was then lost, or rolls back after an early
+        // commit.
         let ended = if level == SQLITE_LOCK_NONE { session.end() } else { session.stop_writing() };
         // SQLite ignores the errors of a rollback, so the veto fails the statement instead. A statement that has failed
         // already keeps its cause.

@@ -57,6 +57,7 @@ impl Handle {
         // SAFETY: the connection is open, and the statement ends here. The bytes of a value last until the next step.
         unsafe {
             self.check(sqlite3_prepare_v2(self.0, query.as_ptr(), -1, &mut statement, ptr::null_mut()))?;
+            // One buffer for each column, which holds the bytes of a number while `visit` runs.
             let mut numbers = vec![[0; 8]; sqlite3_column_count(statement) as usize];
             while sqlite3_step(statement) == SQLITE_ROW {
                 let values = (0..).zip(&mut numbers).map(|(column, number)| {
@@ -92,6 +93,7 @@ impl Handle {
         // SAFETY: both connections are open, and the backup ends here.
         target.check(unsafe {
             let backup = sqlite3_backup_init(target.0, c"main".as_ptr(), self.0, c"main".as_ptr());
+            // -1 copies all pages in one step.
             let code = if backup.is_null() { SQLITE_ERROR } else { sqlite3_backup_step(backup, -1) };
             sqlite3_backup_finish(backup);
             if code == SQLITE_DONE { SQLITE_OK } else { code }

@@ -85,7 +85,9 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
         if !is_ours(path) {
             return SQLITE_OK;
         }
+        // The early commit needs two newer functions of SQLite, which only this table offers without linking them.
         early_commit::find_functions(routines);
+        // Lets SQLite borrow pages from the shared block cache, instead of copying them.
         super::mapped::enable(connection);
         let hooks = Arc::new(Hooks {
             connection,
@@ -125,6 +127,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             sqlite3_trace_v2(connection, BEGINS | ENDS | HAS_ROW, Some(trace), this);
             // diesel sets none. Only the busy handler repeats a statement that was not expected to write.
             sqlite3_busy_timeout(connection, WAIT_MIN.as_millis() as c_int);
+            // Sets the progress handler of the veto, and registers the virtual table that the early commit needs.
             hooks.veto.arm();
             hooks.add_failing_table();
         }
@@ -195,6 +198,7 @@ impl Hooks {
     pub fn take_trace_back(&self) -> bool {
         let is_needed = self.has_trace() == Some(false) && (self.is_in_transaction() || self.is_lost());
         if is_needed {
+            // The tracker has missed the beginning of this transaction, and follows it from here on.
             self.transaction_tracker.borrow_mut().adopt();
             self.adopted_at.set(Some(Instant::now()));
             let this = ptr::from_ref(self).cast_mut().cast();
@@ -262,6 +266,7 @@ impl Hooks {
                 // Resets the tracker, so that the connection may write again.
                 self.transaction_tracker.take();
             }
+            // `true` says that a statement runs, so an inferred migration is no longer paused.
             self.note_activity(true);
             let has_rows = sqlite3_column_count(statement) > 0;
             // Only a statement without rows can begin or end a transaction. The tracker may want SQL to run before it.
@@ -272,7 +277,10 @@ impl Hooks {
             };
             self.run_text(first);
             if sqlite3_stmt_readonly(statement) == 0 {
+                // A write with rows outside a transaction (`RETURNING`) needs the veto if its early commit fails.
                 self.veto.on_write(statement, has_rows && !self.is_in_transaction());
+                // After an early commit, the session must take the write lock again for this write, which can fail. A
+                // trace hook cannot return an error, so it interrupts the statement.
                 let admit = |file: &mut File| {
                     file.call_session(SQLITE_IOERR, |it, _| it.on_write_statement(|| describe(statement)))
                 };
@@ -288,6 +296,7 @@ impl Hooks {
 
     unsafe fn on_row(&self, statement: *mut sqlite3_stmt) {
         self.veto.on_step();
+        // SQLite plans the calls of the progress handler when a step begins, so it must be set before the next one.
         self.veto.arm();
         // SAFETY: the statement runs, and has a row.
         unsafe {
@@ -307,6 +316,7 @@ impl Hooks {
     fn on_end(&self, statement: *mut sqlite3_stmt) {
         self.stepped_writes.borrow_mut().retain(|write| *write != statement);
         self.veto.on_end(statement);
+        // A temporary file does not know its connection, so it has left its failure on this thread.
         if temporary::take_failure() {
             self.has_failed.set(true);
             self.has_failed_write.set(true);
@@ -320,12 +330,14 @@ impl Hooks {
 
     /// Whether the statement runs within a step of another one.
     fn is_inner(&self, statement: *mut sqlite3_stmt) -> bool {
+        // A running statement with a row only waits for the program. Without a row, it is in the middle of a step.
         // SAFETY: see `Hooks`.
         unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) }
     }
 
     /// This statement ends. SQLite does not say when an open query takes its next step, so that counts as running.
     fn maybe_note_pause(&self, statement: *mut sqlite3_stmt) {
+        // The migration pauses only if no other statement is open.
         // SAFETY: see `Hooks`.
         if self.is_migrating.get() && unsafe { running(self.connection).all(|it| it == statement) } {
             self.note_activity(false);

@@ -142,6 +142,7 @@ impl<'a> OperatorConnection<'a> {
     pub fn prepare(&self, sql: &str) -> Result<Prepared<'_>, SqliteError> {
         let misuse = |message: &str| SqliteError { code: SQLITE_MISUSE, message: message.to_owned() };
         let sql = CString::new(sql).map_err(|_| misuse("the SQL has a NUL character: write char(0) instead"))?;
+        // Forgets the table of an earlier statement.
         self.take_dropped_table();
         let mut prepared = Prepared { statement: ptr::null_mut(), connection: self.handle };
         let mut rest = sql.as_ptr();
@@ -275,6 +276,7 @@ unsafe extern "C" fn authorize(
         _ if callbacks.skips_authorizer.get() => true,
         // `VACUUM` attaches a temporary file, which has no name.
         SQLITE_ATTACH => first == Some(b""),
+        // `first` is the name of the pragma, and `second` its argument. Any pragma without an argument is allowed.
         SQLITE_PRAGMA => second.is_none() || is_harmless_pragma(&lossy(first)),
         // Both functions can make the process run foreign code, and `sqlite_dbpage` writes raw pages.
         SQLITE_FUNCTION => !is_among(&lossy(second), "fts3_tokenizer load_extension"),

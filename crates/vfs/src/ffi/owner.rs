@@ -61,12 +61,14 @@ impl Owner {
         // SAFETY: the statements live during this call. These functions only read fields.
         unsafe {
             let working = self.running().filter(|statement| sqlite3_data_count(*statement) == 0);
+            // `sqlite3_stmt_readonly` is 0 for a write, so the minimum prefers one.
             let Some(requester) = working.min_by_key(|statement| sqlite3_stmt_readonly(*statement)) else {
                 return LockRequester { statement: Statement::default(), may_read_pending: false };
             };
             let statement = describe(requester);
             let is_autocommit_write = sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction;
             let has_sql = statement != Statement::default();
+            // The veto watches a write outside a transaction, to fail it if it reads a commit that is then lost.
             let watcher = self.hooks().filter(|hooks| is_autocommit_write && has_sql && hooks.can_veto());
             watcher.inspect(|hooks| hooks.veto.watch(requester));
             LockRequester { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }

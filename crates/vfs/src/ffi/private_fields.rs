@@ -45,6 +45,7 @@ impl Callbacks {
                 set(false);
                 slot.filter(|slot| slot.read(connection) == 0)
             };
+            // The 1s are a trace mask and an interval of instructions. With 0, SQLite would store no callback.
             Some(Callbacks {
                 trace: find(trace as usize, &|on| _ = sqlite3_trace_v2(connection, 1, on.then_some(trace), none))?,
                 progress: find(plain as usize, &|on| {

@@ -27,6 +27,8 @@ pub(super) fn main_path(path: &str) -> Option<&str> {
 /// has written any other file.
 pub(super) fn check(main: &str, offset: u64, journal: &[u8]) -> Result<(), Failure> {
     let journal = journal.strip_suffix(b"\0").unwrap_or(journal);
+    // The first name must be the journal of the replicated main file. Each further one must belong to a local file that
+    // the transaction has not written.
     let is_allowed = match offset {
         0 => journal.strip_suffix(b"-journal") == Some(main.as_bytes()),
         _ => address::split(&String::from_utf8_lossy(journal)).is_none() && is_unused(OsStr::from_bytes(journal)),
@@ -43,6 +45,7 @@ pub(super) fn check(main: &str, offset: u64, journal: &[u8]) -> Result<(), Failu
 pub(super) unsafe fn commit(main: &str) -> c_int {
     // SAFETY: see above.
     let Some(hooks) = (unsafe { Hooks::of(main.as_bytes()) }) else { return SQLITE_IOERR };
+    // No single statement causes this commit, so it gets the default `Statement`.
     let committed = hooks.with_file(|file| {
         file.call_session(SQLITE_IOERR, |session, owner| {
             session.commit_early(Statement::default(), owner.has_open_query())

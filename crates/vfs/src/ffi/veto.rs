@@ -69,6 +69,7 @@ pub(super) fn probe_linked_sqlite() {
                 sqlite3_finalize(veto.watched.get());
                 error.is_err_and(|error| error.code == SQLITE_INTERRUPT && error.message == "interrupted")
             };
+            // The two moments of a veto: after a row, and after a statement has failed on a duplicate key.
             [c"SELECT a FROM t", c"INSERT INTO t VALUES (1)"].into_iter().all(is_vetoed).then_some(callbacks)
         }
     };
@@ -121,6 +122,7 @@ impl Veto {
         let was_armed = self.is_armed();
         self.unplanned.set(if was_armed { ptr::null_mut() } else { statement });
         self.arm();
+        // The handler was set only now, too late for the running step.
         self.must_restart.set(needs_veto && !was_armed && self.is_armed());
     }
 
@@ -181,11 +183,13 @@ impl Veto {
         let statement = self.watched.get();
         // SAFETY: the statement is in the list of the connection. SQLite has halted it before the reset.
         unsafe {
+            // The program has finalized the watched statement meanwhile.
             if statements(self.connection).all(|known| known != statement) {
                 self.is_requested.take();
                 return false;
             }
             let has_halted = sqlite3_stmt_busy(statement) == 0;
+            // The statement is still computing its result, so the request waits for a later call.
             if !has_halted && sqlite3_data_count(statement) == 0 {
                 return false;
             }
@@ -213,6 +217,7 @@ unsafe extern "C" fn on_progress(veto: *mut c_void) -> c_int {
         // The running step has just planned its next call by the long interval. Later steps get the short one.
         veto.set_interval(1);
     } else if calls_left == 1 && veto.watched.get().is_null() {
+        // This step has run for `CALLS_MAX` instructions without a row, and no write needs the veto.
         veto.set_interval(c_int::MAX);
     }
     0

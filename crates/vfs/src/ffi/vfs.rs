@@ -68,7 +68,9 @@ fn register_one(from_base: impl FnOnce(sqlite3_vfs) -> sqlite3_vfs) -> bool {
     // SAFETY: a VFS of SQLite is static. The methods that are not replaced ignore their first argument.
     unsafe {
         let Some(&system) = sqlite3_vfs_find(c"unix".as_ptr()).as_ref() else { return false };
+        // SQLite allocates `szOsFile` bytes for each file, which may be one of ours or one of the system's VFS.
         let vfs = from_base(sqlite3_vfs { szOsFile: system.szOsFile.max(size_of::<File>() as c_int), ..system });
+        // The 0 keeps this VFS from becoming the default one of the process.
         sqlite3_threadsafe() != 0 && sqlite3_vfs_register(Box::into_raw(Box::new(vfs)), 0) == SQLITE_OK
     }
 }
@@ -106,6 +108,7 @@ unsafe extern "C" fn open(
         if !is_ours(name) && !names_vfs {
             return system!(xOpen(name, file, flags, granted));
         }
+        // SQLite would otherwise call `xClose` after a failed open.
         (*file).pMethods = ptr::null();
         let path = CStr::from_ptr(name).to_string_lossy();
         let vfs = CStr::from_ptr((*vfs).zName);
@@ -122,6 +125,7 @@ unsafe extern "C" fn open(
             // The program may have reset the extensions. SQLite runs them after it has opened this file.
             hooks::install();
         } else if let (Some(journal), Some((main, _))) = (File::if_ours(file), address::split(&path)) {
+            // SQLite tells only a database file its connection. A journal finds it by the path, to report its failures.
             journal.owner.belong_to(main);
         }
         granted.as_mut().into_iter().for_each(|granted| *granted = flags);
@@ -136,10 +140,12 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
         return Err(Failure::new(Cause::Refused, reason));
     }
     let purpose = match flags & SQLITE_OPEN_READONLY {
+        // Only `vfs/src/transfer.rs` sets this parameter, to copy a file into the empty database.
         0 if is_set(c"import") => Purpose::Import,
         0 => Purpose::ReadWrite,
         _ => Purpose::ReadOnly,
     };
+    // The name of the VFS in the address says how new the reads must be.
     let reads = Reads::ALL.into_iter().find(|reads| reads.vfs() == vfs).unwrap_or(Reads::Linearizable);
     Ok(Content::Database(Box::new(Session::new(replica, reads, purpose))))
 }

@@ -52,6 +52,7 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
     }
 
     fn nodes_without_database(&self) -> Vec<String> {
+        // Each node announces the kinds of commands that it can read. `VARIANT` names those of a database.
         self.nodes_without(VARIANT)
     }
 

@@ -51,6 +51,7 @@ impl Gauges {
 
     fn oldest_transaction(&self, now: Instant) -> Duration {
         let first = lock(&self.connections).iter().filter_map(|it| Some(it.upgrade()?.load(Ordering::Relaxed))).min();
+        // `NO_TRANSACTION` is the largest value, so it loses in `min`, and gives an age of 0.
         Duration::from_micros(now.as_micros().saturating_sub(first.unwrap_or(NO_TRANSACTION)))
     }
 }
@@ -112,6 +113,7 @@ pub(super) async fn follow_migrations(replica: Arc<Replica>) {
 fn last_migration(file: &DirectFile) -> Option<u64> {
     // This lets SQLite on this thread use `file`. The queries need no date, so the time is 0.
     let _entered = file.enter(WallTime(0));
+    // A reader takes no write lock, so the wait and `is_essential` (the `false`) have no effect.
     file.begin(Intent::Read, Duration::ZERO, false).ok()?;
     let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), VFS.to_string_lossy());
     let connection = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;

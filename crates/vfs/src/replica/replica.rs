@@ -108,6 +108,7 @@ impl Replica {
         crate::ffi::register()?;
         let background = Background::start().await?;
         let signals = Signals::new(cluster);
+        // `RandomState` makes the id random, so a restarted node is a new writer.
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
         let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
         let has_found_state = Arc::default();
@@ -148,6 +149,7 @@ impl Replica {
             last_failure: Default::default(),
             last_refusal: Default::default(),
         });
+        // `show` registers the metrics and the actions of `slimcluster sql`. `run` keeps them until the node stops.
         replica.background.runtime.spawn(tasks::run(Arc::clone(&replica), tasks::show(&replica)));
         Ok((replica, machine))
     }
@@ -207,6 +209,7 @@ impl Replica {
             }
             self.has_started.store(true, Ordering::Relaxed);
         };
+        // Local reads need no other node once the files are open and have data.
         let has_opened = async {
             while !self.can_read_locally(reads) {
                 sleep(POLL_EVERY).await;
@@ -234,6 +237,7 @@ impl Replica {
                     let remedy = "If it is only late: attach all queues, databases and state machines first";
                     return Err(Failure::new(Cause::Unavailable, format!("{error}. {remedy}")));
                 }
+                // These errors can pass, so the loop tries again.
                 ReadError::Failed { .. } if !has_lasted => {}
                 ReadError::NoLeader { .. } | ReadError::Behind | ReadError::Overloaded => {}
                 _ => return Err(Failure::of(self.unreadable(error))),
@@ -277,8 +281,9 @@ impl Replica {
         Connection::reader(Arc::clone(&self.pages)).map_err(Failure::of)
     }
 
-    /// Makes the sender retry commands for minutes, as long as the result exists. This is for a commit whose error the
-    /// driver would ignore.
+    /// Makes the sender retry commands for minutes, as long as the result exists: those of all connections to this
+    /// database, because commits share commands and build on each other. This is for a commit whose error the driver
+    /// would ignore.
     pub fn retry_for_long(&self) -> Arc<()> {
         if !self.has_warned_of_ignored_errors.swap(true, Ordering::Relaxed) {
             let node = self.cluster().node_name();
@@ -314,6 +319,7 @@ impl Replica {
     /// Shows in the health that a write was given up, because these nodes lack the database.
     pub fn report_refusal(&self, nodes: &[String]) {
         let text = format!("{} cannot read the commands of {:?}", nodes.join(", "), self.name());
+        // The problem lasts until `forget_old_refusal` drops this value.
         let shown = self.cluster().show_problem(Problem::new(ProblemKind::OlderBuild, text));
         *lock(&self.last_refusal) = Some((shown, self.now()));
     }
@@ -347,6 +353,7 @@ impl Replica {
     pub fn record_failure(&self, failure: &Failure) {
         let now = self.now();
         let mut last = lock(&self.last_failure);
+        // `Some` if the same cause was logged less than `LOG_EVERY` ago. The time of that log line then stays.
         let logged = last.take().filter(|(last, at)| last.cause() == failure.cause() && now.since(*at) < LOG_EVERY);
         *last = Some((failure.clone(), logged.as_ref().map_or(now, |(_, at)| *at)));
         drop(last);

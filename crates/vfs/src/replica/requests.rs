@@ -77,6 +77,7 @@ impl Replica {
             answer = Some(self.run_and_confirm_reads(work).await);
         };
         let round = self.machine.latest_during(std::pin::pin!(request)).await;
+        // `answer` is `None` if the request has not run. An error after it has run makes its outcome unknown.
         match (answer, round) {
             (Some(answer), Ok(())) => answer,
             (None, Err(error)) => Err(Failure::of(self.unreadable(error))),
@@ -103,6 +104,8 @@ impl Replica {
         let began = (reads == Reads::PerRequest).then(|| self.now());
         self.try_catch_up(reads).await.map_err(|error| {
             // The node may know a leader that it cannot reach, or one that was elected just too late.
+            // So this counts as an outage here, whatever the status says. `confirm` then distrusts the running
+            // requests.
             if matches!(error, ReadError::NoLeader { .. }) {
                 self.outages.count();
             }

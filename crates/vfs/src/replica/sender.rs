@@ -5,7 +5,8 @@
 //! New attempts for a command begin for 3 s. A command that was certainly not committed is submitted again. A command
 //! with an unknown outcome is *resubmitted* under its old id, so that the log applies it at most once. If the time ends
 //! without a result, `Pages::on_failure` gets `Unavailable` in the first case, and `Unknown` in the second.
-//! `writers/mod.rs` in `slimcluster-pages` tells what follows from that.
+//! `writers/mod.rs` in `slimcluster-pages` tells what follows from that. The time is 2 min for all unmarked commands of
+//! the replica while any of its connections waits for a commit whose error the driver would ignore.
 //!
 //! # The fast path
 //!
@@ -29,7 +30,8 @@ use super::{Replica, lock};
 
 /// A command is tried again for this time, which covers several elections.
 const SUBMIT_FOR: Duration = Duration::from_secs(3);
-/// The same for a commit whose driver would ignore the error. The node forgets a command's id after this time.
+/// The same while the replica has a commit whose driver would ignore the error. The node forgets a command's id after
+/// this time.
 const LONG_RETRIES_FOR: Duration = Duration::from_secs(120);
 /// The backoff between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -93,6 +95,8 @@ impl Sender {
         // A *marked* command is one that a `Database` of `slimcluster-sqlite` submits with its own function. Its caller
         // needs the result, so it gets a task at once.
         let is_result_awaited = command.mark.is_some();
+        // Without `unconstrained`, a caller's task that has used up tokio's budget could make the first poll do
+        // nothing.
         let mut submission = Box::pin(unconstrained(submit(Arc::clone(&self.replica), command)));
         // The first poll puts the command into the queue of the node.
         if submission.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
@@ -129,7 +133,9 @@ async fn submit_unmarked(replica: &Replica, command: Command) -> Result<(), Page
     let began = replica.now();
     let attempt = || replica.machine.submit_within(SUBMIT_FOR, command.clone());
     let mut result = attempt().await;
-    // `submit_within` has already retried for `SUBMIT_FOR`. Only a commit whose error would be ignored goes on.
+    // `submit_within` has already retried for `SUBMIT_FOR`. The retries go on only while some connection waits for a
+    // commit whose error its driver would ignore. That flag covers the whole replica, so the commands of other
+    // connections go on, too.
     while result.is_err() && replica.needs_long_retries() && replica.now().since(began) < LONG_RETRIES_FOR {
         sleep(PAUSE).await;
         result = match result {

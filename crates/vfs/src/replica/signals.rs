@@ -90,6 +90,7 @@ fn cache_of_process(cluster: &Cluster) -> Arc<SharedCache> {
     let bytes = || usize::try_from(cluster.sql_cache_bytes()).unwrap_or(usize::MAX);
     let cache = known.upgrade().unwrap_or_else(|| Arc::new(SharedCache(BlockCache::new(bytes()))));
     *known = Arc::downgrade(&cache);
+    // Each node of the process may shrink the cache. The first one has set its size.
     cluster.add_cache(&(Arc::clone(&cache) as _));
     cache
 }

@@ -35,8 +35,10 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
         tokio::spawn(metrics::follow_migrations(Arc::clone(&replica))),
     ];
     replica.cluster().stopping().await;
+    // From now on, the node holds the write token only while it writes, so that the others need not take it over.
     replica.pages.on_stopping();
     replica.cluster().stopped().await;
+    // This fails all connections that still wait for the write lock or for a commit.
     replica.pages.on_stopped();
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
 }
@@ -61,6 +63,7 @@ async fn follow_status(replica: Arc<Replica>) {
     loop {
         let Status { leader, condition, .. } = status.current();
         replica.pages.allow(condition.sql_writes());
+        // After an election, a silent holder of the write token was probably the old leader, and loses it sooner.
         if leader.as_ref().is_some_and(|leader| term.replace(leader.term) != Some(leader.term)) {
             replica.pages.on_new_leader();
         }

@@ -127,10 +127,12 @@ impl Migrations {
             return Ok(());
         }
         let _gate = gate.lock().await;
+        // If this node already has the lock, the statement only extends it.
         let is_held =
             lock(state).held.as_mut().map(|held| held.extend(replica.now(), ExtensionReason::Migration)).is_some();
         if !is_held {
             let late = |_| Err(cannot_begin("there is no majority, or other nodes still run theirs"));
+            // This is long enough for two other nodes that each hold an inferred lock for the longest time.
             let guard = timeout(2 * INFERRED_MAX, acquire(replica)).await.unwrap_or_else(late)?;
             lock(state).held =
                 Some(MigrationLock::Inferred { ends: replica.now() + IDLE_AFTER, has_allowed_long_write: false });
@@ -156,6 +158,8 @@ impl Migrations {
         let began = replica.now();
         let is_evident = first.is_about_migrations || first.kind == StatementKind::Definition;
         *has_migrated |= is_evident;
+        // Under an explicit lock, each transaction belongs to the migrations. Under an inferred one, an evident
+        // migration does. So does other work of a connection that has migrated, until one long write has been allowed.
         let explicit = match held {
             MigrationLock::Explicit(hold) => Some(hold.clone()),
             MigrationLock::Inferred { ends, has_allowed_long_write }
@@ -267,6 +271,7 @@ async fn acquire(replica: &Replica) -> Result<Guard, Failure> {
         let text = format!("this node waits for the migration lock of {:?}", replica.name());
         log!(INFO, node = replica.cluster().node_name(), "{text}");
         let remedy = "It goes on by itself when a majority runs, and the other nodes have finished their migrations";
+        // The problem is shown until this future is dropped, when `acquired` has ended.
         let _shown = replica.cluster().show_problem(Problem::custom("migration_waits", text, remedy));
         pending().await
     };

@@ -19,7 +19,7 @@
 //!    reader waits for a linearizable read before it pins a version. A writer waits for the write lock of its process
 //!    in `writers/write_lock.rs`, while `writers/token.rs` requests the cluster's write token through the log.
 //! 2. The transaction's writes go through `session/writing.rs`, and stay private in `pages/src/changes.rs`. The commit
-//!    moves them to `writers/pending.rs` and releases the write lock, so the next writer can begin.
+//!    moves them to `writers/pending.rs` and usually releases the write lock, so the next writer can begin.
 //! 3. `writers/pending.rs` chooses the commits that are replicated together (group commit), and `writers/outgoing.rs`
 //!    merges them into one patch. `replica/sender.rs` submits the patch as a command, usually on the thread of the
 //!    committing connection. `writers/in_flight.rs` lets further patches follow before the first one is decided.
@@ -33,21 +33,25 @@
 //!
 //! `writers/mod.rs` has the protocol. In short, a commit that has returned is in the Raft log of a majority. If the
 //! writing node dies, another one takes the write token through that log, and so has the commit before it writes. All
-//! nodes refuse a late commit of the old writer, because it lacks the token or names an outdated predecessor. If only
-//! the Raft leader dies, `replica/sender.rs` retries the command, which is applied at most once. If the retries end
-//! without a decision, the program gets `Cause::Unknown`. The library never runs the transaction again.
+//! nodes refuse a late commit of the old writer, unless it has regained the token and no other commit has changed the
+//! database. If only the Raft leader dies, `replica/sender.rs` retries the command, which is applied at most once. If
+//! the retries end without a decision, the program gets `Cause::Unknown`, or `Cause::Unavailable` if the command is
+//! certainly not committed. If the driver would ignore that error, its call hangs instead. The library never runs the
+//! transaction again.
 //!
 //! This module makes sure that the program learns the true outcome, although SQLite and its drivers assume a local
 //! disk:
 //!
 //! | Invariant | The failure that it prevents | File |
 //! |---|---|---|
-//! | `RETURNING` commits before its first row | the driver ignores the commit's error | `writing` |
+//! | `RETURNING` commits before its first row, if it can | the driver ignores the commit's error | `writing` |
 //! | A failed transaction stays failed | its later statements commit one by one | `transaction_tracker` |
 //! | A lost commit empties SQLite's page cache | the connection reads rows that do not exist | `page_file` |
 //! | No writer reads a pending change of the schema | a lost schema stays cached | `writing` |
 //!
-//! `vfs/src/confirm.rs` covers the remaining case: a transaction that has read a pending commit, and then rolls back.
+//! The early commit of `RETURNING` is best effort: `ffi/early_commit.rs` has its conditions. Without it, the statement
+//! commits after its last row. `vfs/src/confirm.rs` covers a transaction that has read a pending commit, and then rolls
+//! back.
 //!
 //! Reading order: `session`, `writing`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
 //! `migrations`, `same_schema`, `schema_watch`, `page_file`, `zero_copy`, `journal`, `temporary`.

@@ -56,9 +56,12 @@ impl PageFile {
 
     /// Returns how many bytes lie within the file. The rest of `buffer` gets zeros.
     pub fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<usize, Failure> {
+        // This exact read is SQLite's test of its cache. It gets the counters of the header that it knows, and keeps
+        // the cache, unless the version has changed.
         if (offset, buffer.len()) == (CHANGE_COUNTERS.start as u64, CHANGE_COUNTERS.len()) {
             if self.header.is_some() && std::mem::take(&mut self.is_cache_outdated) {
                 self.header = None;
+                // The counts of visits describe the cache that SQLite will now drop.
                 self.zero_copy.forget();
             }
             // No database has the counters of this filler, so SQLite drops its cache.
@@ -118,6 +121,7 @@ impl PageFile {
         // The copy of a file in WAL mode has this mode, too. No connection could open it here, so the header is changed
         // to the rollback journal.
         if new[JOURNAL_MODE] != ROLLBACK_JOURNAL {
+            // SQLite's cached first page still says WAL.
             self.is_cache_outdated = true;
             self.connection.write(JOURNAL_MODE.start as u64, &ROLLBACK_JOURNAL).map_err(Failure::of)?;
         }
@@ -151,6 +155,7 @@ impl Header {
 
     /// Whether SQLite's commit will move pages.
     pub fn will_vacuum(&self) -> bool {
+        // That is so with `auto_vacuum = FULL`, if the file has free pages.
         self.number(LAST_ROOT_PAGE) > 0 && self.number(IS_VACUUM_INCREMENTAL) == 0 && self.number(FREE_PAGES) > 0
     }
 

@@ -59,6 +59,7 @@ impl SameSchema {
         // Makes the pools run the pragma again, which they skip while no schema changes.
         schema_watch::on_outdated_connection();
         match (&known.definitions, &present.definitions) {
+            // No known table or view has changed, so all cached columns are still right.
             (Some(old), Some(new)) if old.is_subset(new) => *known = present,
             // A `*` may now return other columns. The later statements of a transaction take no lock, so they cannot be
             // refused, and the first one fails for them.
@@ -93,6 +94,7 @@ impl Schema {
 fn definitions(replica: &Replica, cookie: u32) -> Option<BTreeSet<u64>> {
     let uri = format!("file:{}", replica.address(Reads::Local));
     let reader = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
+    // `schema_version` is the cookie. The transaction keeps that version for the query below.
     if reader.run(c"BEGIN; PRAGMA schema_version").ok()?.parse() != Ok(cookie.cast_signed()) {
         return None;
     }

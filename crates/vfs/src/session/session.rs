@@ -113,7 +113,10 @@ impl Session {
     pub fn begin(&mut self, statement: Statement, may_read_pending: bool) -> Result<(), Failure> {
         // Forgets the failure of an earlier transaction on this thread.
         Failure::take_from_thread();
+        // SQLite opens temporary files without naming a connection, so they go to the database that the thread used
+        // last.
         temporary::on_transaction(&self.replica);
+        // A retry after `BUSY` continues the earlier wait, and keeps its place in the queue for the write lock.
         let retried = self.take_retry(statement);
         let intent = match self.intent(statement, retried.is_some()) {
             Intent::Write | Intent::WriteCaughtUp if !may_read_pending || !self.replica.options().is_pipelined => {
@@ -127,7 +130,9 @@ impl Session {
             self.migration = None;
             block_on(self.file.connection.end());
         })?;
+        // A transaction that only reads does not keep an inferred migration lock from ending.
         self.migration.iter_mut().for_each(MigrationTransaction::on_reading);
+        // For the metric of the oldest open transaction.
         self.file.start.set(Some(first.since));
         self.transaction = Some(Transaction { first, writer: None });
         Ok(())
@@ -143,6 +148,7 @@ impl Session {
         if self.purpose == Purpose::Import && self.bytes() > 0 {
             return Err(Failure::new(Cause::Busy, "another node has filled the database"));
         }
+        // While the transaction writes, an inferred migration lock does not count as idle.
         self.migration.iter_mut().for_each(MigrationTransaction::on_writing);
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
         let times = self.times(attempt);
@@ -175,6 +181,7 @@ impl Session {
         let reader = Connection::reader(Arc::clone(pages)).ok();
         let cookie = reader.as_ref().map(Header::of).transpose()?.map(|header| header.schema_cookie());
         let head = reader.as_ref().and_then(Connection::version);
+        // The watch lets pools skip this pragma until the schema changes.
         schema_watch::on_pragma(pages, head.zip(cookie).map(|(head, cookie)| SeenSchema { head, cookie }));
         // Without a reader, the store is closed. The next statement reports that, with its own error.
         cookie.map_or(Ok(()), |cookie| same_schema.check(cookie))
@@ -197,6 +204,7 @@ impl Session {
 
     /// A block of the shared cache that SQLite may use without a copy, if there is one.
     pub fn lend(&mut self, number: u32) -> Option<Arc<CachedBlock>> {
+        // The shared cache lacks the transaction's own writes.
         if self.is_writing() { None } else { self.file.lend(number) }
     }
 
@@ -204,6 +212,7 @@ impl Session {
     pub fn end(&mut self) -> Result<(), Failure> {
         let Some(transaction) = self.transaction.take() else { return Ok(()) };
         let stopped = self.stop_writing();
+        // The next transaction with the same first statement is predicted by whether this one has written.
         self.replica.predictor.learn(transaction.first.statement, transaction.writer);
         self.file.start.set(None);
         self.migration = None;
@@ -218,8 +227,10 @@ impl Session {
         // SQLite has given the statement up. The query may have waited for a writer of the same program, which in turn
         // waits for the query. So it must not count as a writer forever.
         if sleep.is_none() && refused.statement.kind == StatementKind::Query {
+            // `None` records a run without a write.
             self.replica.predictor.learn(refused.statement, None);
         }
+        // The VFS has skipped the busy handler's sleep, so that time is spent in the queue instead.
         Some(Attempt { granted: refused.granted + sleep?, ..refused })
     }
 
@@ -232,11 +243,14 @@ impl Session {
             (Purpose::Import, _) => Intent::WriteSettled,
             (Purpose::Operator { .. }, _) if first.kind != StatementKind::Query => Intent::WriteSettled,
             // A running request has made the linearizable read, so catching up costs nothing.
+            // `Change` is a statement that wrote this database in its last run.
             (_, Prediction::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
             (_, Prediction::Change) => Intent::Write,
+            // A new statement may write only a temporary table. No commit would then prove that it was up to date.
             (_, Prediction::NewChange) => Intent::WriteCaughtUp,
             // The program sees the rows of a query. `confirm` holds back the answer of a request until they are
             // committed.
+            // `QueryOfWriter` is a query whose recent transactions have all gone on to write.
             (_, Prediction::QueryOfWriter) if self.replica.requests.are_running() => Intent::WriteCaughtUp,
             (_, Prediction::QueryOfWriter) => Intent::WriteSettled,
             // Only a writer gets `BUSY`.
@@ -257,6 +271,7 @@ impl Session {
         let needs_cluster = self.reads != Reads::Local || statement.kind != StatementKind::Query;
         replica.wait_for_start(if needs_cluster { Reads::Linearizable } else { self.reads }).await;
         if needs_cluster {
+            // Waits for the migration lock if this statement looks like the start of migrations.
             Migrations::infer_lock(&replica, statement).await?;
         }
         let first = retried.unwrap_or_else(|| self.attempt(statement));
@@ -284,6 +299,7 @@ impl Session {
                     self.file.is_cache_outdated |= !is_cache_current;
                     return Ok(first);
                 }
+                // A migration tries again while the cluster is unavailable, for up to `MIGRATION_WAIT`.
                 Err(PageError::Unavailable(_)) if self.migration.is_some() && may_wait(&replica, first).await => {}
                 // This node can read, but not write. The prediction may be wrong, so the transaction begins as a
                 // reader. If it does write, it gets the same error then.
@@ -324,9 +340,11 @@ impl Session {
                 self.replica.options().hold_max.saturating_mul(3).clamp(MIGRATION_WAIT, IMPORT_MAX),
                 migration.hold_max(),
             ),
+            // Zero leaves the usual `hold_max`, which the next line takes as the minimum.
             _ => (WAIT_MIN, Duration::ZERO),
         };
         let hold_max = self.replica.options().hold_max.max(hold);
+        // A slow node refuses other writes, but no other node can do these for it.
         let is_essential = self.migration.is_some() || self.purpose == Purpose::Import;
         LockTimes { since, deadline: since + granted.max(wait), hold_max, is_essential }
     }
@@ -335,6 +353,7 @@ impl Session {
     fn on_lock_error(&mut self, attempt: Attempt, error: PageError) -> Failure {
         if matches!(error, PageError::Busy | PageError::Outdated) {
             self.refused = Some(attempt);
+            // If the busy handler now sleeps, that sleep becomes waiting time in the queue.
             busy_handler::expect_sleep();
         }
         Failure::of(error)

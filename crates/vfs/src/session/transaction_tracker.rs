@@ -66,10 +66,12 @@ impl TransactionTracker {
     /// A statement begins. Returns the SQL that must run first.
     pub fn before(&mut self, sql: &[u8]) -> Option<&'static str> {
         match TransactionControl::of(sql)? {
+            // SQLite refuses a nested `BEGIN`, so nothing changes.
             TransactionControl::Begin if self.state == TrackedState::Open => {}
             TransactionControl::Begin => {
                 let before =
                     std::mem::replace(self, TransactionTracker { has_begin: true, ..TransactionTracker::default() });
+                // The program begins anew, and its `BEGIN` would fail within the stand-in.
                 return before.is_stand_in().then_some("ROLLBACK");
             }
             TransactionControl::Commit => return self.before_commit(),
@@ -80,10 +82,12 @@ impl TransactionTracker {
             }
             TransactionControl::Savepoint(name) => self.savepoints.push(String::from_utf8_lossy(name).into_owned()),
             TransactionControl::Release(name) => match self.position(name)? {
+                // Releasing the savepoint that has opened the transaction commits it.
                 0 if !self.has_begin => return self.before_commit(),
                 position => self.savepoints.truncate(position),
             },
             TransactionControl::RollbackTo(name) => {
+                // `ROLLBACK TO` keeps the named savepoint, and drops the later ones.
                 self.savepoints.truncate(self.position(name)? + 1);
                 // The program has rolled back to the very beginning, so a stand-in now equals the real transaction.
                 if self.savepoints.len() == 1 && !self.has_begin {
@@ -97,6 +101,7 @@ impl TransactionTracker {
     /// A statement has ended. `is_open` says whether SQLite has a transaction. Returns the SQL that opens a stand-in,
     /// if one is required.
     pub fn after(&mut self, is_open: bool, has_failed: bool) -> Option<String> {
+        // A stand-in counts as failed however it ends.
         let has_failed = has_failed || self.is_stand_in();
         let is_closing = std::mem::take(&mut self.is_closing);
         match self.state {
@@ -104,6 +109,7 @@ impl TransactionTracker {
             TrackedState::Adopted if !is_open => self.state = TrackedState::Lost,
             TrackedState::Lost if !is_closing => {}
             _ if is_open => self.state = TrackedState::Open,
+            // SQLite has ended the transaction, although the program has not asked for that.
             TrackedState::Open | TrackedState::StandIn if has_failed && !is_closing => {
                 self.state = TrackedState::StandIn;
                 let begin = (self.has_begin || self.savepoints.is_empty()).then(|| "BEGIN;".to_owned());
@@ -111,6 +117,7 @@ impl TransactionTracker {
                     begin.into_iter().chain(self.savepoints.iter().map(|it| format!("SAVEPOINT {it};"))).collect(),
                 );
             }
+            // The transaction is over. A failure is remembered, so that the driver's `ROLLBACK` can still succeed.
             state => {
                 let state = if has_failed || state == TrackedState::FailedToCommit {
                     TrackedState::FailedToCommit

@@ -60,6 +60,7 @@ impl WritePredictor {
         let tables = lock(&self.0);
         if first.kind == StatementKind::Query {
             return match tables.queries_with_writes.get(first.hash).unwrap_or(0) {
+                // All of the last eight transactions have written.
                 u8::MAX => Prediction::QueryOfWriter,
                 // One of the last two transactions has written, or at least half of the last eight.
                 runs if runs & 0b11 != 0 || runs.count_ones() >= 4 => Prediction::MayWrite,
@@ -67,6 +68,7 @@ impl WritePredictor {
             };
         }
         match (first.kind, tables.changes.get(first.hash)) {
+            // The last run has not written this database, but perhaps a temporary table.
             (_, Some(false)) => Prediction::Reader,
             (StatementKind::Change, Some(true)) => Prediction::Change,
             (StatementKind::Change, None) => Prediction::NewChange,

@@ -79,11 +79,14 @@ impl Session {
     /// The program begins a statement that writes, perhaps within a transaction or between the rows of another one.
     pub fn on_write_statement(&mut self, statement: impl FnOnce() -> Statement) -> Result<(), Failure> {
         if let Some(migration) = &mut self.migration {
+            // Recording a migration as done extends an inferred migration lock.
             migration.is_progress |= statement().records_migration();
         }
         let Some(&mut before) = self.early() else { return Ok(()) };
+        // The program writes between the rows of that statement, so its later runs will not commit early.
         self.replica.predictor.learn_follow_up(before.statement, FollowUp::Writes);
-        // SQLite asks for no lock, because it believes that it has one. So the write lock is taken here.
+        // SQLite asks for no lock, because it believes that it has one. So the write lock is taken here. `|_| false`
+        // says that the early commit cannot have made this change already.
         let admitted = self.prepare_change(|_| false).map(drop);
         if let Some(early) = self.early() {
             // The program sees a refusal, so that write cannot be lost.
@@ -129,6 +132,7 @@ impl Session {
             WriteState::Failed(_, ref failure) => return Err(failure.clone()),
             WriteState::Writing(kind) => self.commit_pages(kind, has_open_query)?,
             WriteState::Committed(_) => {}
+            // `write` does not record whether a second commit changes the schema. So that commit is always hidden.
             WriteState::Continuing(_) => self.commit_pages(Kind::Hidden, has_open_query)?,
         }
         // If the write lock was kept, the program may never write again. So other writers now wait only briefly.
@@ -153,6 +157,7 @@ impl Session {
         let WriteState::Writing(kind) = self.write_state else { return Err(without_lock()) };
         let mut commit = || {
             if self.file.connection.written() > 0 {
+                // SQLite would truncate the file only in its own commit, which comes later.
                 self.file.resize_as_in_header()?;
             }
             // A second commit must build directly on this one. So the write lock is kept unless none is expected.
@@ -178,8 +183,11 @@ impl Session {
             WriteState::Reading => Ok(()),
             WriteState::Writing(_) => check_reads(block_on(self.file.connection.roll_back())),
             WriteState::Committed(_) | WriteState::Continuing(_) | WriteState::Failed(..) => {
+                // SQLite has rolled its cache back, but the early commit may have changed the file.
                 self.file.is_cache_outdated = true;
                 block_on(self.file.connection.end());
+                // The check must be a part of the repeated write transaction, because a commit with an unknown outcome
+                // can still be applied after a plain read.
                 Err(Failure::new(
                     Cause::Unknown,
                     "the statement has committed before its first row, and then failed: check before you repeat it",
@@ -195,6 +203,7 @@ impl Session {
             if is_made(self) {
                 return Ok(false);
             }
+            // Pages that `auto_vacuum` moves are no writes of the program, so they do not count as a follow-up.
             let early = if early.will_vacuum { early } else { CommittedEarly { follow_up: FollowUp::Writes, ..early } };
             self.write_state = match self.reserve(early.statement) {
                 Ok(()) => WriteState::Continuing(early),
@@ -205,6 +214,7 @@ impl Session {
     }
 
     fn commit_pages(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), Failure> {
+        // A migration must not commit once this node has lost the explicit migration lock.
         self.migration.iter().try_for_each(MigrationTransaction::check_lock)?;
         block_on(self.file.connection.commit_and(kind, keeps_lock)).map_err(Failure::of)
     }

@@ -34,6 +34,7 @@ impl ZeroCopyPolicy {
     pub fn allow(&mut self, number: u32) -> bool {
         self.0.resize(SLOTS, VisitedBlock::default());
         let VisitedBlock { number: visited, visits } = &mut self.0[number as usize % SLOTS];
+        // Blocks share slots. Another block takes the slot over, and begins its own count.
         *visits = if std::mem::replace(visited, number) == number { visits.saturating_add(1) } else { 1 };
         *visits <= LOANS_MAX
     }

@@ -52,6 +52,7 @@ impl Shells {
 
     /// Rolls back, and keeps the connection for the next request of its shell.
     pub(super) fn keep(self: &Arc<Self>, number: u64, mode: Mode, handle: Handle) {
+        // This fails if no transaction is open, which is the usual case.
         let _ = handle.run(c"ROLLBACK");
         // `BEGIN` shows that no transaction is left. The pragmas end any editing of the schema, and free the cache.
         if handle.run(c"BEGIN; ROLLBACK; PRAGMA writable_schema = RESET; PRAGMA shrink_memory").is_err() {
@@ -66,6 +67,7 @@ impl Shells {
             }
         });
         let mut kept = lock(&self.kept);
+        // The oldest connections are at the back. One place must be free for the new one.
         kept.truncate(KEPT_MAX - 1);
         kept.push_front(IdleConnection { number, only_reads: mode == Mode::Read, handle, _ends_timer });
     }

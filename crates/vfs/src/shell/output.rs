@@ -38,6 +38,7 @@ pub(super) fn channel(replica: &Replica) -> (Sender<Vec<u8>>, Receiver<Vec<u8>>)
             let piece = match tokio::time::timeout(EMPTY_LINE_EVERY, unsent.recv()).await {
                 Ok(Some(piece)) => piece,
                 Ok(None) => return,
+                // The timeout has passed. Within a line, an empty one would break the JSON.
                 Err(_) if is_between_lines => b"\n".to_vec(),
                 Err(_) => continue,
             };
@@ -67,6 +68,7 @@ impl<'a> Output<'a> {
             let mut has_row = statement.step()?;
             let [columns, types] = statement.columns();
             if !columns.is_empty() {
+                // Errors of the output are ignored here and below, because `has_lost_client` records them.
                 let _ = writeln!(self, "{}", json!({ "columns": columns, "types": types }));
             }
             while has_row {
@@ -125,6 +127,7 @@ impl<'a> Output<'a> {
 
 impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // One piece stays behind, by which `write_row` notices that a part of its row was sent.
         if self.unsent.len() >= 2 * PIECE_BYTES {
             self.send(PIECE_BYTES)?;
         }

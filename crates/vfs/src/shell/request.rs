@@ -70,6 +70,7 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
         "read" => Some(Mode::Read),
         "write" => Some(Mode::Write),
         "import" => Some(Mode::Import),
+        // These two upload a SQLite file instead of statements.
         "fill" | "table" => None,
         // `slimcluster convert` moves a `Database` of release 0.1.2 to the present engine. Its wrapper does that.
         "convert" => {
@@ -82,9 +83,11 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
     };
     let busy = |_| refused(503, format!("this node runs the SQL of {RUNNING_MAX} shells already: ask another node"));
     let slot = Arc::clone(&shells.running).try_acquire_owned().map_err(busy)?;
+    // Waits until this node has caught up. The argument says whether the request may write.
     replica.prepare_for_shell(mode != Some(Mode::Read)).await?;
 
     let (lines, answer) = output::channel(&replica);
+    // The thread reports whether the upload is complete, so that a refusal can still be an HTTP error.
     let (report, received) = oneshot::channel();
     let work = move || {
         let upload = match receive(&replica, mode, &mut action) {
@@ -98,6 +101,7 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
         let mut tally = Tally::default();
         let outcome = run(&shells, upload, &lines, &mut tally);
         drop(slot);
+        // The rows of committed transactions, including those that triggers and foreign keys have changed.
         let rows = tally.kept.direct + tally.kept.indirect;
         if mode != Some(Mode::Read) && rows > 0 {
             let node = replica.cluster().node_name();
@@ -124,6 +128,8 @@ fn run(
     let request = |mode, options, body| Request { replica, mode, options, body, budget, answer, began: Instant::now() };
     match &upload {
         Upload::Script(mode, body) => {
+            // The first line may have the options. With `resume` and `keep`, an interactive shell uses one connection
+            // for all its requests.
             let options = Steps::new(body, budget.step_bytes_max()).read()?.and_then(|first| first.shell);
             let RequestOptions { resume, keep, .. } = options.clone().unwrap_or_default();
             let handle = match resume.map(|number| shells.resume(number, *mode)) {
@@ -138,6 +144,7 @@ fn run(
             result?;
         }
         Upload::Table(head, file) => {
+            // `plan` writes the SQL that restores the tables, and opens a connection with the uploaded file attached.
             let (wanted, handle, body) = table::plan(replica, head, &file.path)?;
             let request = request(Mode::Write, wanted.shell.clone(), &body);
             request.run(&handle, tally).map_err(|error| wanted.with_remedy(error))?;
@@ -179,6 +186,7 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
             Upload::File(file) => file.append(&piece)?,
             Upload::Table(head, file) => {
                 let mut rest = &piece[..];
+                // The bytes up to the first newline go to `head`, and all later ones to the file.
                 if !head.ends_with(b"\n") {
                     (&mut rest).take(HEAD_BYTES_MAX.saturating_sub(bytes)).read_until(b'\n', head)?;
                 }
@@ -192,10 +200,12 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
 
 /// Imports an uploaded file into the empty database.
 fn fill(replica: &Replica, file: &Path) -> Result<(), ShellError> {
+    // A `Database` of `slimcluster-sqlite` imports by itself. An error is a reason, and whether the outcome is unknown.
     let filled = match replica.wrapper() {
         Some(wrapper) => replica.background.block_on(wrapper.import(file)),
         None => match transfer::import(replica, file) {
             Ok(true) => Ok(()),
+            // `false` means that an earlier import has filled the database.
             Ok(false) => Err((Error::NotEmpty.to_string(), false)),
             Err(error) => Err((error.to_string(), matches!(error, Error::Failed(it) if it.cause() == Cause::Unknown))),
         },

@@ -66,6 +66,7 @@ impl<'a> Runner<'a> {
         let was_in_transaction = self.connection.is_in_transaction();
         let (total_before, _) = self.connection.changes();
         let result = last.statement.bind(params).and_then(|()| self.output.send_rows(&mut last.statement));
+        // The total includes the rows of triggers and foreign keys. It has 32 bits, and may wrap.
         let (total_after, direct) = self.connection.changes();
         let all = if last.changes_rows { total_after.wrapping_sub(total_before).cast_unsigned().into() } else { 0 };
         let direct = u64::from(direct.cast_unsigned()).min(all);
@@ -84,6 +85,7 @@ impl<'a> Runner<'a> {
             Kind::Commit if self.connection.has_open_violations() => {
                 Err(ShellError::new("FOREIGN KEY constraint failed"))
             }
+            // SQLite would reset this pragma at the end of a real transaction.
             Kind::Commit | Kind::Rollback => self.own("PRAGMA defer_foreign_keys = OFF").map(drop),
             _ => Ok(()),
         }
@@ -105,6 +107,7 @@ impl<'a> Runner<'a> {
                 emptied.extend(further);
                 next += 1;
             }
+            // Changes to the table that is dropped now no longer matter.
             self.side_effects.retain(|effect| effect.child != table);
         }
         let mut may_wait = begins_with(sql, &["drop"]) && self.connection.is_in_transaction();

@@ -80,6 +80,7 @@ impl Request<'_> {
         }
         let client_wait = if is_large { self.replica.options().hold_max } else { TIME_MAX };
         let rows = if self.mode == Mode::Import { None } else { Some(self.answer) };
+        // Only a shell that sends options understands invalid UTF-8 as hexadecimal, which the last argument allows.
         let mut runner =
             Runner::new(&connection, Output::new(self.replica, rows, client_wait, self.options.is_some()), tally);
         if whole {
@@ -102,6 +103,7 @@ impl Request<'_> {
         runner: &mut Runner<'_>,
         step_began: Option<&Cell<Option<Instant>>>,
     ) -> Result<(), ShellError> {
+        // `Script` emulates the statements that cannot run within a transaction, such as the input's own `BEGIN`.
         let mut script = Script::new(if self.mode == Mode::Import { Origin::Import } else { Origin::Typed });
         runner.run(Some("BEGIN IMMEDIATE"), &[])?;
         let locked = Instant::now();
@@ -115,6 +117,7 @@ impl Request<'_> {
                     runner.check_deferred_keys(&Kind::of(sql))?;
                     script.execute(runner, sql)?;
                 }
+                // A statement with parameters, or a repetition of the last one, needs no emulation.
                 (sql, params) => runner.run(sql, &params)?,
             }
             if runner.output.has_lost_client {
@@ -141,6 +144,7 @@ impl Request<'_> {
             let was_in_transaction = runner.connection.is_in_transaction();
             match runner.run(step.sql.as_deref(), &step.params()) {
                 Err(error) if was_in_transaction => Err(error.with_effect("The transaction is rolled back")),
+                // The statement may have committed, but the client has missed its result.
                 Ok(()) if runner.output.has_lost_client => {
                     Err(ShellError { is_unknown: self.mode != Mode::Read, ..ShellError::cancelled() })
                 }
@@ -153,6 +157,7 @@ impl Request<'_> {
 
     /// Compiles all statements before the first one commits, so that a typing error changes nothing.
     fn check(&self, connection: &OperatorConnection<'_>) -> Result<(), ShellError> {
+        // Reads change nothing. Imports, and the requests of release 0.1.3 (no options), run unchecked.
         if self.mode != Mode::Write || self.options.is_none() {
             return Ok(());
         }
@@ -205,6 +210,7 @@ impl Request<'_> {
             if self.should_cancel() {
                 return Err(ShellError::cancelled());
             }
+            // The line with the options has no statement.
             if step.shell.is_none() {
                 take(&step, steps.share()).map_err(|error| error.at(&step))?;
             }

@@ -70,11 +70,13 @@ struct SourceConnection(Handle);
 pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(Wanted, Handle, Journal), ShellError> {
     let mut wanted: Wanted =
         serde_json::from_slice(head).map_err(|it| ShellError::new(format!("the first line is malformed: {it}")))?;
+    // Refuses a file that is no sound database. The path of the upload means nothing to the operator.
     let checked = transfer::checked_source(replica.cluster(), path).map(drop);
     checked.map_err(|error| ShellError::new(error.to_string().replace(&*path.to_string_lossy(), "the file")))?;
 
     let source = SourceConnection(connections::open(replica, Mode::Write)?);
     let escaped: String = path.as_os_str().as_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
+    // `vfs=unix` reads an ordinary file, and `immutable` spares it locks and a WAL index.
     source.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs=unix' AS file"))?;
     let mut plan = Plan::default();
     match &wanted.table {
@@ -103,6 +105,7 @@ impl Wanted {
 impl Plan {
     fn into_statements(self) -> Vec<String> {
         let Plan { counts, definitions, whole_tables, triggers, missing_rows, sequences } = self;
+        // This is the only query of the script. Its result is the answer: the number of rows that differ.
         let count = counts.iter().fold("SELECT 0".to_owned(), |sum, count| format!("{sum} + ({count})"));
         let begin = vec!["BEGIN IMMEDIATE".to_owned(), "PRAGMA defer_foreign_keys = ON".to_owned()];
         [begin, definitions, whole_tables, sequences.concat(), triggers, missing_rows, vec![count, "COMMIT".to_owned()]]
@@ -113,6 +116,7 @@ impl Plan {
 impl SourceConnection {
     /// Adds the statements for one table to the plan.
     fn add(&self, plan: &mut Plan, table: &str, into: Option<&str>) -> Result<(), ShellError> {
+        // The table as an SQL name, and as a string literal.
         let (name, text) = (quoted(table, '"'), quoted(table, '\''));
         let schema = |of: &str, kinds: &str| {
             self.values(&format!(
@@ -129,6 +133,7 @@ impl SourceConnection {
             let known = self.values("SELECT name FROM file.sqlite_master WHERE type = 'table' ORDER BY name")?;
             return Err(ShellError::new(format!("it has no table {table:?}; it has these: {}", known.join(", "))));
         };
+        // All columns, and then those of the primary key.
         let all = columns("1")?;
         let keys = columns("pk")?;
         let list = all.join(", ");
@@ -143,6 +148,7 @@ impl SourceConnection {
         let rowid = self.hidden_rowid("file", table)?;
         let with_rowid = rowid.map_or(list.clone(), |rowid| format!("{rowid}, {list}"));
         if let Some(into) = into.map(|into| quoted(into, '"')) {
+            // `WHERE 0` copies only the columns. The rows follow in an `INSERT`, which can keep their rowids.
             plan.definitions.push(format!("CREATE TABLE main.{into} AS SELECT {list} FROM file.{name} WHERE 0"));
             plan.whole_tables.push(insert(&into, &with_rowid));
             return Ok(());
@@ -162,6 +168,7 @@ impl SourceConnection {
                 "{table:?} has no primary key, so its lost rows cannot be told. {INTO_HINT}"
             )));
         } else {
+            // The condition that the database has a row (`new`) which equals the file's row (`old`) in these columns.
             let present = |columns: &[String]| {
                 let [new, old] = ["new", "old"].map(|of| format!("{of}.{}", columns.join(&format!(", {of}."))));
                 format!("EXISTS (SELECT 1 FROM main.{name} AS new WHERE ({new}) IS ({old}))")
@@ -192,6 +199,7 @@ impl SourceConnection {
         {
             return Ok(None);
         }
+        // A column can hide each of SQLite's three names for the rowid, so this takes the first free one.
         for rowid in ["rowid", "_rowid_", "oid"] {
             if !has(format!("pragma_table_xinfo{arguments} WHERE name = '{rowid}' COLLATE NOCASE"))? {
                 // This fails for a table WITHOUT ROWID.
@@ -224,6 +232,7 @@ impl SourceConnection {
 
     /// The only column of a query, up to its first empty value.
     fn values(&self, sql: &str) -> Result<Vec<String>, ShellError> {
+        // `Handle::run` returns only one value, so the query runs once for each row.
         let all = (0..).map(|skipped| self.value(&format!("{sql} LIMIT 1 OFFSET {skipped}")));
         all.take_while(|value| !value.as_ref().is_ok_and(String::is_empty)).collect()
     }

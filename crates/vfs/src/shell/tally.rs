@@ -35,6 +35,7 @@ impl Tally {
             Kind::Savepoint(name) => self.savepoints.push((name, self.open)),
             Kind::Release(name) => self.savepoints.truncate(find(&name)),
             Kind::RollbackTo(name) => {
+                // `ROLLBACK TO` keeps the named savepoint, and returns to the count at its start.
                 self.savepoints.truncate(find(&name) + 1);
                 self.undo(self.savepoints.last().map(|(_, rows)| *rows).unwrap_or_default());
             }
