@@ -6,7 +6,8 @@
 //!
 //! A *rival* is another running cluster that writes to the same target. The leader records a rival in the key-value
 //! store. All nodes then stop writing until an operator confirms, so that a test cluster does not take the target over
-//! when the real one pauses.
+//! when the real one pauses. A *cloned cluster* is a rival that runs on copies of our disks. It has our uuid, so only
+//! its heartbeats give it away.
 
 use std::time::Duration;
 

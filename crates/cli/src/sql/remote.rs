@@ -148,7 +148,8 @@ impl Remote {
         remote.is_old_node = first.map_err(|failure| failure.reason)?.version == 0;
         if remote.is_old_node && may_write {
             eprintln!(
-                "This node runs release 0.1.3. Temporary tables last for one request, and it does not check scripts."
+                "This node runs release 0.1.3. Temporary tables last for one request, and it does not check scripts. \
+                 Upgrade the node for both."
             );
         }
         Ok(remote)

@@ -23,7 +23,8 @@ const ENGINE: char = '\0';
 /// A variant whose name begins with this byte is *engine-free*: it has the same effect with every engine.
 const ENGINE_FREE: u8 = 1;
 
-/// A codec id that no command has. In an announcement, it says that the build reads format version 6.
+/// A codec id that no command has. In an announcement, it says that the build reads data format 6
+/// (`FORMAT_RAISED` in `format.rs`), the first one to which an entry can raise the format of the log.
 pub(super) const MARK_RAISED: u8 = 5;
 /// A codec id that no command has. It marks a *stand-in*: an announcement that the leader wrote on behalf of a node
 /// with an incompatible build (see `builds.rs`).

@@ -54,7 +54,7 @@ pub enum ConfigurationError {
     Malformed,
     #[error("node {0} stands in the configuration twice")]
     DuplicateId(NodeId),
-    #[error("two voters of the configuration are named {0:?}")]
+    #[error("two voters of the configuration are named {0:?}: give each node its own name")]
     DuplicateName(String),
     #[error("the configuration has no voter")]
     NoVoter,

@@ -104,6 +104,7 @@ enum Assignment {
 /// The running attempts. The number of slots bounds them, and so bounds the runner's unbounded channels, too.
 #[derive(Default)]
 struct Running {
+    /// The permit keeps a suspected job apart from others (`isolation.rs`), so it lives until the ending is reported.
     tasks: JoinSet<(Ending, Option<Permit>)>,
     /// The job id and the claim token of each task.
     jobs: HashMap<task::Id, (JobId, u64)>,

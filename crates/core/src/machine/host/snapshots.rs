@@ -250,7 +250,8 @@ impl Host {
         self.halted = None;
         let result = self.restore_states(&baseline);
         if let Err(error) = &result {
-            self.halted = Some(format!("the state at {} cannot be restored: {error}", baseline.last.index));
+            let index = baseline.last.index;
+            self.halted = Some(format!("the snapshot at log entry {index} cannot be restored: {error}"));
         }
         let applied = baseline.last.index;
         self.baseline = baseline;

@@ -236,7 +236,7 @@ impl DiskThread {
             log!(
                 WARN,
                 "a state machine on disk still works; its thread is left to itself. Its folder stays locked until it \
-                 finishes or the process ends"
+                 finishes or the process ends. The node has stopped without it: look for a call that blocks there"
             );
         }
     }

@@ -58,9 +58,9 @@ impl<S: LeaderSource> Locator for LeaderLocator<S> {
                 Location::There(Target { node: id, authority, addressee, echo })
             }
             // Gossip needs a moment to spread the address.
-            (Some(_), Some(Leader { id, .. }), _) => {
-                Location::Unavailable(format!("the leader, node {id}, advertises no HTTP address"))
-            }
+            (Some(_), Some(Leader { id, .. }), _) => Location::Unavailable(format!(
+                "the leader, node {id}, advertises no HTTP address: try again. If this lasts, give it one with advertise_http"
+            )),
             (_, _, Some(waiting)) => Location::Unavailable(format!("no leader is known: {waiting}")),
             (_, _, None) => Location::Unavailable("no leader is known".to_owned()),
         }
