@@ -12,68 +12,80 @@ const PICTURE: &str = "docs/pictures/performance.svg";
 /// The bars against one other system.
 struct Rival {
     title: &'static str,
-    /// The name of the system in the tables.
-    system: &'static str,
+    /// The beginning of its names in the tables. The fastest of these contestants counts.
+    contestants: &'static str,
     bars: &'static [Bar],
 }
 
 struct Bar {
     label: &'static str,
     file: &'static str,
-    /// The heading of the second column, which tells the tables of one file apart.
-    table: &'static str,
-    /// The first column: a number of clients, or a size.
-    row: &'static str,
+    /// The first column of the table.
+    load: &'static str,
+    /// The name of SlimCluster in the heading of the table.
+    subject: &'static str,
 }
 
-const fn bar(label: &'static str, file: &'static str, row: &'static str) -> Bar {
-    Bar { label, file, table: "system", row }
+const fn mixed(label: &'static str, file: &'static str, load: &'static str) -> Bar {
+    Bar { label, file, load, subject: "tuned, sqlx" }
 }
 
-const fn request(label: &'static str, table: &'static str) -> Bar {
-    Bar { label, file: "service-zones", table, row: "30" }
+const fn rusqlite(label: &'static str, file: &'static str, load: &'static str) -> Bar {
+    Bar { label, file, load, subject: "tuned, rusqlite" }
 }
 
-/// The names of SlimCluster in the tables. The first one that a table has counts.
-const OURS: [&str; 3] = ["slimcluster", "layer", "leader"];
-const MIXED: Bar = bar("90 % reads, 100 MiB, loopback", "mixed", "100");
-const MIXED_ACROSS_ZONES: Bar = bar("90 % reads, 100 MiB, across zones", "mixed-zones", "100");
+const fn commits(label: &'static str, load: &'static str) -> Bar {
+    Bar { label, file: "commits", load, subject: "leader" }
+}
+
+const fn durable(label: &'static str, load: &'static str) -> Bar {
+    Bar { label, file: "durable", load, subject: "not-inline" }
+}
+
+const SMALL: Bar = mixed("90 % reads, 100 MiB, loopback", "mixed", "100 MiB");
+const LARGE: Bar = mixed("90 % reads, 1 GiB, loopback", "mixed", "1024 MiB");
 const RIVALS: &[Rival] = &[
+    Rival { title: "A plain SQLite file, both with sqlx", contestants: "file, sqlx", bars: &[SMALL, LARGE] },
     Rival {
-        title: "PostgreSQL with two standbys",
-        system: "postgresql",
+        title: "PostgreSQL with two standbys, both with sqlx",
+        contestants: "postgresql, sqlx",
+        bars: &[SMALL, LARGE, mixed("90 % reads, 100 MiB, across zones", "mixed-zones", "100 MiB")],
+    },
+    Rival {
+        title: "The same: rusqlite against tokio-postgres",
+        contestants: "postgresql, tokio-postgres",
         bars: &[
-            MIXED,
-            MIXED_ACROSS_ZONES,
-            bar("90 % reads, 1 GiB, loopback", "mixed", "1024"),
-            bar("90 % reads, 1 GiB, across zones", "mixed-zones", "1024"),
-            request("requests of 20 queries, across zones", "GET /page"),
-            request("inserts, across zones", "POST /insert"),
-            request("contended transfers, across zones", "POST /transfer"),
-            bar("commits, 1 connection, loopback", "commits", "1"),
-            bar("commits, 64 connections, loopback", "commits", "64"),
+            rusqlite("90 % reads, 100 MiB, loopback", "mixed", "100 MiB"),
+            rusqlite("90 % reads, 1 GiB, loopback", "mixed", "1024 MiB"),
+            rusqlite("90 % reads, 100 MiB, across zones", "mixed-zones", "100 MiB"),
         ],
     },
-    Rival { title: "hiqlite with linearizable reads", system: "hiqlite", bars: &[MIXED, MIXED_ACROSS_ZONES] },
-    Rival { title: "hiqlite with stale reads", system: "hiqlite, stale reads", bars: &[MIXED, MIXED_ACROSS_ZONES] },
     Rival {
-        title: "openraft, durable commands of 256 bytes",
-        system: "openraft",
+        title: "PostgreSQL with two standbys, only inserts",
+        contestants: "postgresql",
         bars: &[
-            bar("1 client, loopback", "durable", "1"),
-            bar("64 clients, loopback", "durable", "64"),
-            bar("4,096 clients, loopback", "durable", "4096"),
-            bar("1 client, across zones", "durable-zones", "1"),
-            bar("64 clients, across zones", "durable-zones", "64"),
-            bar("4,096 clients, across zones", "durable-zones", "4096"),
+            commits("1 connection", "1 connections"),
+            commits("10 connections", "10 connections"),
+            commits("64 connections", "64 connections"),
+        ],
+    },
+    Rival {
+        title: "openraft, durable commands",
+        contestants: "openraft",
+        bars: &[
+            durable("256 bytes, 1 client", "1 clients, 256 bytes"),
+            durable("256 bytes, 64 clients", "64 clients, 256 bytes"),
+            durable("256 bytes, 4,096 clients", "4096 clients, 256 bytes"),
+            durable("4 KiB, 64 clients", "64 clients, 4096 bytes"),
+            durable("4 KiB, 1,024 clients", "1024 clients, 4096 bytes"),
         ],
     },
 ];
 
 const ROW_HEIGHT: usize = 22;
 /// The place of the ratio 1.
-const EQUAL_X: f64 = 420.0;
-const DOUBLING_WIDTH: f64 = 70.0;
+const EQUAL_X: f64 = 460.0;
+const DOUBLING_WIDTH: f64 = 180.0;
 
 pub fn write() -> Result<()> {
     Ok(std::fs::write(Path::new(ROOT).join(PICTURE), draw()?)?)
@@ -82,19 +94,20 @@ pub fn write() -> Result<()> {
 fn draw() -> Result<String> {
     let mut rows = String::new();
     let mut y = 2 * ROW_HEIGHT;
-    for Rival { title, system, bars } in RIVALS {
+    for Rival { title, contestants, bars } in RIVALS {
         y += ROW_HEIGHT * 3 / 2;
         writeln!(rows, r#"<text class="title" x="12" y="{y}">{title}</text>"#)?;
         for bar in *bars {
             y += ROW_HEIGHT;
             let path = format!("bench/results/{}.txt", bar.file);
             let output = std::fs::read_to_string(Path::new(ROOT).join(&path)).unwrap_or_default();
-            let missing = || format!("{path} has no throughput for {:?} against {system}: run it again", bar.label);
-            rows += &draw_bar(y, bar.label, bar.ratio(&output, system).ok_or_else(missing)?);
+            let missing =
+                || format!("{path} has no throughput for {:?} against {contestants}: run it again", bar.label);
+            rows += &draw_bar(y, bar.label, bar.ratio(&output, contestants).ok_or_else(missing)?);
         }
     }
     let mut scale = String::new();
-    for ratio in [0.5, 1.0, 2.0, 4.0, 8.0, 16.0] {
+    for ratio in [0.7, 1.0, 1.4, 2.0, 2.8] {
         let x = x_of(ratio);
         writeln!(scale, r#"<path d="M{x} 58V{y}v8"/><text x="{x}" y="50" text-anchor="middle">{ratio}×</text>"#)?;
     }
@@ -135,17 +148,16 @@ fn x_of(ratio: f64) -> f64 {
 }
 
 impl Bar {
+    /// The paired ratio of the throughputs, against the fastest contestant whose name begins like `rival`.
     fn ratio(&self, output: &str, rival: &str) -> Option<f64> {
-        let ours = OURS.iter().find_map(|system| self.throughput(output, system))?;
-        Some(ours / self.throughput(output, rival)?)
-    }
-
-    fn throughput(&self, output: &str, system: &str) -> Option<f64> {
-        let heading = format!("| {} | per second |", self.table);
-        let start = format!("| {} | {system} | ", self.row);
-        let mut rows = output.split("\n\n").filter(|table| table.contains(&heading)).flat_map(str::lines);
-        let cell = rows.find_map(|row| row.strip_prefix(&start))?.split(' ').next()?;
-        cell.parse().ok().filter(|throughput| *throughput > 0.0)
+        let heading = format!("| throughput of {} / this |", self.subject);
+        let start = format!("| {} | {rival}", self.load);
+        let rows = output.split("\n\n").filter(|table| table.contains(&heading)).flat_map(str::lines);
+        let figures = rows.filter(|row| row.starts_with(&start)).filter_map(|row| {
+            let number = |column: usize| row.split('|').nth(column)?.split_whitespace().next()?.parse::<f64>().ok();
+            number(3).zip(number(6))
+        });
+        figures.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, ratio)| ratio)
     }
 }
 
@@ -160,10 +172,10 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_comes_from_one_table_and_from_exact_names() {
-        let output = "| n | GET | per second |\n| 30 | layer | 1 |\n| 30 | a | 1 |\n\n\
-                      | n | PUT | per second |\n| 30 | a, stale | 9 |\n| 30 | a | 4 |\n| 30 | b | 0 |\n| 30 | layer | 2 |";
-        let ratios = ["a", "b", "c"].map(|rival| request("", "PUT").ratio(output, rival));
-        assert_eq!(ratios, [Some(0.5), None, None]);
+    fn a_ratio_comes_from_the_table_of_its_subject_and_the_fastest_rival() {
+        let output = "| throughput of other / this |\n| 1 | a 1 | 50 | 1 | 1 | 9.00 ± 1 % |\n\n\
+                      | throughput of leader / this |\n| 1 | a 1 | 10 | 1 | 1 | 2.00 ± 1 % |\n\
+                      | 1 | a 2 | 20 | 1 | 1 | 1.10 ± 1 % |\n| 10 | b | 20 | 1 | 1 | 3.00 ± 1 % |";
+        assert_eq!(["a", "b"].map(|rival| commits("", "1").ratio(output, rival)), [Some(1.1), None]);
     }
 }
