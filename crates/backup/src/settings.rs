@@ -233,7 +233,7 @@ fn parse_ages(text: &str) -> Option<[u32; 3]> {
 }
 
 fn wrong_recovery_window(value: String) -> StartError {
-    refused(LOG, value, "give the recovery window, which is how far back you can restore: from 1h to 35d, such as 7d")
+    refused(LOG, value, "say how far back a restore shall reach each second: from 1h to 35d, such as 7d")
 }
 
 fn read_key_file(file: &str) -> Result<Vec<Key>, String> {

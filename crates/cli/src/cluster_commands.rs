@@ -206,7 +206,7 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
             "the node is drained: restart it to use it again",
         ),
         ClusterCommand::Snapshot(TargetNode { name, request }) => {
-            change(&request, &with_name("/admin/snapshot", name), "index", "the snapshot is written")
+            change(&request, &with_name("/admin/snapshot", name), "index", "the state is saved")
         }
     };
     print(&text?);

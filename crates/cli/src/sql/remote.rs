@@ -126,11 +126,7 @@ impl Remote {
             (Some(name), _) if known.contains(&name) => name,
             (given, _) => {
                 let problem = given.map(|name| format!("{name:?} is no database: ")).unwrap_or_default();
-                return Err(printable(&format!(
-                    "{problem}give one of these databases as the first argument: {}",
-                    known.join(", ")
-                ))
-                .into());
+                return Err(printable(&format!("{problem}first name one of {}", known.join(", "))).into());
             }
         };
         let mut remote = Remote {
