@@ -58,7 +58,8 @@ struct Plan {
     /// The program of `bench/hiqlite`. It adds hiqlite to the row `mixed`.
     #[arg(long)]
     hiqlite: Option<PathBuf>,
-    /// This benchmark, built with `--features earlier` in a tree with an earlier release. It adds that release to most rows.
+    /// This benchmark, built with `--features earlier` in a tree with an earlier release. It adds that release to
+    /// most rows.
     #[arg(long)]
     earlier: Option<PathBuf>,
     /// Also counts system calls, sleeps and syncs, which lowers the throughput. This needs root and `perf`.

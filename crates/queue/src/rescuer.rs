@@ -88,7 +88,7 @@ async fn retire(store: Arc<dyn QueueStore>, queue: String, worker: WorkerId) {
 async fn free_jobs(store: &(dyn QueueStore + 'static), queue: &str, worker: WorkerId) -> Result<(), QueueError> {
     let verdicts = store.read(|queues| queues.get(queue).map(|queue| queue.verdicts_after_death(worker))).await?;
     for command in verdicts.into_iter().flatten().chain([Command::Retire(worker)]) {
-        // No hold fences the command (`None`). The worker has stopped for good, so even a former rescuer may say so.
+        // No hold fences the command (`None`). The worker never returns, so even a former rescuer may say so.
         store.submit(queue, command, None).await?;
     }
     Ok(())

@@ -119,7 +119,7 @@ fn become_only_voter(
         begins_after: None,
         runs: vec![Run::single(header, configuration.encode())],
     }])?;
-    // Append an empty batch, so that later damage to the new entry is not mistaken for a torn write.
+    // Append an empty batch, so that later damage to the new entry does not look like a torn write.
     wal.idle()?;
     Ok(uuid)
 }

@@ -201,8 +201,8 @@ impl Node {
             Input::Change { request, change } if change == Change::Remove(cx.id()) => self.leave(Some(request)),
             Input::Change { request, change } => group.change(cx, request, change),
             Input::Leave { request } => self.leave(Some(request)),
-            // A restored node that is still checking says goodbye for good. The members of the original cluster must
-            // not wait for its return.
+            // A restored node that is still checking leaves permanently. The members of the original cluster must not
+            // wait for its return.
             Input::Shutdown => self.stop(self.restore_check.is_some()),
         }
     }

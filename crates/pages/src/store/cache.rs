@@ -108,7 +108,7 @@ impl BlockCache {
 
     /// Evicts one block if there are too many. Returns whether it has.
     fn evict_excess(&self, Clock { filled, filled_max }: &mut Clock) -> bool {
-        // Busy readers could otherwise mark the blocks again for ever.
+        // Busy readers could otherwise mark the blocks again endlessly.
         let mut second_chances = filled.len();
         while filled.len() > *filled_max
             && let Some(index) = filled.pop_front()
