@@ -23,6 +23,9 @@ use crate::block::Block;
 
 /// The slots themselves are allocated in groups of this many, so that a large cache costs nothing until it fills.
 const SLOTS_PER_GROUP: usize = 1_024;
+/// A limited cache that is full takes only one of this many new blocks. Otherwise a scan that is a little larger than
+/// the cache would evict each block before its next visit. A block in frequent use gets in after some misses.
+const ADMITS_ONE_OF: u64 = 16;
 const ENTRY_BYTES: u64 = size_of::<CachedBlock>() as u64;
 
 type Slot = Mutex<Option<Entry>>;
@@ -41,6 +44,8 @@ struct Clock {
     /// The slots that have a block. The next one to be evicted comes first.
     filled: VecDeque<usize>,
     filled_max: usize,
+    /// The new blocks that have found the cache full.
+    applicants: u64,
 }
 
 /// The reads of one file since the start of the process.
@@ -78,7 +83,7 @@ impl BlockCache {
     pub fn new(bytes_max: usize) -> Arc<Self> {
         let slot_count = (bytes_max / size_of::<CachedBlock>()).max(1);
         let groups = (0..slot_count.div_ceil(SLOTS_PER_GROUP)).map(|_| OnceLock::new()).collect();
-        let clock = Mutex::new(Clock { filled: VecDeque::new(), filled_max: slot_count });
+        let clock = Mutex::new(Clock { filled: VecDeque::new(), filled_max: slot_count, applicants: 0 });
         Arc::new(BlockCache { groups, slot_count, clock, opened: AtomicU64::new(0) })
     }
 
@@ -100,14 +105,28 @@ impl BlockCache {
         CachedFile { id: self.opened.fetch_add(1, Ordering::Relaxed), cache: self, counts }
     }
 
-    fn on_filled(&self, index: usize) {
+    /// Puts a block into a slot that was empty. If the cache is at its limit, another block goes.
+    fn fill(&self, index: usize, entry: impl FnOnce() -> Entry) {
         let mut clock = lock(&self.clock);
-        clock.filled.push_back(index);
-        self.evict_excess(&mut clock);
+        if clock.filled.len() >= clock.filled_max {
+            clock.applicants += 1;
+            if !clock.applicants.is_multiple_of(ADMITS_ONE_OF) {
+                return;
+            }
+        }
+        drop(clock);
+        // The memory is allocated outside all locks. Another reader may fill the slot meanwhile.
+        let entry = entry();
+        let was_empty = self.slot(index).replace(entry).is_none();
+        if was_empty {
+            let mut clock = lock(&self.clock);
+            clock.filled.push_back(index);
+            self.evict_excess(&mut clock);
+        }
     }
 
     /// Evicts one block if there are too many. Returns whether it has.
-    fn evict_excess(&self, Clock { filled, filled_max }: &mut Clock) -> bool {
+    fn evict_excess(&self, Clock { filled, filled_max, .. }: &mut Clock) -> bool {
         // Busy readers could otherwise mark the blocks again endlessly.
         let mut second_chances = filled.len();
         while filled.len() > *filled_max
@@ -164,11 +183,10 @@ impl CachedFile {
                 Arc::make_mut(&mut entry.cached).bytes = *block;
             }
             None => {
-                let cached = Arc::new(CachedBlock { bytes: *block, margin: [0; 256] });
-                *slot = Some(Entry { key, is_reused: false, cached });
-                // `on_filled` locks the list and then slots, so this slot must be free first.
+                // `fill` locks the list and then slots, so this slot must be free first.
                 drop(slot);
-                self.cache.on_filled(self.index(number));
+                let cached = || Arc::new(CachedBlock { bytes: *block, margin: [0; 256] });
+                self.cache.fill(self.index(number), || Entry { key, is_reused: false, cached: cached() });
             }
         }
     }
@@ -226,14 +244,27 @@ mod tests {
         assert_eq!(first_byte(&file, 1), Some(1));
         cache.set_bytes_max(2 * ENTRY_BYTES);
         assert_eq!((cache.bytes(), first_byte(&file, 1)), (2 * ENTRY_BYTES, Some(1)));
-        offer(7);
+        (0..ADMITS_ONE_OF).for_each(|_| offer(7));
         assert_eq!([1, 7, 2_999].map(|number| first_byte(&file, number)), [Some(1), Some(7), None]);
         cache.set_bytes_max(0);
-        offer(8);
+        (0..ADMITS_ONE_OF).for_each(|_| offer(8));
         assert_eq!((cache.bytes(), first_byte(&file, 8)), (0, None));
         cache.set_bytes_max(u64::MAX);
         (0..6_000).for_each(offer);
         assert_eq!(cache.bytes(), 3_000 * ENTRY_BYTES);
+    }
+
+    #[test]
+    fn a_scan_that_exceeds_a_shrunk_cache_finds_most_of_its_blocks() {
+        let cache = BlockCache::new(2_000 * size_of::<CachedBlock>());
+        cache.set_bytes_max(900 * ENTRY_BYTES);
+        let file = cache.open(Arc::default());
+        let misses_of_a_scan = |_| {
+            let missed = (0..1_000).filter(|number| file.get(*number).is_none());
+            missed.map(|number| file.offer(number, &[0; BLOCK_BYTES])).count()
+        };
+        let misses: Vec<usize> = (0..20).map(misses_of_a_scan).collect();
+        assert!(misses[1..].iter().all(|count| *count < 150), "{misses:?}");
     }
 
     #[test]
