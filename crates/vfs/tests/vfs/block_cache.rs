@@ -64,7 +64,6 @@ async fn the_cache_shrinks_before_the_node_refuses_data() {
     let mut ballast = Vec::new();
     while hits_and_misses_of_a_scan().1 < 10_000 {
         assert!(node.check_memory().is_ok() && ballast.len() < 20, "{} MiB of ballast", 16 * ballast.len());
-        ballast.push(vec![1_u8; 16 << 20]);
         // The node measures in the background. This waits until it has seen the ballast.
         let used = || {
             node.metrics()
@@ -74,6 +73,7 @@ async fn the_cache_shrinks_before_the_node_refuses_data() {
                 .map(str::to_owned)
         };
         let before = used();
+        ballast.push(vec![1_u8; 16 << 20]);
         wait_until(|| used() != before);
     }
     assert!(node.check_memory().is_ok());
