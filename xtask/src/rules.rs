@@ -10,7 +10,7 @@ pub const README: &str = "README.md";
 pub const PROGRAM: &str = "crates/slimcluster/examples/visits.rs";
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
 /// The rules for safety, which comments cite by number.
-const SAFETY: &str = "docs/extend/rules.md";
+const SAFETY: &str = "RULES.md";
 
 /// A file has at most this many lines, without its tests.
 const FILE_LINES_MAX: usize = 1_000;

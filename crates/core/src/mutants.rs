@@ -3,7 +3,7 @@
 //! Mutants exist only with the cargo feature `mutants`. Without this feature, `mutant!` is the constant `false`.
 //!
 //! Each description begins with its subsystem, and states the bug, not the correct behaviour. "Paper" and "thesis" are
-//! those of Raft. `docs/extend/glossary.md` has all terms; these are the frequent ones:
+//! those of Raft. `GLOSSARY.md` has all terms; these are the frequent ones:
 //!
 //! * *Tenure*: a leader's lease for running the application's leader tasks.
 //! * *Presence*: the lease of a process, on which all its locks depend.

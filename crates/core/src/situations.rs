@@ -6,7 +6,7 @@
 //! A cargo feature would save that test. But cargo unites features, so it would compile this crate and all above it a
 //! second time for the simulator, and would put the counting into each program that is built beside it.
 //!
-//! `docs/extend/glossary.md` has the terms of the descriptions. The frequent ones are:
+//! `GLOSSARY.md` has the terms of the descriptions. The frequent ones are:
 //!
 //! * *Tail*: the last entries of a log. It is *torn* if a crash has interrupted its write.
 //! * *Window*: the entries that a leader has sent to a peer, and that are not acknowledged.

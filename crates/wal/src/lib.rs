@@ -16,7 +16,7 @@
 //! * `beginning` says where the log begins, if its oldest segments were deleted.
 //! * `peers` holds the addresses of the other nodes, so that a node can restart without seeds.
 //!
-//! `docs/extend/wal-format.md` describes the files and the assumptions about the disk. `docs/extend/rules.md` has the
+//! `docs/extend/wal-format.md` describes the files and the assumptions about the disk. `RULES.md` has the
 //! safety rules.
 //!
 //! All file access goes through the [`Disk`] trait, so that the simulator can run this code on a faulty disk.

@@ -1,5 +1,5 @@
 //! Scrubbing: finds damaged or deleted files of an open store early, while a good copy still exists (rule 60 in
-//! `docs/extend/rules.md`).
+//! `RULES.md`).
 //!
 //! Each *upkeep*, the node's call for background work about once per second, verifies a small part. A damaged block is
 //! repaired from another node. A damaged manifest or journal is replaced by a checkpoint, from the memory of this

@@ -1,5 +1,5 @@
 //! The conformance tests for a [`Codec`]. Each function tests one *promise*, a property that this library relies on,
-//! and says why it matters. The numbered rules are in `docs/extend/rules.md`.
+//! and says why it matters. The numbered rules are in `RULES.md`.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Each test calls the function with the same name in [`mod@storage`], [`mod@transport`], [`mod@codec`] or
-//! [`disk`]. Its documentation says why the promise matters, and cites its rule in `docs/extend/rules.md` if it has
+//! [`disk`]. Its documentation says why the promise matters, and cites its rule in `RULES.md` if it has
 //! one.
 //!
 //! Enable the feature `contract` in `[dev-dependencies]`. It adds no dependency.

@@ -1,5 +1,5 @@
 //! The conformance tests for a [`Storage`](crate::Storage). Each function tests one *promise*, a property that this
-//! library relies on, and says why it matters. The numbered rules are in `docs/extend/rules.md`.
+//! library relies on, and says why it matters. The numbered rules are in `RULES.md`.
 //!
 //! A *run* is a sequence of log entries. A *batch* is the list of writes in one call. A *baseline* describes the last
 //! entry that a snapshot covers. A [`Trial`] has the storage under test, and compares it with a model of its expected

@@ -1,5 +1,5 @@
 //! The conformance tests for a [`Transport`](crate::Transport). Each function tests one *promise*, a property that this
-//! library relies on, and says why it matters. The numbered rules are in `docs/extend/rules.md`.
+//! library relies on, and says why it matters. The numbered rules are in `RULES.md`.
 //!
 //! `near` and `far` are the endpoints of two nodes. The node that opens a stream *dials*. The functions of `network.rs`
 //! make the traffic: `deliver` checks that a datagram arrives, `exchange` returns it with its source, `drain` discards

@@ -2,7 +2,7 @@
 //! disaster recovery.
 //!
 //! A revision is a log index plus a *base*. A recovery or restore can lose the end of the log, so indexes repeat. The
-//! command `Rebase` then raises the base, before any key is written or watched (rule 50 in `docs/extend/rules.md`).
+//! command `Rebase` then raises the base, before any key is written or watched (rule 50 in `RULES.md`).
 
 use std::sync::PoisonError;
 use std::time::Duration;

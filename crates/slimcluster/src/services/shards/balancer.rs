@@ -167,7 +167,7 @@ impl Balancer {
             let guard = self.acquire(Part::Shard(number), 1).await;
             let token = Index(guard.fencing_token());
             // The lock alone is not enough: nodes with another shard count may still own the same keys (rule 52 in
-            // `docs/extend/rules.md`).
+            // `RULES.md`).
             // `may_use` holds once the table shows this fencing token as the owner, under this node's shard count.
             let becomes_owner = table.wait_for(|owners| table.set.may_use(owners, number, token).then_some(()));
             guard.run(becomes_owner).await.ok().map(|()| guard)
