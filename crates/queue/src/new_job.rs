@@ -86,6 +86,9 @@ impl<J> NewJob<J> {
 
     /// At most `starts` attempts of the key start in any time of the length `per`, evenly spaced. `starts` is 1 to
     /// 1,000,000, and `per` 1 ms to 30 days. The rate lasts like the limit of [`NewJob::concurrency`].
+    ///
+    /// The spacing has a small margin, so that timer jitter cannot exceed the limit. The margin costs up to 2 %: a
+    /// limit of 100 per second yields about 98.
     pub fn rate(mut self, starts: u32, per: Duration) -> Self {
         self.options.rate = Some((starts, per));
         self

@@ -63,6 +63,8 @@ impl<J> Queue<J> {
     /// A dead job gets all its attempts again. If it is ordered, it runs next after the current ordered job of its key.
     /// A delayed job keeps its attempts and its place, and needs format 6 like [`Queue::clear`].
     ///
+    /// The job must still wait for the ordering, concurrency limit and rate limit of its job key.
+    ///
     /// # Errors
     /// [`QueueError::Submit`] says whether the change may have been applied.
     pub async fn retry(&self, id: JobId) -> Result<bool, QueueError> {
@@ -101,6 +103,9 @@ impl<J> Queue<J> {
     ///
     /// It works in small steps from the newest job to the oldest, until this future is dropped. Later pushes stay.
     /// Jobs may start meanwhile, unless the queue is paused.
+    ///
+    /// Running jobs and idempotency keys stay, too. The names that the deleted jobs had reserved with
+    /// `unique_while_waiting` can be used again.
     ///
     /// The first deletion raises the cluster to format 6, which release 0.1.2 cannot read.
     ///
@@ -166,6 +171,9 @@ impl<J> Queue<J> {
 
     /// Forgets the queue with its counters and idempotency keys. Returns false, and changes nothing, if it has a job, a
     /// worker, or more than 1 MiB of idempotency keys. A queue in your own state machine always stays.
+    ///
+    /// Removing a queue also discards its *receipts*, with which the queue ignores a row that a transactional outbox
+    /// pushes for the second time.
     ///
     /// # Errors
     /// Like [`Queue::retry`].

@@ -282,6 +282,10 @@ impl Cluster {
     /// Adds or changes a [tag](crate::ClusterBuilder::tag) of this node until it stops. An empty value removes the
     /// tag. The members, also this one, see the change within about a second.
     ///
+    /// SlimCluster sets three tags itself. `slimcluster.build` carries `Member::build`, the name of the node's build.
+    /// `slimcluster.ops` carries `Member::ops`, the address of the node's separate HTTP port for operators.
+    /// `slimcluster.etcd` carries the URL at which the node serves etcd clients.
+    ///
     /// # Errors
     /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
     pub fn tag(&self, name: &str, value: &str) -> Result<(), TagError> {

@@ -24,6 +24,9 @@ use crate::stream::from_steps;
 /// The changes of all keys that begin with a prefix: each one once, in order. First come the present keys, as
 /// [`Change::Put`].
 ///
+/// A watch reads the existing keys in batches to save memory. A change to `limits/a`, which you have already received,
+/// can therefore arrive before the initial value of `limits/z`.
+///
 /// ```
 /// # use slimcluster::prelude::*;
 /// # #[tokio::main(flavor = "current_thread")]

@@ -56,6 +56,8 @@ impl Cluster {
     /// Asks one member, which may be this node, and waits at most for `timeout`. The member's
     /// [handler](Cluster::answer) runs at most once.
     ///
+    /// A response that arrives after the timeout is discarded, and counted in [`Cluster::dropped`].
+    ///
     /// # Errors
     /// [`MessageError::Unanswered`] says whether the handler may have run. After all other errors, nothing was sent.
     ///

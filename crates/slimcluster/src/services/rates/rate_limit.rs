@@ -30,6 +30,9 @@ impl Cluster {
     /// Limits something for all nodes together: `permits` in each `per`. At most twice as many are spent in any such
     /// period, because a budget that was not used for a while is full. [`RateLimit::burst`] makes the limit strict.
     ///
+    /// A busy node reserves several permits at a time. Reserved permits that the node has not spent expire after an
+    /// eighth of the period or after one second, whichever is shorter.
+    ///
     /// Limits share a budget if they have the same name and the same numbers (permits, period and burst).
     ///
     /// ```

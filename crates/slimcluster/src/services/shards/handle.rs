@@ -107,6 +107,20 @@ impl Cluster {
     /// # }
     /// ```
     ///
+    /// The node's status shows the library's own task for these shards, here `shards of customers`. That task acquires
+    /// and releases shards for this node. A node takes part in the distribution of shards only while it is ready and is
+    /// applying the replicated log.
+    ///
+    /// # Changing the number of shards
+    ///
+    /// You can change `count` in a rolling upgrade. No shard key may have two owners, so the nodes with the old number
+    /// keep all shard keys until the last of those nodes has stopped. All shard keys then move to the upgraded nodes at
+    /// the same time.
+    ///
+    /// Until the last old node stops, an upgraded node owns no shards, and its `Shards::owner_of` returns the old
+    /// owners. The upgraded node logs an error and shows a failed task in its status, and its `Shards::ready` returns
+    /// `ShardError::OtherCount`.
+    ///
     /// # Errors
     /// The name or the count is invalid, the name is in use on this node, or the node has no consensus or has stopped.
     ///
@@ -213,6 +227,9 @@ impl Shards {
     /// Runs `task` once for each shard that this node owns. When a shard moves, its task ends here and begins there.
     /// Errors, panics and `Ok(())` work as for [`Cluster::run_on_one`]. After [`Task::stop`], this node keeps its
     /// shards without a task. [`Cluster::drain`] gives them away.
+    ///
+    /// The node's status shows the task under the name of the shards. The task runs once per shard, but has a single
+    /// status. If it is failing for even one shard, the status shows it as failed, with an error that names the shard.
     ///
     /// # Errors
     /// This node has a task with the name of the shards already. Nothing runs.

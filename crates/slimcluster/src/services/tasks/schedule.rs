@@ -56,6 +56,32 @@ impl Cluster {
     /// # }
     /// ```
     ///
+    /// `docs/use/tasks.md` describes the syntax, daylight saving time, and how to abandon a failing run.
+    ///
+    /// # Differences from Vixie cron
+    ///
+    /// Most Linux systems run a descendant of Vixie cron. Check these cases when you move a line from a crontab:
+    ///
+    /// * If one of the two day fields begins with `*/`, Vixie cron requires both fields to match, so `0 0 */2 * MON`
+    ///   means Mondays with an odd date. Here, either field may match: all odd dates and all Mondays. The node logs a
+    ///   warning for such an expression. Write `0 0 */2 * +MON` if both day fields must match, or `0 0 1-31/2 * MON` if
+    ///   either is enough.
+    /// * An expression without a time zone uses UTC. Vixie cron uses the host's time zone.
+    /// * A time that daylight saving time skips or repeats runs once, unless the hour field is `*`, `*/1` or `0-23`.
+    ///   Vixie cron differs if the minute or hour field begins with `*`, as in `0 */2 * * *`: there, a skipped time
+    ///   does not run, and a repeated time runs twice.
+    /// * `30 0-23 * * *` keeps running every 60 minutes when daylight saving time changes. Vixie cron runs a skipped or
+    ///   repeated time of that expression once.
+    /// * If the previous run has not finished, the next run waits. Vixie cron starts it concurrently.
+    /// * If the service was down at a due time, the most recent missed run starts late. Vixie cron skips it.
+    /// * A failed run is retried. Vixie cron does not retry.
+    /// * `@reboot` and a date that never occurs are rejected. Vixie cron accepts them.
+    /// * A backward range such as `22-2` is rejected; write `22-23,0-2`. `~` for a random value is rejected too. Some
+    ///   versions of Vixie cron accept them.
+    /// * With six or seven fields, the first field gives the seconds, and a seventh field the year. For Vixie cron, the
+    ///   extra fields are part of the shell command.
+    /// * The extensions `5/8`, `?`, `L`, `W` and `#` are supported. Most versions of Vixie cron lack them.
+    ///
     /// # Errors
     /// `cron` cannot be read, or like [`Cluster::run_on_leader`]. Nothing runs.
     ///
@@ -129,7 +155,11 @@ impl Tick {
         UNIX_EPOCH + Duration::from_micros(self.due.0)
     }
 
-    /// Whether an operator has asked for this run, with `slimcluster run`.
+    /// Whether an operator has asked for this run, with `slimcluster run`. In such a manual run, [`Tick::due`] is the
+    /// second in which the run starts.
+    ///
+    /// If the job is already running, the manual run starts afterwards. Several requests made before the manual run
+    /// starts result in a single run.
     pub fn is_requested(&self) -> bool {
         self.is_requested
     }

@@ -68,6 +68,8 @@ impl Cluster {
     /// acknowledged before. `Ok(())` means that the task is done until the next change of the leader. After an error or
     /// a panic, it begins again: after one second, then after two, and at most after a minute.
     ///
+    /// If a task ran for longer than the current delay before it failed, the delay before its restart is reset to 1 s.
+    ///
     /// The task runs on the caller's tokio runtime. If that is dropped, the node reports the problem `task_lost`.
     ///
     /// ```
