@@ -25,6 +25,21 @@ impl Cluster {
     ///
     /// Returns once the number is in the log. The voters change soon after, as [`Status::next_change`] shows.
     ///
+    /// After `set_voters(0)`, the leader promotes no learner in place of a voter that is lost or shuts down, and moves
+    /// no vote back.
+    ///
+    /// # How votes move
+    ///
+    /// Before each change of the voters, the leader asks all nodes for a sign of life, and counts only those that
+    /// answer. "Who votes" in `docs/operate/deploy.md` says which nodes the leader prefers. Shutdowns and failures can
+    /// leave votes on other nodes. The leader then moves them back, one at a time:
+    ///
+    /// * It waits until the better node and the running voters have worked for 3 s. So two votes return within 10 s.
+    /// * If the leader has seen a node end or fall silent twice within ten minutes, that node waits 12 s. Each further
+    ///   time multiplies the wait by four, up to `SLIMCLUSTER_REPLACE_AFTER`.
+    /// * A leader that must give up its own vote first transfers the leadership. The only voter has no successor, so it
+    ///   steps down, and its leader tasks end without their grace period.
+    ///
     /// # Errors
     /// The error says what is missing. The number may still change if no leader answered in time.
     ///
@@ -40,6 +55,10 @@ impl Cluster {
     /// The cluster remembers their names. The leader keeps this number of voters, so it still replaces one that is
     /// lost, and returns the vote when a node of that name works again. After `set_voters(0)`, it does neither.
     /// [`Cluster::set_voters`] clears the choice, and [`Cluster::remove`] drops one name from it.
+    ///
+    /// The choice also holds for a node that returns with an empty disk. A chosen node that the leader has replaced is
+    /// no member any more, so `remove` cannot take its name out of the choice. Call this method or `set_voters`
+    /// instead.
     ///
     /// # Errors
     /// A node is unknown, has not caught up or must not vote, or too few of them answer. The voters may still change if

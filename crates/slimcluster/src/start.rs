@@ -17,6 +17,11 @@ use crate::settings::builder::ClusterBuilder;
 /// # Start a node
 impl Cluster {
     /// Describes a node. Nodes with the same cluster id form one cluster. Nodes with other cluster ids are refused.
+    ///
+    /// Two clusters that were bootstrapped separately do not merge, even if they share their cluster id and cluster
+    /// key, because Raft gives each cluster a unique identity. A new node joins the cluster that its seeds belong to.
+    /// If the seeds belong to two clusters, the node waits and reports the two identities. Nodes that run without Raft
+    /// have no cluster identity, so they list the members of both clusters.
     pub fn builder(cluster_id: impl Into<String>) -> ClusterBuilder {
         ClusterBuilder::new(cluster_id.into())
     }
@@ -88,6 +93,23 @@ impl Cluster {
 
 impl ClusterBuilder {
     /// Starts the node. It forms or joins its cluster in the background, as [`Cluster::status`] shows.
+    ///
+    /// # Start before the network
+    ///
+    /// An IP address or a DNS name may become available only after the process has started, as with DHCP, a VPN or a
+    /// new DNS record. The node logs what is missing, and behaves as follows:
+    ///
+    /// * If the DNS record of the advertised host name is missing, the node waits up to 30 s, and then fails to start.
+    /// * The same holds for the address or host name to bind, for cluster traffic, HTTP or the etcd API.
+    /// * Without a network from which to detect the advertised address, the node waits up to 30 s, and then starts with
+    ///   the best address that it has. [`ClusterBuilder::advertise`] says what happens if that address is wrong.
+    /// * If the nodes find each other by multicast, and all network interfaces are missing, the node waits up to 30 s.
+    ///   It then fails to start, unless the host has at least a bridge interface.
+    /// * If one of several interfaces for multicast is missing, the node starts, and uses the interface within 2 s
+    ///   after it appears.
+    /// * If a seed or its DNS record is missing, the node starts, and keeps retrying the seed.
+    ///
+    /// A new IPv6 address counts as missing until the operating system has finished checking it for duplicates.
     ///
     /// # Errors
     /// The error names the wrong value and the remedy. Nothing runs.

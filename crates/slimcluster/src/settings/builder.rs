@@ -115,7 +115,9 @@ impl ClusterBuilder {
         ClusterBuilder { deployment: Some(deployment), ..self }
     }
 
-    /// The name of this node. It must be unique in the cluster, and the same after a restart. Default: the host name.
+    /// The name of this node. It must be unique in the cluster. Default: the host name.
+    ///
+    /// A node that starts on its data directory under a new name is renamed, and keeps its role in the cluster.
     pub fn node_name(mut self, name: impl Into<String>) -> Self {
         self.node_name = Some(name.into());
         self
@@ -157,6 +159,25 @@ impl ClusterBuilder {
     }
 
     /// The `HOST` or `HOST:PORT` at which other nodes reach this node, if it differs from the bound address (NAT).
+    ///
+    /// Without this setting, a node that binds all addresses (`0.0.0.0` or `::`) advertises the first of these that is
+    /// available:
+    ///
+    /// 1. The local address from which the host reaches a seed.
+    /// 2. The address of the first connected network interface. Bridges for containers and virtual machines, such as
+    ///    `docker0`, are considered last.
+    ///
+    /// # An address that is known too late
+    ///
+    /// A node cannot change its advertised address while it runs. If it learns the correct address too late, it stops
+    /// with `Error::Failed`, and uses that address after a supervisor such as systemd has restarted it. This happens in
+    /// three cases:
+    ///
+    /// * The node started without a network, and the network came up before the node became ready.
+    /// * The host has several networks, the seeds' DNS name became resolvable only after the node had started, and no
+    ///   other node can reach the address that the node chose.
+    /// * The advertised host name resolved to another host at startup, for example from a stale DNS cache, and begins
+    ///   to resolve to this host within ten minutes.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.settings.advertise = Some(address.into());
         self
@@ -241,6 +262,9 @@ impl ClusterBuilder {
 
     /// Looks for other members at these addresses, each `HOST:PORT`. Each search resolves the host names again. This
     /// node's own address may be in the list.
+    ///
+    /// If a seed's DNS name does not resolve, the node uses the address to which the name last resolved, and the other
+    /// seeds.
     pub fn seeds<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
         let all = self.settings.seeds.addresses().iter().cloned().chain(addresses.into_iter().map(Into::into));
         self.settings.seeds = Seeds::new(all.collect::<Vec<_>>());

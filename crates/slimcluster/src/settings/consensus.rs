@@ -39,6 +39,12 @@ const SNAPSHOT_AFTER_MAX: u64 = 256 << 20;
 impl Raft {
     /// `count` nodes form the cluster, once all have reached each other. 3 or 5 is usual. Every node needs the same
     /// number. It has no effect on a formed cluster.
+    ///
+    /// You may start more nodes than `count` at the same time, with or without disks. The nodes whose names sort first
+    /// form the cluster, and the others join it.
+    ///
+    /// Nodes without data wait 5 s before they form a cluster, so that an existing cluster has time to find them. Nodes
+    /// with the address `127.0.0.1` or `::1` do not wait.
     pub fn nodes(count: usize) -> Self {
         Raft {
             node_count: count,
@@ -54,6 +60,9 @@ impl Raft {
     }
 
     /// Like [`Raft::nodes`], but only these nodes form the cluster, even if others run, too.
+    ///
+    /// With environment variables, list the names as in `SLIMCLUSTER_INITIAL_NAMES=a,b,c`. The number of names must
+    /// equal `SLIMCLUSTER_NODES`. Nodes with other names then only join.
     pub fn initial_names<N: Into<String>>(names: impl IntoIterator<Item = N>) -> Self {
         let names: Vec<String> = names.into_iter().map(Into::into).collect();
         Raft { initial_names: Some(names.clone()), ..Raft::nodes(names.len()) }

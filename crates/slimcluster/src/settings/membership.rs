@@ -29,6 +29,35 @@ impl From<StaticMembers> for Membership {
 }
 
 /// Membership with SWIM: members probe each other, and share what they find out.
+///
+/// # Address changes
+///
+/// A member is identified by an id that is stored in its data directory, so its address may change at every start.
+///
+/// * **A new node reuses a crashed node's address.** The new node joins immediately. The crashed node is still declared
+///   dead in the usual time, because each probe carries the id of the member that it is meant for.
+/// * **A node restarts at a new address with its data directory.** The other nodes use the new address as soon as the
+///   node reaches one of them. The node keeps its vote in Raft.
+/// * **A node restarts at a new address without its data directory.** The node joins immediately with a new id. If the
+///   previous process crashed, two members have the same name until the old member is declared dead, and the duplicate
+///   name is logged.
+///
+/// # NAT
+///
+/// * **NAT rewrites a node's source port.** The node is still considered alive, and may warn once that other nodes see
+///   it at a different address. Configure the node to advertise its external address, and forward that port for both
+///   UDP and TCP.
+/// * **After a container restart, a stale NAT entry still sends UDP to the old container.** Probes to the node's
+///   advertised port are lost, and the new container's packets arrive from a different source port. If they come from
+///   the node's advertised host, the other nodes probe that source port too, and so reach the new container. A node
+///   that has not yet heard from the restarted node may briefly suspect it.
+///
+/// # Long network partitions
+///
+/// Nodes forget a dead member after 24 hours. Even if a network partition lasts longer, the two sides find each other
+/// within seconds after it ends, through a seed or a Raft connection. Nodes that are configured without Raft need
+/// multicast discovery or a running seed on the other side. If such a cluster spans data centers, give every node a
+/// seed in each of them.
 #[derive(Clone, Debug)]
 pub struct Swim {
     pub(crate) options: swim::Options,
@@ -41,6 +70,9 @@ impl Swim {
     }
 
     /// Timing for a network between sites.
+    ///
+    /// With round-trip times of up to 500 ms, the default settings do not declare a live member dead. At such
+    /// latencies, each lost probe does cause a brief suspicion. This preset avoids those suspicions.
     pub fn wan() -> Self {
         Swim { options: swim::Options::wan() }
     }
@@ -100,6 +132,9 @@ impl Default for Swim {
 }
 
 /// A fixed list of addresses. The node resolves the host names again regularly.
+///
+/// With such a list, a node must reconnect to announce a change to its tags. The other nodes briefly suspect the node
+/// while it reconnects, so change tags rarely in such a cluster.
 #[derive(Clone, Debug)]
 pub struct StaticMembers {
     pub(crate) addresses: Vec<String>,
