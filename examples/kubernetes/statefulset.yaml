@@ -22,7 +22,7 @@ metadata:
   name: counter-nodes
 spec:
   clusterIP: None
-  # The pods must find each other before they are ready.
+  # A pod becomes ready only after the cluster has formed, so the pods must find each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app: counter
@@ -65,9 +65,9 @@ spec:
       labels:
         app: counter
     spec:
-      # Otherwise a service named `slimcluster` would set SLIMCLUSTER_PORT.
+      # Otherwise a Service named `slimcluster` would set SLIMCLUSTER_PORT, which the node reads as its own setting.
       enableServiceLinks: false
-      # A pod needs up to 10 s to stop, after the 5 s of `preStop`.
+      # After the 5 s of `preStop`, a pod needs up to 10 s to finish its requests and to move its work to other nodes.
       terminationGracePeriodSeconds: 30
       # Each pod runs on a host of its own, if there are enough.
       topologySpreadConstraints:
@@ -112,12 +112,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            # The cluster key encrypts and authenticates the traffic between the pods.
             - name: SLIMCLUSTER_KEY
               valueFrom:
                 secretKeyRef:
                   name: counter-key
                   key: key
-            # A side-car looks like a client in the pod, so these need the token, too.
+            # Clients of the HTTP API under /v1 must send the API token even from inside the pod. Otherwise, outside
+            # requests that pass through a sidecar would look local, and skip authentication.
             - name: SLIMCLUSTER_REQUIRE_TOKEN
               value: "true"
             - name: SLIMCLUSTER_CLUSTER
@@ -144,14 +146,16 @@ spec:
             - name: node-udp
               containerPort: 60001
               protocol: UDP
-          # A pod reads its data before it answers. It gets ten minutes for that.
+          # A starting node verifies its stored data before it responds to HTTP requests. It gets ten minutes for that,
+          # before the liveness probe takes over.
           startupProbe:
             httpGet:
               path: /livez
               port: http
             periodSeconds: 1
             failureThreshold: 600
-          # Never /readyz: without a majority, a restart would not help.
+          # Never use /readyz here. It fails while the cluster is forming or the node is catching up, so Kubernetes
+          # would keep restarting all pods whenever the cluster has no majority.
           livenessProbe:
             httpGet:
               path: /livez
@@ -163,12 +167,13 @@ spec:
               path: /readyz
               port: http
             periodSeconds: 2
-          # Load balancers need some seconds to learn that this pod stops.
+          # A terminating pod keeps serving, because load balancers need some seconds to learn that it stops.
           lifecycle:
             preStop:
               sleep:
                 seconds: 5
-          # A pod refuses new data before it reaches the limit. docs/operate/memory.md of SlimCluster says how much fits.
+          # A pod refuses new data before it reaches the limit, to avoid an OOM kill.
+          # docs/operate/tuning.md of SlimCluster says how much fits.
           resources:
             requests:
               cpu: 100m

@@ -1,4 +1,4 @@
-# Three nodes of the example `counter`, on the Nomad clients alpha, beta and gamma. See docs/operate/deploy.md.
+# Three nodes of the example `counter`, on the Nomad clients alpha, beta and gamma. See README.md in this folder.
 job "counter" {
   group "nodes" {
     count = 3
