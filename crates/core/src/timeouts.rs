@@ -9,6 +9,29 @@
 //!
 //! A *round* is one numbered heartbeat of the leader to its peers. *Leader tasks* are application code that must run on
 //! one node at a time. A *link* is a connection to a peer.
+//!
+//! # What grows, and by how much
+//!
+//! The times are for the default options. *Commit latency* is the time that a write submitted on a follower takes: two
+//! round trips, plus a disk write on a majority.
+//!
+//! * **Leader failure detection** (`election`). A follower waits one to three round trips longer for the leader before
+//!   it starts an election. After a leader has stepped down for a leadership transfer, followers also wait for the
+//!   duration of one disk write, so that the successor can ask for votes first.
+//! * **Follower responses** (`answers`). The leader waits two round trips longer for a follower to respond.
+//! * **Elections** (`raft/state.rs`). A candidate's wait for votes begins only when its own vote is on disk. The wait
+//!   doubles after each failed election, up to 3.2 s on a fast network. Votes that arrive late still count.
+//! * **Leadership transfers, voter changes and replication lag** (`with_commit`). The timeouts for transferring the
+//!   leadership, for changing the set of voters and for reporting `behind` each grow by twice the commit latency.
+//! * **Failover of leader tasks** (`tenure`). A leader that loses contact with the majority stops these tasks after a
+//!   timeout, and a new leader waits out that timeout before it starts them. With round trips above 75 ms, the wait
+//!   grows, up to 6.7 s. It stays that long after the network recovers, until a leader stops its tasks in a graceful
+//!   leadership transfer.
+//! * **Release of a dead node's locks** (`presence`). If the commit latency exceeds 1.5 s, the cluster releases the
+//!   locks after 1.5 s plus three times the commit latency, and after 26 s at the latest.
+//! * **Release of a database's write lock** (`last_chance`). If the node that is writing to a database stops
+//!   responding, the other writers wait longer before they take over. The extra wait is three times the commit latency:
+//!   one for the waiting node's own request, and two in `last_chance`.
 
 use std::time::Duration;
 

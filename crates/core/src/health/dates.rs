@@ -6,6 +6,9 @@
 //!
 //! No node knows the true time, so the majority decides. A leader that is outvoted hands over. Until then, it writes
 //! the date of the majority into its entries, because Raft may have to elect it for its longer log.
+//!
+//! For an hour after a voter stops, the others assume that its clock runs on, and still count it in the comparison
+//! (`peers/echoes.rs` says why).
 
 use std::time::Duration;
 

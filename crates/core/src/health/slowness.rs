@@ -1,8 +1,16 @@
 //! Decides whether this node is much slower than a quorum of the others (rule 58).
 //!
+//! A node estimates its write latency as the sum of its disk latency, one network round trip, and its waits for a CPU
+//! (`pace`). It compares the result with the latency at which the other voters could commit without it: with three
+//! voters, that of the slower of the other two.
+//!
 //! The verdict moves the leadership, SQL writes and jobs. That changes the load, and so the next measurements.
 //! Hysteresis keeps it from flapping: it ends at a lower limit than it begins, and each change must first last for
 //! seconds.
+//!
+//! If a slow leader is fast again within 30 s after it has transferred the leadership, the load of leading may have
+//! made it slow. In that case, no slow leader chooses that node as its successor for an hour, so the leadership does
+//! not keep circulating under high load (`group/leadership/step_down.rs`).
 
 use std::time::Duration;
 

@@ -3,7 +3,8 @@
 //! Each batch costs messages and an fsync on every node, as much as ten HTTP requests do. Callers that were answered
 //! together often send their next requests at once, some microseconds apart. So after it has answered n callers, the
 //! event loop opens a *window*: requests stay in the inbox until n callers wait again, or for at most 2 ms. The loop
-//! goes on with its other work meanwhile. A single caller never waits.
+//! goes on with its other work meanwhile. A single caller never waits, and neither does `submit_all` or a lease read.
+//! On systems other than Linux, the timer counts whole milliseconds (`timer.rs`), so the wait can reach 3 ms.
 //!
 //! On a slow disk, the callers can split into two groups that alternate forever, so that each waits for the fsync of
 //! the other. To merge them, the window stays open while the commands of a group that returns quickly are in flight.

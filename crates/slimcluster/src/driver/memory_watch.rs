@@ -154,7 +154,7 @@ pub(super) fn start(shared: &Arc<Shared>, durability: Durability) -> io::Result<
 }
 
 /// The most log bytes between two snapshots. A storage in memory keeps up to three such stretches of the log, even for
-/// a tiny state, so each gets only a sixteenth of the limit.
+/// a tiny state, so each gets only a sixteenth of the memory limit.
 pub(super) fn snapshot_after_max(shared: &Shared, durability: Durability) -> u64 {
     shared.memory.usage().filter(|_| durability == Durability::Ephemeral).map_or(u64::MAX, |usage| usage.limit / 16)
 }

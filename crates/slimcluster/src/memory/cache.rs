@@ -1,7 +1,8 @@
 //! The size of the cache that the SQL databases share.
 //!
 //! The cache is the only memory that a node can give back without a loss. So it may take a good share of the limit, and
-//! goes first: most of it before the node warns of low memory, and the rest before the node refuses data.
+//! goes first: most of it before the node warns of low memory, and the rest before the node refuses data. Before
+//! the node reports `memory_low`, the cache goes down to a sixteenth of the limit, or to 64 MiB if that is less.
 //!
 //! `Usage` is one measurement. Its `room` is the memory that is left until the node refuses data, after a safety
 //! `margin`. The node warns once the room falls to `warning_room`.

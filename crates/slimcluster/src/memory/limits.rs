@@ -1,7 +1,8 @@
 //! Finds the memory limits of this process, and measures the usage under each.
 //!
 //! A limit comes from the node's setting, from a cgroup (a container), or from `ulimit`. The one with the least free
-//! memory counts.
+//! memory counts. Without the setting, a node uses the limits of its cgroup (version 1 or 2), of the parent cgroups
+//! that it can see, and of `ulimit -v` and `ulimit -d`. It notices a changed limit within about 5 s.
 //!
 //! `Heap` has the allocator's own count of used and freed bytes; its default means that the count is unknown. The
 //! *snapshot reserve* is the memory that must stay free for the next snapshot.

@@ -1,6 +1,9 @@
 //! Decides whether there is enough memory to verify a new snapshot.
 //!
-//! A node verifies a snapshot by loading it, so it holds a second copy of the state for a moment.
+//! A node verifies a snapshot by loading it, so it holds a second copy of the state for a moment. It expects that copy
+//! to take eight times the encoded state, but no more than the process uses already. For a state above 16 MiB, it skips
+//! the check if the copy would reach into the reserves, or take more than half of the host's available memory. If the
+//! previous check of that state machine has failed, the node then keeps its log.
 
 use super::cgroup::field;
 use super::usage::Usage;

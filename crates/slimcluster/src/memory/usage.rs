@@ -2,6 +2,10 @@
 //!
 //! The *room* is the limit, minus the memory in use, the reserve for snapshots, and a safety margin. The level is `Low`
 //! when the room is at most a fifth of the usable memory, and `Full` when there is no room.
+//!
+//! `docs/operate/tuning.md` calls the margin the *request reserve*. It is a fifth of the limit, and at most 512 MiB. If
+//! `SLIMCLUSTER_MEMORY_LIMIT` is not set, it is also capped at twice the size of the state, but not below 16 MiB. For
+//! example, in a 1 GiB container with 50 MiB of state, it is 100 MiB instead of 205 MiB.
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {

@@ -1,7 +1,8 @@
 //! The apply thread, which applies committed log entries, so that a slow state machine never delays a heartbeat.
 //!
 //! The core's `Host` owns all state machines of the node. This file runs it in *slices* of about 1 ms, and publishes
-//! the replies after each slice.
+//! the replies after each slice. Readers wait during a slice, because it locks the state. The size of a slice is based
+//! on the duration of earlier commands, so readers wait longer when slow commands follow fast ones.
 //!
 //! A second thread, the snapshot thread, runs the jobs of `snapshot_jobs.rs`. It writes a snapshot if all state
 //! machines offer a frozen copy of their state; otherwise the apply thread writes it. It also verifies each snapshot,
