@@ -1,8 +1,8 @@
 //! This crate simulates whole clusters. Nodes, logs and state machine hosts run their production code. Disks, networks
 //! and time are simulated, and faults of every kind occur.
 //!
-//! Users test their own state machines with [`Sim`] and [`Faults`]; `docs/state-machines/testing-your-state-machine.md`
-//! shows how. The rest of this crate serves the project's own tests and the binary `slimcluster-sim`.
+//! Users test their own state machines with [`Sim`] and [`Faults`]; `docs/use/testing.md` shows how. The rest of
+//! this crate serves the project's own tests and the binary `slimcluster-sim`.
 //!
 //! A *seed* is a number that decides everything in one simulated *world*. Each world first runs under load and faults.
 //! Then the faults end, and the cluster must work again. Finally all machines lose power and restart, and no

@@ -17,6 +17,26 @@ use crate::error::StartError;
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A source of addresses of other members. Each search for members asks this source. Wrong addresses do no harm.
+///
+/// This example reads the addresses from a file. To use it, call `.discovery(AddressFile(path))` on the
+/// `ClusterBuilder`.
+///
+/// ```
+/// use slimcluster::{Discover, discovery::BoxFuture};
+///
+/// /// A file with one address in each line, such as `10.0.0.1:60001`.
+/// struct AddressFile(std::path::PathBuf);
+///
+/// impl Discover for AddressFile {
+///     fn discover(&self) -> BoxFuture<'_, Result<Vec<std::net::SocketAddr>, String>> {
+///         Box::pin(async move {
+///             let text = std::fs::read_to_string(&self.0).map_err(|error| error.to_string())?;
+///             Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
+///         })
+///     }
+///     fn describe(&self) -> String { format!("the file {}", self.0.display()) }
+/// }
+/// ```
 pub trait Discover: Send + Sync + 'static {
     /// Returns the known addresses, or a sentence that says why there are none. The node waits at most 5 s.
     fn discover(&self) -> BoxFuture<'_, Result<Vec<SocketAddr>, String>>;

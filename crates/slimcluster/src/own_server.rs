@@ -20,6 +20,10 @@ impl Cluster {
     /// resolves, and the server gets 3 s to finish its requests while the node still works. Then the node stops, and
     /// this function returns, all within ten seconds. The node also stops if the server ends by itself.
     ///
+    /// If the node's storage fails, the node shuts down gracefully, as if it had received SIGTERM, and this function
+    /// returns the storage error. If the node is removed from the cluster, for example by `slimcluster remove`, it
+    /// stops without waiting for the server to finish its requests.
+    ///
     /// This function advertises no address. Call [`Cluster::advertise_http`] if other nodes forward requests to the
     /// server.
     ///

@@ -3,11 +3,18 @@
 //! Each node *announces* in the log which commands of a state machine it can read. A command is refused while some node
 //! cannot read it. That is right during a rolling upgrade, which ends. But two kinds of nodes would block commands
 //! forever: a node that runs a different program, and a node that was downgraded although the log already has commands
-//! that it cannot read. Such a node is called *odd*.
+//! that it cannot read. Such a node is called *incompatible*. In detail, that is a node that:
 //!
-//! The leader writes a *stand-in* for an odd node: an announcement on its behalf, copied from another node. The odd
-//! node then appears able to read the commands, so the nodes of every release accept them. Only the odd node stops
-//! applying.
+//! * lacks a state machine that is in use, which means that one of its commands has been applied;
+//! * cannot read commands that are already in the log;
+//! * has no state machine in common with most voting nodes, such as a standalone `slimcluster agent` that was given the
+//!   addresses of the wrong cluster;
+//! * joined the cluster without a state machine that all voting nodes have; or
+//! * took part in the cluster's first start (bootstrap) without a state machine that most of the initial nodes had.
+//!
+//! The leader writes a *stand-in* for an incompatible node: an announcement on its behalf, copied from another node.
+//! The incompatible node then appears able to read the commands, so the nodes of every release accept them. Only the
+//! incompatible node stops applying.
 //!
 //! [`Builds`] also answers two related questions: whether the first command of a state machine must wait for a node,
 //! and whether all nodes can read a higher format version of the log.
@@ -74,10 +81,10 @@ pub(super) struct MachineBuilds {
     pub(super) is_registered: bool,
 }
 
-/// Finding odd nodes, and writing their stand-ins.
+/// Finding incompatible nodes, and writing their stand-ins.
 impl Builds {
-    /// The entries that the leader must write, so that each odd node has an up-to-date stand-in and no other node has
-    /// one.
+    /// The entries that the leader must write, so that each incompatible node has an up-to-date stand-in and no other
+    /// node has one.
     pub(crate) fn corrections(&self) -> Vec<MachineEntry> {
         let mut entries = Vec::new();
         for machine in &self.machines {
@@ -112,8 +119,8 @@ impl Builds {
         })
     }
 
-    /// The stand-in for `node`, whose own announcement for `machine` is `build`. Returns `None` if the node is not odd,
-    /// or if no other node has a suitable announcement to copy.
+    /// The stand-in for `node`, whose own announcement for `machine` is `build`. Returns `None` if the node is not
+    /// incompatible, or if no other node has a suitable announcement to copy.
     fn stand_in(
         &self,
         machine: &MachineBuilds,
@@ -137,18 +144,19 @@ impl Builds {
         Some(model.to_stand_in())
     }
 
-    /// Whether `node` is odd because it lacks a machine that has had no command yet. Most voters must have the machine,
-    /// and a rolling upgrade must not explain the difference.
+    /// Whether `node` is incompatible because it lacks a machine that has had no command yet. Most voters must have the
+    /// machine, and a rolling upgrade must not explain the difference.
     fn lacks_unused_machine(&self, machine: &MachineBuilds, node: NodeId) -> bool {
         let has_it = |other: NodeId| other != node && machine.is_on(other);
         let joined_at = self.nodes.iter().find(|known| known.id == node).and_then(|known| known.joined_at);
         // The node joined after the machine was first announced, or only shortly before.
         let is_new = joined_at.zip(machine.usage.known_since).is_some_and(|(at, since)| at + REGISTERS_WITHIN >= since);
-        // The founders of a cluster all start with one build, so a founder without the machine is odd. A later node is
-        // odd only if all voters have the machine, because an old build may join during a rolling upgrade.
+        // The founders of a cluster all start with one build, so a founder without the machine is incompatible. A later
+        // node is incompatible only if all voters have the machine, because an old build may join during a rolling
+        // upgrade.
         let is_founder = joined_at == Some(FOUNDERS_JOIN_TIME) && self.has_machines(node);
         let came_without_it = is_new && !machine.is_on(node) && (is_founder || self.voters().all(has_it));
-        // A node that has a stand-in already stays odd for as long as most voters have the machine.
+        // A node that has a stand-in already stays incompatible for as long as most voters have the machine.
         self.is_majority(has_it) && (machine.has_stand_in(node) || came_without_it || self.runs_another_program(node))
     }
 
@@ -215,7 +223,7 @@ impl Builds {
                 && (machine.info.name.starts_with(LIBRARY) || is_on_no_voter || self.runs_another_program(own))
         };
         let awaited = |machine: &MachineBuilds| {
-            // A node that is odd, or that cannot apply the log anyway, is not waited for.
+            // A node that is incompatible, or that cannot apply the log anyway, is not waited for.
             let would_stop = |node: &NodeId| {
                 !machine.is_on(*node) && !self.lacks_unused_machine(machine, *node) && !self.cannot_follow(*node)
             };

@@ -26,6 +26,8 @@ pub const CODEC_USER_MIN: u8 = 128;
 ///
 /// A codec must be stateless, because every node decodes what other nodes wrote, even years later. It must also be
 /// deterministic: equal commands have equal bytes, because replicas are compared by the hash of these bytes.
+///
+/// The module `slimcluster::contract::codec` has an example, and the tests that a codec must pass.
 pub trait Codec<C>: Send + Sync + 'static {
     /// Identifies the codec in the log. Your own codecs need an id of [`CODEC_USER_MIN`] or above.
     fn id(&self) -> u8;

@@ -123,6 +123,9 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + Sync + '
     ///
     /// A new build must give the same deadlines as the old one, until its version is in force.
     ///
+    /// While no deadline is pending, an idle cluster writes nothing to its log. While a deadline is pending, the leader
+    /// records the passing time with empty log entries: at least every 10 s, and when the deadline arrives.
+    ///
     /// ```
     /// # mod slimcluster { pub use slimcluster_core::{LogTime, machine::{ApplyContext, StateMachine}}; }
     /// use std::collections::BTreeSet;

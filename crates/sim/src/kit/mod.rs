@@ -1,5 +1,4 @@
-//! The test kit for users' own state machines. The guide for users is
-//! `docs/state-machines/testing-your-state-machine.md`.
+//! The test kit for users' own state machines. The guide for users is `docs/use/testing.md`.
 //!
 //! Nodes, log, sessions and wire protocol are those of production. Disks, network and clock are simulated, so a test
 //! never waits in real time. A seed always gives the same cluster, clients and faults. The kit also checks that the
@@ -23,11 +22,6 @@ mod sim;
 
 #[cfg(test)]
 mod tests;
-
-/// Compiles and runs the examples of the guide.
-#[cfg(doctest)]
-#[doc = include_str!("../../guide.md")]
-mod guide {}
 
 pub use plan::{Fault, Faults};
 pub use show::TestFailure;

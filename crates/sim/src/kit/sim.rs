@@ -70,9 +70,48 @@ const DURATION_MAX: Duration = Duration::from_secs(3_600);
 /// failure names the property and the seed, and shows how to run this seed again. If two states differ, the failure
 /// also shows the difference and the last command before it.
 ///
-/// **Limits.** The kit finds a clock in `apply` only if the clock ticks between the calls on two replicas. So it misses
-/// a clock that counts days. It also misses values that are constant in the whole process, such as an environment
-/// variable, because they are the same on all replicas.
+/// The kit also compares the nodes' states after each `on_deadline` call. Its reports include these calls when they
+/// count and number commands.
+///
+/// # Options
+///
+/// | method | default | meaning |
+/// |---|---|---|
+/// | `Sim::<S>::nodes(n)` | required | the number of nodes that run the state machine `S`, 1 to 9 |
+/// | `.seed(s)`, `.seeds(a..b)` | `0..10` | the seeds to run, one at a time, until a seed fails |
+/// | `.faults(..)` | `Faults::all()` | the kinds of faults from which each seed picks a random subset |
+/// | `.clients(n)` | 4 | the number of clients, 1 to 12 |
+/// | `.duration(d)` | 10 s | the simulated time with faults after the cluster has formed, at most 1 h |
+///
+/// To restrict the faults, pass `Faults::none()`, `Faults::only([Fault::Crashes, ..])` or
+/// `Faults::all().without(Fault::Network)`.
+///
+/// A test that would check nothing fails instead of passing. This applies to zero nodes, zero clients, an empty seed
+/// range, and a run in which no command was applied.
+///
+/// # Limits
+///
+/// * **Coarse clocks go undetected.** The simulator notices that `apply` reads a real clock only if two executions of
+///   one command see different values: on two nodes, or when the end of the test replays the first seed's log. So code
+///   that reads only the current day passes. So does code whose clock value never reaches the state or a reply.
+/// * **Differences between hosts go undetected.** All simulated nodes run in one process, and share its environment
+///   variables, host name and compiled-in values. To test two versions of your state machine together, use
+///   [`Sim::upgrading_from`].
+/// * **The linearizability check covers only the first 1,000 operations of a run.** It keeps a copy of the state for
+///   each, up to 16 MiB in total, so with a large state it covers fewer. If too many operations overlap in time, the
+///   check retries on the first 500, then 250, but never on fewer than 100. If it still cannot finish, the test fails
+///   with "could not be judged"; use fewer clients or a shorter duration. All other checks cover every operation.
+/// * **Commands that the closure passed to `Sim::run` never generates are not tested.** `run` returns the number of
+///   commands that were applied.
+/// * **The closure passed to `Sim::run` must take all its randomness from `rng`,** and keep no state of its own.
+///   Otherwise a seed does not reproduce its run.
+/// * **An infinite loop or stack overflow in `apply` hangs or aborts the test without naming the seed.** To find the
+///   cause, run the seeds one at a time, and print each command in `apply`.
+/// * **A slow `apply` goes undetected,** because time is simulated.
+/// * **Your read closures are not tested.** The simulator reads whole states instead of calling `Replicated::read`
+///   closures.
+/// * **Commands are always encoded as MessagePack,** in the human-readable mode if the state machine has
+///   `HUMAN_READABLE`. The test fails for a command type that only JSON or your custom codec can decode.
 pub struct Sim<S: StateMachine> {
     choice: Choice,
     seeds: Range<u64>,

@@ -1,5 +1,28 @@
 //! The conformance tests for a [`Codec`]. Each function tests one *promise*, a property that this library relies on,
 //! and says why it matters. The numbered rules are in `RULES.md`.
+//!
+//! This example encodes commands of type `u64`, and needs the crate `bytes`. To use it, attach the state machine on
+//! every node with `cluster.replicate_with(name, EightBytes)`.
+//!
+//! ```
+//! use slimcluster::{Codec, CodecError};
+//!
+//! /// A number as its eight bytes.
+//! #[derive(Clone)]
+//! struct EightBytes;
+//!
+//! impl Codec<u64> for EightBytes {
+//!     fn id(&self) -> u8 { 128 } // 128 to 255 are for your codecs. Never change the id: the log stores it
+//!     fn encode(&self, command: &u64) -> Result<bytes::Bytes, CodecError> {
+//!         Ok(command.to_be_bytes().to_vec().into())
+//!     }
+//!     fn decode(&self, bytes: &[u8]) -> Result<u64, CodecError> {
+//!         let bytes = bytes.try_into().map_err(|_| CodecError(format!("{} bytes instead of 8", bytes.len())))?;
+//!         Ok(u64::from_be_bytes(bytes))
+//!     }
+//! }
+//! slimcluster::contract::codec_tests!(EightBytes, [0, 7, u64::MAX]);
+//! ```
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};

@@ -17,7 +17,7 @@
 //!
 //! There are no tests for speed or power loss. The faults in [`storage::Fault`] only come close to a power loss.
 //!
-//! The page "Plug-ins" of the book has a whole transport and a whole storage, with their tests.
+//! The documentation of `Transport`, of `Storage` and of the module `codec` has a whole example each, with its tests.
 
 mod macros;
 

@@ -112,6 +112,8 @@ impl<S: StateMachine, E: StateEvent> Subscriber<S, E> {
     }
 
     /// The items of [`next`](Subscriber::next), as a stream. It ends after the first error.
+    ///
+    /// The cluster's events, a watch of keys and a subscription to messages have the same method.
     pub fn into_stream(self) -> impl Stream<Item = Result<Emitted<E>, EventError>> + Send + Unpin {
         // Each step returns an item, and the subscriber for the next step. Without the subscriber, the stream ends.
         from_steps(self, |mut this| {

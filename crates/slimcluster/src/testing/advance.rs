@@ -22,12 +22,20 @@ const SKIPPED_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 const TASKS_BEGIN_WITHIN: Duration = Duration::from_secs(10);
 
 impl<T> TestCluster<T> {
-    /// Lets `time` pass in one jump. The call returns when all connected nodes have passed the deadlines of their state
-    /// machines, and their keys have expired. Schedules, [`Hold::sleep`](crate::Hold::sleep), rate limits and the
-    /// pauses of failed tasks wake up then, and run in the background.
+    /// Lets `time` pass in one jump. The jump has these effects:
     ///
-    /// Connected nodes keep their locks and their leader. Nodes that are cut off lose their locks. A schedule runs only
-    /// for the last due time within the jump. The timers of tokio and the clock of the system do not move.
+    /// * State machine deadlines, key TTLs and the TTLs of locks held by HTTP clients have expired on all connected
+    ///   nodes when the call returns, if they fall within the jump. The clocks that a state machine reads,
+    ///   `ApplyContext::log_time` and `ApplyContext::wall_time`, have advanced.
+    /// * Timers fire for cron jobs, [`Hold::sleep`](crate::Hold::sleep) in tasks, rate limits, the backoff of failed
+    ///   tasks, and the delays, retries and timeouts of queue jobs. The resulting work runs in the background, so the
+    ///   test must wait for its effect.
+    /// * A cron job that was due several times during the jump runs only for the last due time. To run a nightly job
+    ///   for every night, advance one day at a time.
+    /// * Connected nodes keep their locks, tasks and shards, and the leader does not change.
+    /// * Nodes that are down or cut off lose their locks and shards in a jump of 6 s or more. A node that is cut off
+    ///   gives its locks up in a shorter jump too.
+    /// * `tokio::time::sleep`, `SystemTime::now()` and the network timeouts between nodes still follow real time.
     ///
     /// # Errors
     /// The cluster has no leader, or the steps add up to more than 100 years.

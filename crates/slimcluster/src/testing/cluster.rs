@@ -34,8 +34,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// router. After a crash it is still there, and answers like a stopped node. Dropping the cluster ends all nodes and
 /// removes their data.
 ///
-/// A request may take 30 s while its node can reach a majority, because the machine may be busy. On other nodes, it
-/// fails after the usual 5 s. [`ClusterBuilder::request_timeout`] replaces both times.
+/// A request may take 30 s while its node can reach a majority, because the machine may be busy. On a node without a
+/// majority, a write fails as in production: with `NoLeader` (not applied) after at most 4 s, or with `Unknown`
+/// (possibly applied) after 5 s. Once a partitioned node has declared the other nodes dead, it rejects operations
+/// without waiting, even just after `heal()` or `restart`. Call `ready()` first, to wait until the node has
+/// reconnected.
+///
+/// To test with your own timeout, set [`ClusterBuilder::request_timeout`] in `start_with`. That timeout then applies
+/// with and without a majority.
 pub struct TestCluster<T> {
     nodes: Vec<(Cluster, T)>,
     factory: NodeFactory<T>,

@@ -15,6 +15,37 @@ use crate::discovery::BoxFuture;
 use crate::error::StartError;
 
 /// Carries bytes between nodes. If the node has a key, all bytes are encrypted before the transport gets them.
+///
+/// This example wraps the built-in `IpTransport`, and prints the size of each datagram that the node sends. Pass it to
+/// `ClusterBuilder::transport`. The last line creates the conformance tests, which need the feature `contract`.
+///
+/// ```
+/// use std::{io, net::SocketAddr, task::{Context, Poll}};
+/// use slimcluster::{IpTransport, StartError, discovery::BoxFuture};
+/// use slimcluster::transport::{BindOptions, DatagramSocket, Endpoint, Transport};
+///
+/// struct Printed(IpTransport);
+/// struct PrintedSocket(Box<dyn DatagramSocket>);
+///
+/// impl Transport for Printed {
+///     fn bind(&self, options: BindOptions) -> BoxFuture<'_, Result<Endpoint, StartError>> {
+///         Box::pin(async move {
+///             let endpoint = Transport::bind(&self.0, options).await?;
+///             Ok(Endpoint { datagrams: Box::new(PrintedSocket(endpoint.datagrams)), ..endpoint })
+///         })
+///     }
+/// }
+/// impl DatagramSocket for PrintedSocket {
+///     fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>> {
+///         self.0.poll_receive(cx, buffer)
+///     }
+///     fn try_send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+///         println!("{} bytes to {to}", bytes.len());
+///         self.0.try_send(bytes, to)
+///     }
+/// }
+/// slimcluster::contract::transport_tests!(|_| Printed(IpTransport::port(0)));
+/// ```
 pub trait Transport: Send + Sync + 'static {
     /// Checks the options as far as that is possible without binding anything.
     ///

@@ -1,5 +1,4 @@
-//! The example of `docs/state-machines/testing-your-state-machine.md`: a bank, and two versions with a bug that
-//! replication reveals.
+//! The example of `docs/use/testing.md`: a bank, and two versions with a bug that replication reveals.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};

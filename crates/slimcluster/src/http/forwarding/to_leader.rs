@@ -72,10 +72,51 @@ impl Cluster {
 /// If the asked node refuses, the request goes to the next leader, unless more than 64 KiB of its body were sent. Safe
 /// methods such as GET are repeated once if the connection breaks.
 ///
-/// The handler sees the client's `Host` on every node. A delegated request also has `Via` and `X-Forwarded-For`.
-///
 /// Use the same layer on every node, outside of all layers that read the body. For tonic, put it on the router that
 /// `Routes::into_axum_router` returns.
+///
+/// Forwarding also works while a firewall blocks UDP between the nodes. However, the `per_request()` middleware of a
+/// replicated SQLite database, which normally forwards requests such as `POST` to the leader, may then run them locally
+/// for about the first 12 s.
+///
+/// # Headers
+///
+/// The handler sees the client's original `Host` header on every node. A forwarded request also has the headers
+/// `X-Forwarded-Host`, and `Via: 1.1 slimcluster` or `Via: 2 slimcluster`. The layer appends the client's address to
+/// `X-Forwarded-For`, and to `Forwarded` if the request has that header, unless the layer is
+/// [transparent](DelegateToLeader::transparent). `docs/operate/your-own-server.md` shows how a handler gets the
+/// client's address.
+///
+/// # Protocols
+///
+/// | client protocol | between nodes | notes |
+/// |---|---|---|
+/// | HTTP/1.1 | HTTP/1.1 | request and response bodies are streamed |
+/// | HTTP/2 | HTTP/2 | falls back to HTTP/1.1 if the target node's server supports nothing else |
+/// | gRPC | HTTP/2 | unary calls and all three kinds of streaming calls are forwarded, with metadata and status |
+/// | WebSocket over HTTP/1.1 | HTTP/1.1 | the handler negotiates subprotocols and extensions with the client |
+///
+/// Trailers are always forwarded over HTTP/2. Over HTTP/1.1, they are forwarded only if the `Trailer` header lists
+/// them. A client that sends `Expect: 100-continue` gets the `100` response when the handler reads the body.
+///
+/// `Cluster::serve` accepts HTTP/1.1 and HTTP/2 with prior knowledge on the same port. It does not offer WebSockets
+/// over HTTP/2, because those use the `CONNECT` method, which is not forwarded.
+///
+/// # Streams and WebSockets
+///
+/// Once a forwarded response has begun, it has no timeout and may be idle indefinitely. A gRPC client may also leave
+/// its request stream open and idle. Other clients may pause for up to 60 s while they send a request body.
+///
+/// The forwarding node closes a WebSocket, a gRPC stream or a stream of server-sent events in these cases:
+///
+/// * The forwarding node begins to shut down. A gRPC call then has 1 s to finish.
+/// * The stream goes to a shard owner, and the shard has had a different owner for 1 s.
+/// * The stream goes to a former leader that was declared dead or left the cluster 1 s ago. A leader change alone does
+///   not close any stream.
+/// * The client or the target node closes the stream, or the host of either disappears.
+/// * One side of a WebSocket accepts no bytes for 60 s.
+///
+/// The forwarding node sends no close frame when it closes a WebSocket.
 #[derive(Clone)]
 pub struct DelegateToLeader(Delegate);
 
@@ -115,11 +156,17 @@ impl DelegateToLeader {
 
     /// Hides the forwarding from handlers and clients that were not written for it:
     ///
-    /// * `ConnectInfo<SocketAddr>` names the client. That needs a cluster key; without one, it is `0.0.0.0:0`.
-    /// * `X-Forwarded-For` and `Forwarded` stay as they came.
-    /// * A handler that has its whole request goes on if the forwarding node crashes, for up to the answer timeout. It
-    ///   is cancelled if its client leaves, as on the client's own node.
-    /// * The errors of this layer name no node. Their reasons go to the log.
+    /// * **axum's `ConnectInfo` holds the client's address.** The forwarding node signs that address with the cluster
+    ///   key. Without a cluster key, the address is `0.0.0.0:0`. The forwarding node's own address is not used, because
+    ///   an external client would then pass a handler's check for private networks.
+    /// * **The headers `X-Forwarded-For` and `Forwarded` are passed on unchanged.** If `X-Forwarded-For` is missing,
+    ///   the layer sets it to the client's address. The layer also adds `Via` and `X-Forwarded-Host`.
+    /// * **A crash of the forwarding node does not cancel the handler on the leader,** if the whole request has
+    ///   arrived. Up to 1,024 such handlers continue, each for up to the layer's `answer_timeout` (6 s by default). A
+    ///   client that disconnects does cancel its handler, as it would on its own node. The forwarding node reports that
+    ///   to the leader in a message. If the message is lost, the handler finishes.
+    /// * **The layer's error responses do not reveal node names.** The cause is logged instead, at most once per
+    ///   second.
     #[must_use]
     pub fn transparent(mut self) -> Self {
         self.0.is_transparent = true;

@@ -64,6 +64,7 @@ impl Shards {
 }
 
 /// The value of `{name}` in the route of a request, percent-decoded exactly as axum's `Path` gives it to the handler.
+/// So `/customers/%61` and `/customers/a` have the same owner.
 ///
 /// Returns `None` if the route has no such parameter, or if a parameter is not UTF-8. Only a layer inside a router
 /// knows the route: add it with `Router::layer` or `Router::route_layer`.

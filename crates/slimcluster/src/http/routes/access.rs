@@ -138,7 +138,15 @@ fn is_from_this_host(request: &Request) -> bool {
         && !is_forwarded
 }
 
-/// Whether nothing points to a proxy. By default, nginx speaks HTTP/1.0, and Istio's sidecars connect from 127.0.0.6.
+/// Whether nothing points to a proxy. Unless `require_token` is set, a `/v1` request skips authentication if all of
+/// these conditions hold:
+///
+/// * The client connects from `127.0.0.1` or `::1`, with HTTP/1.1.
+/// * The `Host` header is `localhost` or a loopback address.
+/// * The request has no typical proxy header, such as `Via`, `Forwarded`, `X-Real-IP` or any `X-Forwarded-*` header.
+/// * The request has no `Origin` header of another site.
+///
+/// By default, nginx speaks HTTP/1.0, and Istio's sidecars connect from 127.0.0.6.
 fn is_direct(request: &Request) -> bool {
     let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
     let is_proxy_header = |name: &HeaderName| PROXY_HEADER_PREFIXES.iter().any(|mark| name.as_str().starts_with(mark));

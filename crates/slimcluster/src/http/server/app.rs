@@ -26,6 +26,9 @@ impl Cluster {
     /// afterwards. Requests for your own paths wait up to 5 s for the setup if the node has a cluster, and get 503
     /// otherwise. SIGTERM or Ctrl-C drops the setup, and the call returns `Ok`.
     ///
+    /// A request that has waited 5 s gets 503 too. The wait helps behind a load balancer that never asks `/readyz`,
+    /// such as the free nginx. Probes never wait.
+    ///
     /// ```no_run
     /// # async fn example(cluster: slimcluster::Cluster) -> slimcluster::Result<()> {
     /// let setup = async {

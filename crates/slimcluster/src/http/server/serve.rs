@@ -29,6 +29,11 @@ impl Cluster {
     /// Advertises the bound address unless `advertise_http` was used. Ignores signals if the builder has
     /// `handle_signals(false)`. Handlers may extract `ConnectInfo<SocketAddr>`.
     ///
+    /// If the program runs several HTTP servers, `SLIMCLUSTER_ADVERTISE_HTTP` refers to the server that listens at
+    /// `SLIMCLUSTER_HTTP`, or otherwise to the first server started. If your code calls `Cluster::advertise_http` with
+    /// a port other than the one that `serve` binds, the node assumes that you run a separate server there, so requests
+    /// are forwarded to that port as plain HTTP.
+    ///
     /// Each connection needs a file descriptor (`ulimit -n`). A quarter of the descriptors, at most 256, is reserved
     /// for the log and other nodes. When the rest is in use, new clients replace idle and slow ones, and
     /// then streams of server-sent events and of gRPC.
