@@ -5,23 +5,28 @@ use slimcluster::ExtensionError;
 pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
 
 /// Why a backup was not made, read or restored. No error harms a stored backup, or the data of a node.
+///
+/// Inside a [`slimcluster::Error`], each variant has the HTTP status 500.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The backup target (the folder or the S3 bucket) is full, refuses, or does not answer.
+    /// The backup target (the directory or the S3 bucket) is full, has rejected the request, or has timed out. The
+    /// timeout is 20 s, plus 1 s per 32 KiB of a large object.
     #[error("{0}")]
     #[doc(alias = "target")]
     Place(String),
-    /// The backup is encrypted with another key.
+    /// The backup is encrypted with a different backup key.
     #[error("{0}")]
     Key(String),
-    /// A part of the backup is missing, cut off or changed.
+    /// A part of the backup, or of the log that is stored for point-in-time recovery, is missing, truncated or
+    /// modified. Find a good backup with `slimcluster backup --verify`.
     #[error("{0}")]
     Damaged(String),
-    /// The backup does not exist, needs a newer build, or the call would harm data.
+    /// The requested backup or point in time does not exist or needs a newer build, or the call would harm existing
+    /// data.
     #[error("{0}")]
     Refused(String),
-    /// The node, its disk or its system has failed.
+    /// The local node, its disk or its operating system has failed.
     #[error("{0}")]
     Local(String),
 }

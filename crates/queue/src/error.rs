@@ -10,6 +10,15 @@ use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
 const MAKE_ROOM: &str = "let jobs finish, delete dead ones, or keep idempotency keys for a shorter time";
 
 /// Why an operation on a queue has failed. Nothing has changed, unless the variant says otherwise.
+///
+/// The variants have these HTTP statuses:
+///
+/// * 400 for `Option` and `Payload`
+/// * 413 for `TooLarge`
+/// * 429 for `Full`, `AllFull` and `TooManyQueues`
+/// * 500 for `NoReply`
+/// * 504 for `PartlyCleared`
+/// * that of the inner error for `Replicate`, `Submit` and `Read`
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum QueueError {
@@ -23,7 +32,7 @@ pub enum QueueError {
         /// The values that are allowed.
         remedy: String,
     },
-    /// The payload is too large. It will never be accepted.
+    /// The payload is too large. It will never be accepted. Store the data elsewhere.
     #[error("a payload of {bytes} bytes is larger than the limit of {bytes_max}: store the data elsewhere")]
     TooLarge {
         /// The size of the encoded payload, in bytes.
@@ -31,25 +40,29 @@ pub enum QueueError {
         /// The largest size allowed, in bytes.
         bytes_max: usize,
     },
-    /// The payload cannot be written as JSON, or cannot be read from it.
+    /// The payload cannot be serialized as JSON, or does not match the queue's payload type.
     #[error("the payload does not fit its type: {0}; check the type's serde code, and the JSON that was pushed")]
     Payload(String),
-    /// The queue has no room. Running jobs can still end.
+    /// The queue has reached its size limit. Running jobs can still end. Let jobs finish, delete dead jobs, or shorten
+    /// the TTL of idempotency keys.
     #[error("the queue has reached its limit of {bytes_max} bytes: {MAKE_ROOM}")]
     Full {
         /// The limit of this queue, in bytes.
         bytes_max: u64,
     },
-    /// All queues together have no room.
+    /// All queues together have reached their size limit. Let jobs finish, delete dead jobs, or shorten the TTL of
+    /// idempotency keys.
     #[error("all queues have reached their limit of {ALL_BYTES_MAX} bytes: {MAKE_ROOM}")]
     AllFull,
-    /// The queue does not exist, and cannot be created.
+    /// The queue does not exist, and the maximum number of queues is reached. Remove an empty queue.
     #[error("there are {QUEUES_MAX} queues, which is the limit: remove one, or use job keys instead of many queues")]
     TooManyQueues,
-    /// The state machine of the user has not returned the reply of its queue. The command may have been applied.
+    /// The queue is embedded in your state machine, and the closure passed to `Queue::within` could not extract the
+    /// queue's reply from the state machine's reply. The command may have been applied. Correct the closure.
     #[error("the state machine has not returned the reply of its queue: correct the closures of Queue::within")]
     NoReply,
-    /// A later step of [`Queue::clear`](crate::Queue::clear) has failed. Call it again for the other jobs.
+    /// [`Queue::clear`](crate::Queue::clear) has failed after it had deleted some jobs. Call it again for the other
+    /// jobs.
     #[error("at least {cleared} jobs are deleted, and others may be left, so clear again: {reason}")]
     PartlyCleared {
         /// The jobs that are certainly deleted.

@@ -13,6 +13,10 @@ use crate::services::{LockError, Lost, MessageError, RateError, ShardError, Task
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Any error of this crate. `Debug` prints the sentence of `Display`, because `main` prints its error with `Debug`.
+///
+/// An axum handler can return this error. A wrapped error keeps its HTTP status, which the documentation of its type
+/// gives, and its header `slimcluster-outcome`. `Start`, `Failed` and `Io` have the status 500.
+/// `docs/reference/errors.md` explains the outcomes.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -28,13 +32,13 @@ pub enum Error {
     /// Nothing was read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The voters or the nodes of the cluster were not changed.
+    /// A change of the voters or the nodes of the cluster has failed. The inner error says whether it may still happen.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// The wanted node does not lead.
     #[error(transparent)]
     Transfer(#[from] TransferError),
-    /// The storage or consensus of this node has failed. A restart may repair that.
+    /// The node has stopped, because its storage or consensus has failed. Restart the process.
     #[error("this node has stopped: {0}")]
     Failed(String),
     /// The node did not leave the cluster. It continues as before.
@@ -61,7 +65,10 @@ pub enum Error {
     /// The tag was not set.
     #[error(transparent)]
     Tag(#[from] TagError),
-    /// An operation of the operating system failed.
+    /// A system call has failed.
+    ///
+    /// The node stops if `Cluster::serve` cannot bind its HTTP address, or if your own server fails inside
+    /// `Cluster::serve_with`. The node keeps running if `Cluster::serve_ops` cannot bind its address.
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// A subscriber gets no further event.
@@ -70,7 +77,8 @@ pub enum Error {
     /// This node owns no shards of a name.
     #[error(transparent)]
     Shard(#[from] ShardError),
-    /// An error of a queue, a database or another extension. [`Error::downcast_ref`] returns it.
+    /// An error of a queue, a database, a backup or another extension, or of the setup code that you pass to
+    /// `serve_app`. [`Error::downcast_ref`] returns the original.
     #[error(transparent)]
     Extension(#[from] ExtensionError),
 }

@@ -10,23 +10,36 @@ use slimcluster::{ExtensionError, ReadError, ReplicateError, SubmitError};
 /// The result of a call of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a call has failed.
+/// Why a call has failed. The database is unchanged, except possibly after `Submit` and [`SqlErrorKind::Mismatch`].
+///
+/// The HTTP status is 503 for `Unavailable`, and 500 for `Migration`, `File` and `Attach`. `Sql` has the status of its
+/// [`SqlErrorKind`]. `Submit` and `Read` have that of their inner error, unless the variant says otherwise.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The database has refused the SQL or the command. Nothing changed.
+    /// The database has refused the SQL or the command, and nothing changed. Or the result does not fit your type: see
+    /// [`SqlErrorKind::Mismatch`].
     #[error(transparent)]
     Sql(#[from] SqlError),
     /// A write has no reply. The inner error says whether it was applied.
+    ///
+    /// Three inner errors have a different meaning here:
+    ///
+    /// * `Refused::Overloaded` can also mean that the write timed out while it waited for other writes.
+    /// * The command id in `SubmitError::Unknown` identifies a commit that several writes share. That commit can be
+    ///   applied even though your SQL failed, so query the affected rows instead.
+    /// * After `SubmitError::Reply`, the outcome is unknown, because the missing reply may have been an SQL error. The
+    ///   HTTP status is therefore 504 instead of 500.
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// Nothing was read. It is safe to try again.
+    /// Nothing was read. It is safe to try again. `ReadError::Behind` can also mean that this node is still copying the
+    /// database from another node.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The database was not attached.
     #[error(transparent)]
     Attach(#[from] ReplicateError),
-    /// A migration has failed, or differs from the one that the database has applied. It changed nothing.
+    /// A migration has failed, or was edited after the database had applied it. It changed nothing.
     #[error("{}", refusal_of_migration(*number, error))]
     Migration {
         /// The number of the migration. It is `u32::MAX` for a larger one, which the reason then names.
@@ -35,9 +48,12 @@ pub enum Error {
         error: SqlError,
     },
     /// This node cannot use its database now. Nothing changed, and it is safe to try again.
+    ///
+    /// Migrations are still running, the database file is corrupt or being replaced, or the node has cancelled a long
+    /// query.
     #[error("the database is not available on this node: {0}")]
     Unavailable(String),
-    /// The file of a backup or an import cannot be used.
+    /// The file passed to `Database::backup` or `Database::import` cannot be used.
     #[error("{}: {reason}", path.display())]
     File {
         /// The file.
@@ -115,20 +131,26 @@ pub struct SqlError {
 }
 
 /// The kind of a [`SqlError`].
+///
+/// The HTTP status is 500 for `Mismatch` and `Panic`, and 400 for the other kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SqlErrorKind {
-    /// The SQL is wrong, names something that does not exist, or has other parameters.
+    /// The SQL is invalid, names something that does not exist, or does not match the supplied parameters.
     Invalid,
     /// A row with this primary key or unique value exists.
     Duplicate,
     /// Another constraint is violated, or a trigger has raised an error.
     Constraint,
-    /// The SQL would take control of the connection, or the database is not ready for the call.
+    /// The statement is not supported, because it would take control of the connection, or a query tries to write.
+    ///
+    /// Or the database still has the format of release 0.1.2 and must first be converted, or its conversion cannot
+    /// begin. `compatibility/README.md` describes the conversion.
     NotAllowed,
     /// The SQL has taken too much time or memory, or its result or its changes are too large.
     Limit,
-    /// The rows do not fit the Rust type, or their number is wrong.
+    /// The rows do not fit the Rust type, or their number is wrong. If a write has returned these rows, that write may
+    /// have committed.
     Mismatch,
     /// A [`Command`](crate::Command) has refused with [`SqlError::refusal`].
     Refusal,

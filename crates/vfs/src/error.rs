@@ -9,20 +9,24 @@ use slimcluster::{ExtensionError, ReplicateError};
 
 use crate::{Cause, Failure};
 
-/// Why a database was not attached, imported or exported.
+/// Why `attach`, or the method `migrate`, `import` or `export` of a `DatabaseFile`, has failed. It is safe to retry
+/// each of these calls.
+///
+/// The HTTP status is 409 for `NotEmpty`, that of the [`Cause`] for `Failed`, and 500 for the other variants.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The node cannot have this database. Nothing changed.
+    /// The node cannot attach this database, for example because its name is invalid. Nothing changed.
     #[error(transparent)]
     Attach(#[from] ReplicateError),
     /// A setting is out of its range. Nothing changed.
     #[error("{0}")]
     Setting(String),
-    /// The operating system or SQLite has refused a thread or the VFS. Nothing changed.
+    /// The operating system could not start a thread, or SQLite could not register the VFS. Nothing changed.
     #[error("the database cannot be set up: {0}")]
     System(String),
-    /// The file is no sound database, or cannot be read or written. Nothing changed.
+    /// The file to import is missing or is not a valid database, or the export file already exists or cannot be
+    /// written. Nothing changed.
     #[error("{}: {reason}", path.display())]
     #[non_exhaustive]
     File {
@@ -31,7 +35,8 @@ pub enum Error {
         /// The reason, in plain words.
         reason: String,
     },
-    /// The database has data that no import brought. Nothing changed.
+    /// The import was rejected, because the database already contains data that did not come from an import. Nothing
+    /// changed. Move the file away to keep the present rows, or attach a database with a new name.
     #[error(
         "the database is not empty, and an import must come before any node connects or migrates: move the file away \
          to keep the present rows, or attach under a new name. Under `cargo run`, deleting .slimcluster empties it"

@@ -15,26 +15,43 @@ thread_local! {
 }
 
 /// Why the cluster has failed a statement. The statement has committed nothing, except with [`Cause::Unknown`].
+///
+/// A failed statement returns the usual error type of your driver, such as `sqlx::Error`. Pass its SQLite extended
+/// result code to [`Cause::of_code`] to get the cause. Except for `Busy`, the number of a variant is the second byte of
+/// that code (`code >> 8`).
+///
+/// A `Cause` and a [`Failure`] both convert into `slimcluster::Error`. The HTTP status is 504 for `Unknown`, 413 for
+/// `TooLarge`, 500 for `Refused`, and 503 for the other causes.
 // The numbers are the second byte of the extended code. Those of SQLite itself are below 40.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Cause {
-    /// `SQLITE_BUSY`, as with a local file. Run the transaction again.
+    /// `SQLITE_BUSY`, as with a local file: another transaction holds the write lock, or has committed since this
+    /// transaction first read. Run the transaction again.
     Busy = 0,
     /// **The commit may have happened, or may still happen.** So a plain read cannot prove that it has failed. Check
     /// for its effect within the write transaction that repeats it, for example by a unique request id.
+    ///
+    /// No majority has acknowledged the commit in time, or this node has stopped or lost its disk during the commit.
+    /// `SQLITE_INTERRUPT` also maps to this cause.
     Unknown = 200,
-    /// This node reaches no majority, repairs its files, or has stopped. Try again, best on another node.
+    /// This node cannot reach a majority, is repairing its files, or has stopped. Or some node has not attached the
+    /// database yet. Try again, preferably on another node.
     Unavailable = 201,
-    /// The write lock or the version of the transaction is gone. Run the transaction again.
+    /// Another node has taken the write lock, an earlier commit or statement has failed, the schema has changed, or the
+    /// database version that the transaction reads was discarded. Run the transaction again.
     Interrupted = 202,
-    /// The transaction has exceeded [`Options::hold_max`](crate::Options::hold_max).
+    /// The transaction has blocked other writers for longer than [`Options::hold_max`](crate::Options::hold_max)
+    /// allows. Shorten the transaction, or raise that setting.
     TooSlow = 203,
-    /// The transaction has exceeded [`Options::transaction_bytes_max`](crate::Options::transaction_bytes_max).
+    /// The transaction has changed more data than
+    /// [`Options::transaction_bytes_max`](crate::Options::transaction_bytes_max) allows. Split the transaction, or
+    /// raise that setting.
     TooLarge = 204,
     /// The disk of this node is full, or the process has no free file descriptor.
     DiskFull = 205,
-    /// The address names no attached database, or the program asks for something that cannot work in a cluster.
+    /// The connection URL does not name an attached database, or the program uses an SQLite feature that cannot work in
+    /// a cluster. `docs/reference/sqlite-differences.md` lists those features.
     Refused = 206,
 }
 
