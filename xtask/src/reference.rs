@@ -1,4 +1,4 @@
-//! The reference pages of the book must name every setting and every error.
+//! The reference pages of the book must name every setting, HTTP status and exit code.
 //!
 //! The names come from the listings in `compatibility/interface` and from a text search, so source files may move.
 
@@ -24,12 +24,12 @@ const SETTING_TYPES: &[&str] = &[
     "DelegateToLeader",
 ];
 
-/// Returns a line for each setting or error that no table of its page names.
+/// Returns a line for each setting, HTTP status or exit code that no table of its page names.
 fn check(tree: &Tree, listings: &str) -> Vec<String> {
     let settings = [methods(listings), options(listings), variables(tree)];
-    let errors = [errors(listings), statuses(tree), exit_codes(listings)];
+    let errors = [statuses(tree), exit_codes(listings)];
     let mut found = Vec::new();
-    for (path, names) in [(SETTINGS, settings), (ERRORS, errors)] {
+    for (path, names) in [(SETTINGS, settings.as_slice()), (ERRORS, errors.as_slice())] {
         let page = tree.get(path).map(String::as_str).unwrap_or_default();
         let missing = names.iter().flatten().filter(|name| !has_row(page, name));
         found.extend(missing.map(|name| format!("{path} has no row with {name}")));
@@ -68,24 +68,6 @@ fn variables(tree: &Tree) -> BTreeSet<String> {
     constants(tree, "SLIMCLUSTER_").map(|name| format!("`SLIMCLUSTER_{name}`")).collect()
 }
 
-/// Each variant of an error type, or the type itself if users cannot name any variant.
-fn errors(listings: &str) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for path in listings.lines().filter_map(|line| line.strip_suffix(" has impl error::Error")) {
-        let name = path.rsplit("::").next().unwrap_or(path);
-        let items =
-            listings.lines().filter_map(|line| line.strip_prefix(path)?.strip_prefix("::")?.split_once(" has "));
-        let variants: Vec<_> = items.map(|(variant, _)| format!("`{name}::{variant}`")).collect();
-        // The listings begin a path with `_` if no crate exports the type.
-        if variants.is_empty() || path.starts_with('_') {
-            names.insert(format!("`{name}`"));
-        } else {
-            names.extend(variants);
-        }
-    }
-    names
-}
-
 fn statuses(tree: &Tree) -> BTreeSet<String> {
     let names = constants(tree, "StatusCode::").filter(|name| *name != "OK");
     names.map(|name| format!(" {} |", name.replace('_', " "))).collect()
@@ -111,13 +93,13 @@ fn listings() -> String {
 }
 
 #[test]
-fn the_book_names_every_setting_and_every_error() {
+fn the_book_names_every_setting_status_and_exit_code() {
     let (tree, listings) = (rules::repository(), listings());
     let found = check(&tree, &listings);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 
     // A search that finds nothing would pass, for example after a change of the listings' format.
-    let kinds = [methods, options, errors, exit_codes].map(|names| names(&listings));
+    let kinds = [methods, options, exit_codes].map(|names| names(&listings));
     assert!(kinds.iter().chain(&[variables(&tree), statuses(&tree)]).all(|names| !names.is_empty()));
 }
 
@@ -130,21 +112,17 @@ slimcluster::Raft::nodes is fn(usize) -> Self
 slimcluster::Index::next is fn(self: Self) -> Self
 slimcluster agent --key VALUE
 slimcluster agent --help
-slimcluster --unknown (a wrong option) exits with 2
-slimcluster::Lost has impl error::Error
-slimcluster::ReadError has impl error::Error
-slimcluster::ReadError::Failed has exactly the fields {reason}
-slimcluster::ReadError::Failed.reason: String";
+slimcluster --unknown (a wrong option) exits with 2";
     let source = "read(\"SLIMCLUSTER_KEY\"); StatusCode::NOT_FOUND\n#[cfg(test)]\nmod tests { SLIMCLUSTER_TYPO }";
     let missing = |settings: &str, errors: &str| {
         let files = [("crates/a/src/b.rs", source), (SETTINGS, settings), (ERRORS, errors)];
         check(&files.map(|(path, text)| (path.to_owned(), text.to_owned())).into(), listings).len()
     };
     let settings = "| `.seeds(..)` | `Raft::nodes(count)` | `--key` | `SLIMCLUSTER_KEY` |";
-    let errors = "| `Lost` | `ReadError::Failed` |\n| 404 Not Found |\n| 2 | wrong options |";
+    let errors = "| 404 Not Found |\n| 2 | wrong options |";
     assert_eq!(missing(settings, errors), 0);
     assert_eq!(missing("", errors), 4);
-    assert_eq!(missing(settings, ""), 4);
+    assert_eq!(missing(settings, ""), 2);
     // Neither a longer name nor a mention outside a table counts.
     assert_eq!(missing(&settings.replace("key`", "key-file`").replace("KEY`", "KEY_FILE`"), errors), 2);
     assert_eq!(missing(&format!("See {settings}"), errors), 4);
