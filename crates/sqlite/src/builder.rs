@@ -37,7 +37,21 @@ impl Database {
 impl DatabaseBuilder {
     /// Adds a migration: one or more statements that run once, as one transaction, in the order of their numbers.
     ///
-    /// A migration runs when the last node has a build with it. Never change one that has run; add another one.
+    /// A migration runs when the last node has a build with it, and the table `_slimcluster_migrations` records it.
+    /// Never change one that has run; add another one.
+    ///
+    /// * Migrations run in the background after `attach`. The first queries and writes wait up to 5 s for them (or the
+    ///   node's `request_timeout`, if longer), and then fail with `Error::Unavailable`.
+    /// * If a migration fails, or was edited after it had run, the database keeps working with its existing schema. The
+    ///   node shows the health problem `migration_failed`, and [`Database::migrated`] returns the error. Changing a
+    ///   comment counts as an edit, but changing white space does not.
+    /// * A new migration needs a higher number than all applied migrations, unless its number is a date or timestamp
+    ///   (19700101 or higher), because git branches can deliver those in any order.
+    /// * A migration can use `PRAGMA foreign_keys = OFF` to rebuild a table. All foreign keys are then checked at its
+    ///   end.
+    /// * `BEGIN`, `COMMIT` and tuning pragmas such as `journal_mode` are ignored in a migration.
+    /// * A slow migration delays only the writes to its database, and the first calls to that database on a starting
+    ///   node.
     pub fn migration(self, number: u32, sql: impl Into<String>) -> Self {
         self.add_migration(number.into(), sql.into())
     }
@@ -58,8 +72,11 @@ impl DatabaseBuilder {
     /// Lets the [events](crate::Transaction::emit) of the type `E` travel to the other nodes as data. The name of the
     /// type identifies them, without its module.
     ///
-    /// Without this, every node makes such an event by running the command's code again, with the recorded results of
-    /// its SQL. That code must then be deterministic.
+    /// Without this call, every node runs the command's `apply` again to recreate such an event. That run executes no
+    /// SQL, but gets the recorded results of the original statements, so the code must be deterministic.
+    ///
+    /// A subscriber gets `EventError::Missed` if a recreated event differs from the original, if its build cannot
+    /// decode the event, or if the command's events exceed the size limit in `docs/reference/limits.md`.
     pub fn event<E: StateEvent + DeserializeOwned>(mut self) -> Self {
         match self.build.events.insert(event_name::<E>(), (TypeId::of::<E>(), events::decode::<E>)) {
             Some((other, _)) if other != TypeId::of::<E>() => {

@@ -62,6 +62,9 @@ impl Database {
 
     /// Returns a handle whose queries ask no other node. They may be stale, but never go back in time, and they see the
     /// writes that this node has acknowledged.
+    ///
+    /// These queries never wait for a slow write. They work while a majority is unreachable, even after a graceful
+    /// restart. After a crash, they fail until the node has caught up with the leader once.
     #[must_use]
     pub fn local(&self) -> Database {
         Database { is_local: true, ..self.clone() }

@@ -17,7 +17,17 @@ impl Database {
     /// Replaces the database by a SQLite file on this machine, or by the output of `sqlite3 .dump`. Call it on one
     /// node. The database must have no rows, apart from those that its migrations have added.
     ///
-    /// The migrations that the file lacks run in the same transaction. Other writes wait meanwhile.
+    /// The import is one transaction, so a failure changes nothing. Other writes wait meanwhile. The same transaction
+    /// runs those of your migrations that the file has not had yet. The import determines which ones were already
+    /// applied as follows, and logs the result:
+    ///
+    /// 1. If the file has a migration history table from `Database`, sqlx, diesel or refinery, the import uses that
+    ///    table. It ignores another tool's table that lists migrations which your program lacks.
+    /// 2. Otherwise it replays your migrations in memory, and finds the last one after which the schema matches the
+    ///    file's schema. That migration and all earlier ones count as applied.
+    /// 3. A migration that only changes rows leaves no trace in the schema. If migration 1 creates a table and
+    ///    migration 2 fills it, both count as applied to any file with that table. To make migration 2 run, set the
+    ///    file's `PRAGMA user_version` to 1, the count of migrations that were really applied.
     ///
     /// # Errors
     /// The file cannot be read, has a row that violates a foreign key, or fits no migration; a migration fails; or

@@ -19,6 +19,9 @@ use crate::{Database, Error, Params, Result, Rows, Statement, Value};
 impl Database {
     /// Returns all rows of one query. [`Rows::decode`] says which types fit.
     ///
+    /// Queries run on the database's thread pool. If a query took less than 0.2 ms there, its next run uses the
+    /// caller's thread, which saves the thread switch.
+    ///
     /// # Errors
     /// The query is wrong, would write, or has met a limit; a row does not fit `T`; or this node cannot read now.
     pub async fn query<T: DeserializeOwned>(&self, sql: &str, params: impl Params) -> Result<Vec<T>> {

@@ -24,9 +24,14 @@ impl Rows {
     /// only column. Within a row, `NULL` fits an `Option`, 0 and 1 fit a `bool`, a text fits an enum by the name of its
     /// variant, and JSON text fits a struct, a map or a list.
     ///
+    /// For example, read the JSON column of `SELECT settings FROM users` as `(Settings,)`: plain `Settings` would look
+    /// for one column per field. A `serde_json::Value` receives the text unparsed. A float in a JSON column keeps its
+    /// last digit only if you enable serde_json's feature `float_roundtrip`.
+    ///
     /// With the features `chrono`, `jiff` and `time`, their types take the texts of SQLite, sqlx, rusqlite and diesel.
-    /// A text without an offset is in UTC. A date with a time also takes seconds since 1970, and a Julian day. Inside
-    /// JSON, `#[serde(flatten)]` or an untagged enum, a type takes only its own spelling.
+    /// A text without an offset is in UTC. A date with a time also takes seconds since 1970, and a Julian day. With the
+    /// feature `uuid`, a `Uuid` takes a blob or a text. Inside JSON, `#[serde(flatten)]` or an untagged enum, a UUID or
+    /// date type accepts only its own serde format.
     ///
     /// # Errors
     /// A row does not fit `T`.

@@ -60,6 +60,10 @@ impl Value {
 /// `CURRENT_TIMESTAMP`, with a fraction if they have one: `2024-12-31 23:59:00.250`. An instant is written in UTC and
 /// loses its offset, so that the texts sort by time.
 ///
+/// sqlx writes timestamps with a `T` between date and time, where `Database` writes a space. The two formats do not
+/// sort correctly together, so compare them through SQLite's `datetime()`. rusqlite cannot read a timestamp that
+/// `Database` wrote as a `jiff::Timestamp` or `DateTime<FixedOffset>`, because the text has no UTC offset.
+///
 /// The feature `uuid` adds `Uuid` as a blob of 16 bytes. Pass `id.hyphenated()` for a column that has texts.
 pub trait Param {
     /// The value for SQLite.
