@@ -105,12 +105,25 @@ impl DatabaseFile {
     /// Runs `migrations` while no other node runs its own, and returns their result. They may use any driver, and take
     /// any time. Put blocking ones into an async block.
     ///
-    /// The call waits for the cluster and for the migration lock without a limit, and says so in the health. While this
-    /// node holds that lock, [`Options::hold_max`] does not limit the transactions of this node, so migrate before you
-    /// serve. If the node loses the lock in a network partition, its commits fail until the call has ended.
+    /// The call waits for the cluster and for the migration lock without a limit. A node that waits for the lock
+    /// shows the health problem `migration_waits`. While this node holds that lock, [`Options::hold_max`] does not
+    /// limit the transactions of this node, so migrate before you serve. If the node loses the lock in a network
+    /// partition, its commits fail until the call has ended.
     ///
     /// `migrations` may call this method again. But it must not wait for another task that does, because that task
     /// waits for the lock.
+    ///
+    /// # Migrations without this call
+    /// If a program runs migrations without this call, the node detects them and takes the migration lock itself:
+    ///
+    /// * The node takes the lock when a connection reads `PRAGMA user_version`, or creates a history table, even with
+    ///   `IF NOT EXISTS`. A history table is one whose name ends in `_migrations` or `_schema_history`.
+    /// * The node releases the lock one second after the last change to the schema or to the migration history.
+    /// * A write of half a second or more on the migrating connection may be a data migration, so the node keeps the
+    ///   lock until one second after that write. Only the first such write after each migration counts, so ordinary
+    ///   traffic cannot keep the lock.
+    /// * A detected migration may block other writers for 10 minutes, instead of the usual [`Options::hold_max`]. But
+    ///   `hold_max` still applies while its transaction is idle between two statements.
     ///
     /// # Errors
     /// The node has stopped, or lacks a state machine of the cluster. No migration has run.
@@ -140,7 +153,8 @@ impl DatabaseFile {
     /// that lacks the file waits for the import of another one, if that begins within 30 s.
     ///
     /// While the file exists, the node compares it with the imported one, in the background. It reports the health
-    /// problem `import_differs` if the tables or the rows differ.
+    /// problem `import_differs` if the tables or the rows differ. For that comparison, the cluster keeps a digest of
+    /// the import in the key `slimcluster/imported/NAME`.
     ///
     /// # Errors
     /// The file is no sound database, the database has other data, or the transaction has failed.

@@ -60,9 +60,28 @@ impl DatabaseFile {
     /// [forwards](Cluster::delegate_to_leader) each request to the leader, unless its method is safe, like `GET`. Any
     /// request may read and write. The forwarding is [transparent](DelegateToLeader::transparent).
     ///
-    /// The layer answers 503 with `slimcluster-outcome: not-applied` if the handler has not run, and 504 with
-    /// `slimcluster-outcome: unknown` if the answer of the handler may be false. That includes an answer below 500
-    /// during which the cluster has [failed a statement](DatabaseFile::without_failure_check).
+    /// Layers outside this one run on both nodes. If such a layer rejects a forwarded request on the leader, the client
+    /// gets a 502. It is safe, though, to put one database's layer outside another's. A handler sees the original
+    /// client address in `ConnectInfo`, provided that the nodes have a cluster key.
+    ///
+    /// # When a request is not forwarded
+    /// The receiving node runs the request itself in these cases:
+    ///
+    /// * The leader does not use this layer. Nodes that do use it announce the membership tag `slimcluster.sql`.
+    /// * The leader runs another build, according to its `SLIMCLUSTER_BUILD`.
+    /// * The leader's HTTP server has not responded to this node's probes for 3 s, or a different server responds at
+    ///   its address.
+    ///
+    /// # Error responses
+    /// The layer responds with 503 and `slimcluster-outcome: not-applied` if the handler has not run. It responds with
+    /// 504 or 502, and `slimcluster-outcome: unknown`, if the handler may have committed but no reliable response
+    /// exists. There are four causes:
+    ///
+    /// * The handler may have read a commit that was still being replicated, and was then lost.
+    /// * The handler ran on a leader that could not confirm its leadership, as in a network partition.
+    /// * The cluster has [failed a statement](DatabaseFile::without_failure_check) on the node while the handler ran,
+    ///   and the handler's own status is below 500.
+    /// * The request was forwarded, and no response came back from its handler.
     pub fn confirm_layer(&self) -> Confirm {
         let forwarding = (self.reads == Reads::PerRequest).then(Arc::default);
         Confirm {

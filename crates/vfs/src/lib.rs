@@ -18,6 +18,8 @@
 //! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
 //! * [`Options`]: the limits.
+//! * `docs/sqlite-drivers.md` (`guide.md` in this package): a recipe for each driver.
+//! * The head of `src/ffi/mod.rs`: what this crate assumes about SQLite beyond its documented interface.
 
 #![warn(missing_docs)]
 

@@ -10,8 +10,13 @@
 /// db.migrate(sqlx::migrate!().set_ignore_missing(true).run(&pool)).await??;
 /// ```
 ///
-/// The options have an `after_connect` and a `before_acquire`. If you replace one of them, let yours run
-/// `PRAGMA slimcluster_same_schema`, and refuse the connection if that fails.
+/// A connection that is checked out during the change keeps working if the change has only added tables or indexes.
+/// After any other change, that connection rejects new transactions, and statements with `*`, before they run.
+///
+/// The macro sets the pool's `after_connect` and `before_acquire` callbacks. If you replace either, your callback must
+/// run `PRAGMA slimcluster_same_schema`, and reject the connection if the pragma fails. The macro's own
+/// `before_acquire` runs that statement only if `schema_may_have_changed` returns true for the age of the connection.
+/// With your own `after_connect`, it runs the statement at each acquisition, which is slower.
 #[macro_export]
 macro_rules! sqlx_pool_options {
     () => {{

@@ -17,6 +17,15 @@
 //!
 //! The *veto* is a progress handler that interrupts the statement (`ffi/veto.rs`). The *session* is the safe state
 //! behind the database file, and `Hooks` is the state of the connection.
+//!
+//! Step 3 empties the connection's page cache. If SQLite was compiled with `SQLITE_ENABLE_MEMORY_MANAGEMENT`, it
+//! empties the page caches of all connections.
+//!
+//! # Assumption: a write with `RETURNING` makes all its changes before its first row
+//!
+//! For each statement, step 3 checks that the flush has emptied the page cache. Otherwise the VFS uses the slow path
+//! (see `ffi/mod.rs`). The VFS also checks that SQLite's own commit later writes identical database pages, and
+//! otherwise replicates the difference in a second commit.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_uint, c_void};

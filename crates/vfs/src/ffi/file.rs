@@ -5,6 +5,12 @@
 //!
 //! `Hooks` is the state of the connection, with its trace hook. Its *veto* turns the result of a statement into an
 //! error where SQLite accepts none from a file (`ffi/veto.rs`).
+//!
+//! # Assumption: SQLite sends `SQLITE_FCNTL_PDB` and `SQLITE_FCNTL_COMMIT_PHASETWO`
+//!
+//! The first file control tells the VFS which connection owns a file, so that it can find the statement that requests a
+//! lock. The second tells it when to commit. A write fails if the VFS does not know its connection. SQLite has sent
+//! both since version 3.15.
 
 use std::ffi::{c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -10,6 +10,15 @@
 //! When a failure makes SQLite roll a transaction back, the tracker opens a *stand-in*: an empty transaction whose
 //! statements fail, so that they cannot commit one by one. If the program had replaced the trace hook, the transaction
 //! is only *lost*: reads work, and writes fail.
+//!
+//! # Assumption: SQLite runs automatic extensions for each connection
+//!
+//! Besides the hooks, the extension gives each connection an SQL function `slimcluster_hooks` and a virtual table
+//! module `slimcluster_flush`. A program can safely remove the function and the module.
+//!
+//! The VFS checks the result of `sqlite3_auto_extension`, and checks for the hooks whenever a connection takes the
+//! write lock. If a check fails, `attach` or the write fails, with the advice to use a bundled SQLite. The system
+//! SQLite of macOS fails here.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -4,6 +4,12 @@
 //! Whenever a block is not at hand, SQLite gets a null pointer, and reads the page in the usual way.
 //!
 //! A *block* is 4 KiB of the database, in the cache that all connections of the process share.
+//!
+//! # Assumption: with `mmap_size` above 0, SQLite fetches database pages from the VFS by pointer
+//!
+//! The VFS also assumes that SQLite reads at most 256 bytes past the end of a corrupt database page, the same margin
+//! that SQLite's own VFS keeps. Neither point is checked. If SQLite does not ask for pointers, as with
+//! `PRAGMA mmap_size = 0`, it uses ordinary reads, which are slower.
 
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;

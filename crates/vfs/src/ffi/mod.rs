@@ -12,6 +12,34 @@
 //! before the first row of `RETURNING`), `wal_answers`, `private_fields` (all access to SQLite's private memory),
 //! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`), `memory`
 //! (limits the memory of statements in the shell and in `Database`).
+//!
+//! # What the VFS assumes about SQLite
+//!
+//! A replicated commit can fail where a local commit cannot, and SQLite's documented interface does not always pass
+//! that error to the driver. This index lists each place where the VFS relies on more than that interface. Read it if
+//! you audit the crate, or use an unusual SQLite build. The head of each module says why it needs its assumption, how
+//! it checks the assumption, and what happens if the assumption is false.
+//!
+//! | Assumption | Module |
+//! |---|---|
+//! | SQLite runs automatic extensions for each connection | `ffi/hooks.rs` |
+//! | A connection stores its callbacks at fixed offsets | `ffi/private_fields.rs` |
+//! | SQLite calls the progress handler once more before a step returns | `ffi/veto.rs` |
+//! | SQLite restarts a step if taking a lock returns `SQLITE_SCHEMA` | `ffi/veto.rs` |
+//! | `sqlite3_reset` of a halted statement works inside the progress handler | `ffi/veto.rs` |
+//! | A write with `RETURNING` makes all its changes before its first row | `ffi/early_commit.rs` |
+//! | A result value stores its text and its number at known offsets | `ffi/wal_answers.rs` |
+//! | SQLite sends `SQLITE_FCNTL_PDB` and `SQLITE_FCNTL_COMMIT_PHASETWO` | `ffi/file.rs` |
+//! | With `mmap_size` above 0, SQLite fetches database pages from the VFS by pointer | `ffi/mapped.rs` |
+//! | An I/O error in a temporary file occurs on the statement's thread | `session/temporary.rs` |
+//!
+//! The VFS verifies several assumptions in a *self-test*, which the code also calls a probe. The test runs once per
+//! process, on an in-memory database, at the first call of `attach`.
+//!
+//! The *slow path* is the fallback for when the VFS cannot turn a statement's result into an error. A write outside a
+//! transaction then waits until the earlier commits of its process have succeeded or failed, so it cannot read a row
+//! that is later lost. A write with `RETURNING` commits after its last row, and should run in an explicit transaction
+//! (see `docs/reference/sqlite-differences.md`).
 
 mod direct;
 mod early_commit;

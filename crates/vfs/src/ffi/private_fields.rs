@@ -1,5 +1,16 @@
 //! The only code that touches private memory of SQLite. It learns the value of a field through a public call, and
 //! checks where that value lies. If that fails, the caller does without the field.
+//!
+//! # Assumption: a connection stores its callbacks at fixed offsets
+//!
+//! The VFS must neither replace a hook that the program has set, nor rely on its own hook after the program has
+//! replaced it. SQLite has no call that tells which callback is set, so the VFS reads (but never writes) the
+//! connection's private memory.
+//!
+//! The self-test sets each callback, finds it in memory, and verifies that it disappears when unset. If the test fails,
+//! the VFS logs a warning and uses the slow path (see `ffi/mod.rs`).
+//!
+//! `ffi/wal_answers.rs` describes the other use of private memory, which changes a result value.
 
 use std::ffi::{CStr, c_int, c_uint, c_void};
 use std::ptr;

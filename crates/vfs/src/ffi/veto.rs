@@ -3,13 +3,33 @@
 //! This is required if the commit before the first row of `RETURNING` fails, or if the statement has read a commit that
 //! the log had not decided yet, and that is then lost. At both moments, SQLite accepts no error from the VFS.
 //!
-//! SQLite calls its progress handler once more before a step returns: after the trace of a row, and after the rollback
-//! of a failed statement. If the handler says "stop" then, the step gives `SQLITE_INTERRUPT`. SQLite does not document
-//! that, so the first `attach` probes it.
+//! The veto rests on three assumptions. `ffi/mod.rs` describes the *self-test* and the *slow path*.
+//!
+//! # Assumption: SQLite calls the progress handler once more before a step returns
+//!
+//! That call comes after the trace of a row, and after the rollback of a failed statement. If the handler says "stop"
+//! then, the step gives `SQLITE_INTERRUPT`. SQLite does not document that. If the self-test does not see this last
+//! call, the VFS logs a warning and uses the slow path.
+//!
+//! The VFS also checks each write with `RETURNING`: it commits the write before the first row only if SQLite has
+//! already called the handler in that `sqlite3_step`. Otherwise the VFS could not replace the row with an error if the
+//! commit failed.
+//!
+//! # Assumption: SQLite restarts a step if taking a lock returns `SQLITE_SCHEMA`
 //!
 //! SQLite plans the calls of the handler when a step begins. So the handler must be *armed* by then: set, with an
 //! interval of one instruction. A program that removes its own handler leaves none. A write that needs the veto then
-//! gets `SQLITE_SCHEMA` for its lock, before it has changed anything, and SQLite begins its step again.
+//! reinstalls the handler, and gets `SQLITE_SCHEMA` for its lock, which makes SQLite begin the step again. No check is
+//! required: if SQLite does not restart the step, the statement fails with `SQLITE_SCHEMA`, and has changed nothing.
+//!
+//! # Assumption: `sqlite3_reset` of a halted statement works inside the progress handler
+//!
+//! **SQLite's documentation forbids calling `sqlite3_reset` there.** The VFS uses this reset to erase the message
+//! "UNIQUE constraint failed" when the conflicting row belonged to a commit that was lost. No other call erases the
+//! message.
+//!
+//! The self-test checks the resulting error code and message. If the test fails, the VFS logs a warning and uses the
+//! slow path.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};

@@ -5,6 +5,17 @@
 //!
 //! The documented way is `SQLITE_FCNTL_PRAGMA`. But it gives one column, named by its value, and programs read
 //! `journal_mode` by name. So this module changes the row of SQLite's own pragma, after a probe at the start.
+//!
+//! `docs/reference/sqlite-differences.md` lists everything that a program sees of this emulation.
+//!
+//! # Assumption: a result value stores its text and its number at known offsets
+//!
+//! **The VFS writes to the private memory of a result value,** so that `PRAGMA journal_mode` returns `wal` and
+//! `PRAGMA wal_checkpoint` returns 0.
+//!
+//! The self-test checks the offsets. Before each write, the VFS also compares the memory with the value that SQLite's
+//! public functions return. UTF-16 text fails this comparison. If a check fails, the VFS logs a warning, and the two
+//! pragmas return `delete` and -1.
 
 use std::ffi::{CStr, c_char};
 use std::ptr;

@@ -3,6 +3,14 @@
 //! `pages/src/scratch.rs` chooses their folder, and needs the data directory of a node for that. But SQLite does not
 //! say for which connection it opens such a file. So thread-local values link the two: the file belongs to the database
 //! that last began a transaction on this thread, and its failure counts against the statement that runs on this thread.
+//!
+//! # Assumption: an I/O error in a temporary file occurs on the statement's thread
+//!
+//! When a temporary file has an I/O error, the VFS blames the transaction that runs on the current thread, and makes
+//! its remaining statements fail too. This assumption is not checked, and is false if `PRAGMA threads` lets SQLite sort
+//! on helper threads. The sorting statement then still fails, and SQLite rolls back the transaction, but each later
+//! statement commits by itself. A program may then continue only if rusqlite's `is_autocommit()`, or its driver's
+//! equivalent, is false.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
