@@ -30,19 +30,67 @@ pub struct Options {
     database: Option<String>,
     /// The SQL statements to run, or a dot command such as .schema. Without this argument, the shell reads standard
     /// input.
+    ///
+    /// A script differs from one in sqlite3 in three ways. A multi-line string literal keeps the carriage returns of
+    /// CRLF line endings, .import follows the CSV rules of --import, and .dump omits the statistics that ANALYZE has
+    /// collected.
+    ///
+    /// The node keeps one SQLite connection open for an interactive session, so temporary tables survive between
+    /// statements. Behind a load balancer, the shell resends each request until it reaches that node. The node closes
+    /// the connection when it restarts, after 12 idle hours, or when 32 newer sessions are open. Your next statement
+    /// then reports the lost connection, and does not run. The command history is in ~/.slimcluster_sql_history.
     sql: Option<String>,
     /// Allows statements that change the database.
+    ///
+    /// A write reports how many rows it changed, including changes by triggers and foreign key actions. SQLite does not
+    /// count rows that REPLACE deletes, or that CREATE and DROP statements add or remove.
     #[arg(long)]
     write: bool,
     /// Allows a long write to block the application's writes for up to an hour. The application's writes fail during
     /// that time.
+    ///
+    /// Without this option, a write fails if it blocks other writers for longer than the application's hold_max
+    /// setting. An import of several megabytes fails early rather than near its end. During the first seconds, the node
+    /// estimates the total duration, and aborts the import if other writers are waiting and the estimate exceeds
+    /// hold_max. Once the import has passed that check, hold_max limits each of its statements, but not its total
+    /// duration.
     #[arg(long, requires = "write")]
     hold_writers: bool,
     /// The output format of query results.
+    ///
+    /// The help of --import describes how CSV represents values. In JSON, a blob looks like {"hex":"00ff"}.
     #[arg(long, default_value = "table", ignore_case = true)]
     format: Format,
     /// Imports a file: loads a SQLite file into an empty database, runs a SQL script, or inserts the rows of a CSV
     /// file.
+    ///
+    /// Text files must be UTF-8, or UTF-16 with a byte order mark.
+    ///
+    /// Two kinds of dump cannot be imported, so import the original SQLite file instead: a dump with full-text search
+    /// (FTS) tables from Python 3.10 or older, and a dump that calls unistr() if your service's SQLite is older than
+    /// 3.50.
+    ///
+    /// The first line of a CSV file must contain the column names. The import detects the separator from that line:
+    /// comma, semicolon, tab or |. It skips empty rows and generated columns. It also skips the unnamed index column
+    /// that pandas writes, if its row numbers have no gaps. The following rules for values also apply to --format csv.
+    ///
+    /// NULL is an empty cell. A row with only NULLs begins with \N, so that the import does not skip it as empty. In a
+    /// NOT NULL text column, an empty cell is imported as an empty string.
+    ///
+    /// Numbers look like -1234.5. A numeric column rejects 12,50. In a semicolon-separated file, it also rejects 1.234,
+    /// because the point could be a thousands separator.
+    ///
+    /// The booleans TRUE and FALSE are imported into a numeric column as 1 and 0. A BOOLEAN column also accepts t, f,
+    /// yes and no.
+    ///
+    /// Dates look like 2024-01-31. Other formats, such as 31/01/2024, are imported as text with a warning, because
+    /// SQLite's date functions cannot read them.
+    ///
+    /// Blobs look like x'00ff'.
+    ///
+    /// Text is quoted if it could be mistaken for another type. The export puts an apostrophe before text in a numeric
+    /// column, and before text that a spreadsheet would run as a formula. The import removes such an apostrophe,
+    /// whichever program wrote the file: '+49 becomes +49.
     #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
     import: Option<PathBuf>,
     #[command(flatten)]
