@@ -108,29 +108,71 @@ impl Backups {
 
     /// When a backup is due, as for [`Cluster::schedule`](slimcluster::Cluster::schedule). Default: `0 3 * * *`, which
     /// is every night at 03:00 UTC. The first backup in a new target is due at once.
+    ///
+    /// A backup reads its chunks back to verify them. A scheduled backup skips an unmodified chunk that was verified in
+    /// the last 20 hours.
+    ///
+    /// If another node needs a copy of a database, and can get it only from the node that is making the backup, the
+    /// transfer takes priority. The backup is retried later.
     pub fn schedule(self, cron: &str) -> Self {
         Backups { schedule: cron.to_owned(), ..self }
     }
 
-    /// Keeps this many scheduled backups, whatever their age: 1 to 1,000.
+    /// Keeps this many scheduled backups, whatever their age: 1 to 1,000. The further rules of
+    /// [`Backups::keep_by_age`] apply too.
     pub fn keep(self, count: usize) -> Self {
         Backups { keep: Keep { newest: count, ages: None }, ..self }
     }
 
     /// Keeps the first backup of each hour for `hours`, that of each day for `days`, and that of each week for `weeks`.
     /// The newest seven stay too. Default: 24, 7 and 4. This replaces [`Backups::keep`].
+    ///
+    /// Days and weeks are in UTC, and a week begins on Thursday. These rules add to the policy:
+    ///
+    /// * **Unscheduled backups,** such as those from `slimcluster backup --now`, never cause a scheduled backup to be
+    ///   deleted. The newest 200 of them are kept for at least a week. After that, an unscheduled backup is kept only
+    ///   if the hourly, daily or weekly rule selects it, or while it is among the newest backups.
+    /// * **After a restore, or a change to the retention policy or the schedule,** all existing backups are kept for
+    ///   another week.
+    /// * **Deletion is gradual.** Each successful backup deletes at most two expired scheduled backups, or a tenth of
+    ///   the expired ones if that is more.
+    /// * **A clock that jumps forward** could make all backups expire at once. So if two consecutive backups are dated
+    ///   more than 26 hours apart, retention waits a week before it adds that gap to the age of the older backups.
+    /// * **A backup whose date is out of order,** such as one dated 2040 between two from 2027, counts as being as old
+    ///   as the next backup.
+    ///
+    /// `docs/operate/backups.md` names the two kinds of backup that never expire.
     pub fn keep_by_age(self, hours: u32, days: u32, weeks: u32) -> Self {
         Backups { keep: Keep { ages: Some([hours, days, weeks]), ..Keep::DEFAULT }, ..self }
     }
 
     /// Also sends the committed log to the target, about every second. [`Restore::at`](crate::Restore::at) then reaches
     /// each moment of the last `reach`: from an hour to 35 days.
+    ///
+    /// A restore replays the shipped log from an ordinary backup, or from a *base backup*, which the cluster makes for
+    /// this purpose:
+    ///
+    /// * after a node starts, and after a gap in the shipped log;
+    /// * once per day or per `reach`, whichever is shorter;
+    /// * when the log shipped since the last base backup reaches 10,000 objects, or exceeds both 512 MiB and that
+    ///   backup's size, but at the earliest ten minutes after that backup;
+    /// * within five minutes of the next write, if a log object has disappeared from the target. Later times are then
+    ///   restorable again. `slimcluster backup --verify` reports the missing object until that part of the log expires.
+    ///
+    /// A base backup is kept while a restore within `reach` needs it. If you shorten `reach`, existing base backups
+    /// keep the value that they were made with.
+    ///
+    /// The node that ships the log holds a cluster-wide lock. Renewing that lock adds two log entries per second, even
+    /// when the cluster is idle.
     pub fn ship_log(self, reach: Duration) -> Self {
         Backups { recovery_window: Some(reach), ..self }
     }
 
     /// Lets a cluster whose nodes all start with empty directories come back to its latest moment. That happens once
     /// no leader has written a heartbeat to the target for this time: from 4 s to a day. A minute is a good choice.
+    ///
+    /// If the lost cluster did not have this setting, its heartbeats were 15 s apart, and the nodes wait at least a
+    /// minute even if you configure less.
     ///
     /// Without this setting, such nodes wait for an operator, and report the problem `backups_exist`.
     pub fn restore_after(self, silence: Duration) -> Self {

@@ -82,6 +82,28 @@ impl Restore {
 
     /// Takes the state at this time, by the clock of the leader. This needs [`Backups::ship_log`]. If a wrong clock has
     /// made the time ambiguous, the error names the choices for [`Restore::entry`].
+    ///
+    /// The list of restorable time ranges (`slimcluster backup --list`) omits ambiguous times.
+    ///
+    /// # A wrong clock
+    ///
+    /// The restore searches the timestamps that the leader put on the log entries. Suppose that the leader's clock
+    /// jumps two hours ahead at 10:00, and is corrected a minute later. The writes of that minute are stamped 12:00 to
+    /// 12:01, and so are the writes made at the real noon. The restore refuses 12:00:30, which matches both, and
+    /// 10:00:30, which the clock skipped. Times outside these two minutes restore as usual.
+    ///
+    /// **A restore cannot detect every clock jump.** If the same clock is corrected only at 13:00, no entry is ever
+    /// stamped between 10:00 and 12:00, just as if the cluster had been down. A restore to 11:00 then succeeds, but
+    /// gives the state of 10:00. To notice this, compare the time that you asked for with the time in the result, which
+    /// is the timestamp of the last restored entry. That check does not reveal wrong timestamps: a restore to 12:30
+    /// reports 12:30, but gives the state of the real 10:30.
+    ///
+    /// # Disks that were reverted to earlier images
+    ///
+    /// Suppose that at 15:00 you revert all disks to images from 14:00. The target then contains two histories that
+    /// diverge at 14:00: the discarded hour, and the reverted cluster's new backups. A restore tells them apart by a
+    /// hash of the log. Without a time, it restores the history with the most recently made backup or base backup. With
+    /// a time, you can still restore a state from the discarded hour.
     pub fn at(self, time: SystemTime) -> Self {
         Restore { until: Some(Until::Date(Date::from(time))), ..self }
     }
@@ -109,6 +131,9 @@ impl Restore {
 
     /// Does not check that the cluster is gone, neither now nor at the start of the restored node. **Each node of that
     /// cluster which the restored one reaches will stop.** For a trial, use [`Restore::cluster_id`] instead.
+    ///
+    /// A restored cluster usually resumes log shipping a few seconds after it starts. After a forced restore, log
+    /// shipping waits a minute, in case the original cluster is still running.
     pub fn force(self) -> Self {
         Restore { is_forced: true, ..self }
     }
@@ -177,6 +202,11 @@ impl Backups {
     /// If the cluster has written a heartbeat in the last ten minutes, the call first waits up to a minute for another.
     /// If the call is interrupted, or fails after that check, no node starts on the directory until a restore succeeds.
     /// At its first start, the restored node also [asks its seeds](StagedRestore::unforced) for the original cluster.
+    ///
+    /// Restore only one node, because each restored directory forms a separate cluster. When separately restored nodes
+    /// contact each other, only one continues: the node restored last, if the restores were at least a second apart.
+    /// For the check at the first start, a cluster that was restored more than ten minutes earlier counts as the
+    /// original.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the directory has data, the cluster may live, or the target lacks that moment.

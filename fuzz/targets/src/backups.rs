@@ -92,7 +92,7 @@ fn read_place(manifest: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// The format of `docs/reference/backup-and-recovery.md`.
+/// The format of `crates/backup/src/repository/cipher.rs`.
 fn encrypted(path: &str, content: &[u8]) -> Vec<u8> {
     let key: Key = KEY.parse().unwrap();
     let salt = [0; 32];

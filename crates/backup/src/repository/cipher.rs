@@ -4,9 +4,12 @@
 //! ciphertext | tag 16 | salt 32 | key name 4 | version u32 | "slimbkup" | crc32c of the last three fields u32
 //! ```
 //!
-//! HKDF derives the key of an object from its random salt and its path. So the nonce may be zero, and no object can
-//! be swapped for another. The last four fields are the *label*. Its checksum distinguishes a damaged object from one
-//! that has another backup key or a newer format version.
+//! The sizes are in bytes. `key name` identifies the backup key. `version` is 1 under `backups/` and `chunks/`, and 2
+//! elsewhere.
+//!
+//! HKDF-SHA256 derives the key of an object from the backup key, the object's random salt and its path. So the nonce
+//! may be zero, and no object can be swapped for another. The last four fields are the *label*. Its checksum
+//! distinguishes a damaged object from one that has another backup key or a newer format version.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

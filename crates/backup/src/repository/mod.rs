@@ -12,6 +12,30 @@
 //! | `log/HISTORY/PART` | a *part*: the log entries of about a second. A *history* is the log of one cluster uuid |
 //! | `setbacks/HISTORY/PART` | a marker for a *setback*: the leader's clock jumped backward before this part |
 //! | `heartbeat`, `heartbeats/` | the *heartbeat*, which the leader rewrites to show that its cluster is alive |
+//! | `probe-RANDOM` | a temporary object with which a restore tests that writes succeed |
+//!
+//! # Format
+//!
+//! The current format version is 3. Manifests, chunks and parts are encrypted, and `cipher.rs` has their layout.
+//! Setback markers, heartbeats and probes are not encrypted.
+//!
+//! * `NAME` is a backup's name, which begins with a sequence number so that the order of backups does not depend on a
+//!   clock.
+//! * A manifest is JSON with the backup's origin, and the path, size and SHA-256 of each chunk. Its field `descent`
+//!   holds the log's hash at the backup's last entry, and the backup's position in the sequence of all backups and base
+//!   backups.
+//! * `HISTORY` is the cluster's uuid, and `PART` is `LAST-FIRST-FROM-TO-GAP-RANDOM`. The part has the log entries with
+//!   the indexes `FIRST` to `LAST`, encoded as the runs of a node's log. `FROM` and `TO` are the first and the last
+//!   timestamp, in microseconds. `GAP` is 1 if the entry before `FIRST` may be missing from the target. The entry
+//!   ranges of parts may overlap.
+//! * A marker under `setbacks/` is named like the part that follows the jump. In the marker's name, `TO` is the
+//!   timestamp before the jump, and `FROM` is the timestamp after it.
+//! * `heartbeat` is JSON with the cluster's uuid, the leader's name and the time. `heartbeat_objects.rs` explains the
+//!   objects under `heartbeats/`.
+//!
+//! Format version 2 (release 0.1.4) lacks `setbacks/`, `heartbeats/`, and the manifest fields `descent` and `leap`
+//! (which records a suspected clock jump). Version 1 (release 0.1.3) also lacks base backups and the shipped log. Each
+//! release ignores the objects and fields that it does not know.
 //!
 //! # Invariants
 //!

@@ -13,7 +13,9 @@
 //! ```
 //!
 //! A cloned cluster, on copies of the disks, has the same uuid as the original. [`HeartbeatWriter`] detects it by
-//! heartbeats that the leader has not written itself.
+//! heartbeats that the leader has not written itself. A cluster whose node addresses have all changed first watches the
+//! heartbeat for 23 s, and writes nothing to the target if another cluster is still updating the heartbeat. A clone
+//! that starts while the original is stopped, or uses the same addresses, may still take over the target.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@
 //!
 //! A deletion cannot be undone, so several rules limit the harm of a wrong setting or clock: a week of grace after each
 //! change, a limit on the deletions per backup, and the corrected dates of `ages.rs`.
-//! `docs/reference/backup-and-recovery.md` lists all rules.
+//! The documentation of `Backups::keep_by_age` lists the rules.
 
 use slimcluster::ClusterUuid;
 

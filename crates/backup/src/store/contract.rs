@@ -1,7 +1,7 @@
 //! The trait that a backup target implements, and the guarantees on which `repository` relies.
 //!
 //! The guarantees are those that S3 gives for single objects: atomic writes and strong consistency. So each object is
-//! uploaded in one request, never as a multipart upload.
+//! uploaded in one request, never as a multipart upload, which a failure could leave unfinished.
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -7,6 +7,15 @@
 //!
 //! A database's log commands carry changed database pages. Only a database of release 0.1.2 has SQL statements there,
 //! until `slimcluster convert` converts it.
+//!
+//! A data directory has these limits as a source:
+//!
+//! * **The file may contain transactions that the cluster never committed.** A stopped node does not know whether its
+//!   last log entries were committed, so `extract` includes all of them, as `recover` does. The last transactions may
+//!   never have been acknowledged, and a cluster that continued without this node may have discarded them.
+//! * **The file may lack acknowledged commits,** because a single node can lag behind.
+//! * **A corrupt or outdated database** is rebuilt from the log, if no snapshot covers any of its writes yet. Otherwise
+//!   `extract` fails, as it does if the log is corrupt.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -6,6 +6,31 @@
 //!
 //! An on-disk state, such as a database, is *flawed* if its files do not match the log. It is *unlabelled* if it lacks
 //! the metadata for that comparison. Among equal logs, a survivor without such states wins.
+//!
+//! # The check of on-disk state
+//!
+//! The command compares each on-disk state with the log, and prints the result. For an SQL database, it verifies every
+//! block, so it also finds corruption or a lost journal that the node had not noticed. For any other on-disk state
+//! machine, and for a database of release 0.1.2 that is not yet converted, it reads only the *label*: the file
+//! `NAME.label`, with the last applied command and any known corruption. Corruption that no node had noticed then shows
+//! only after the recovery, as the health problem `state_on_disk`.
+//!
+//! A state that matches the log is accepted. If the node had received a complete copy of the state from another node
+//! but not yet installed it, that copy must match instead. A state that has no label and no visible defect is accepted
+//! with a note in the output. The command rejects a state that:
+//!
+//! * is missing, empty, incomplete or known to be corrupt;
+//! * is older than the node's snapshot, so that the node cannot replay the missing commands;
+//! * was copied from another node, and contains commands beyond the end of this node's log; or
+//! * was being replaced by a copy from another node, and has no label that describes that copy.
+//!
+//! The exception is a state machine whose first command came after the node's last snapshot, so that the log still
+//! contains all its commands. If its state is defective or has no label, the command moves the files to
+//! `NAME.given-up-N`, and the node rebuilds the state from the log.
+//!
+//! If the command rejects a state of the best survivor, it changes nothing and exits with code 1, even with
+//! `--dry-run`. The error names the best directory without a defect or, if there is none, the voters whose directories
+//! were not passed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
