@@ -1,6 +1,7 @@
 //! Blocks: the pieces of 4 KiB in which the replicated file is stored, compared and checksummed.
 //!
-//! Block `n` begins at byte `n * 4096`. The functions here convert between byte ranges and blocks.
+//! Block `n` begins at byte `n * 4096`. The functions here convert between byte ranges and blocks. The checksum of a
+//! block is the low 32 bits of its XXH3 hash.
 
 use std::ops::Range;
 use std::sync::Arc;

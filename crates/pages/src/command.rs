@@ -3,6 +3,11 @@
 //! A command either moves the write token, or carries changes of the file. `ledger.rs` accepts or refuses it, and that
 //! decision is its *verdict*.
 //!
+//! Each command is encoded as MessagePack with field names, in a map under the key `"\u{1}pages"`. It contains the
+//! random id of the process that sent it, and one `Action`: `Ask`, `Pass`, `Take`, `Stage` or `Commit`. A commit made
+//! through the `Database` of `slimcluster-sqlite` may also carry a *note*: additional MessagePack data with either
+//! events for subscribers or a step of a conversion (see `store/mod.rs`).
+//!
 //! The *ledger* is the replicated record of the last commit and of the queue for the write token. The *store* applies
 //! the log to the files of one node, and the *host* is the code around this crate.
 
@@ -106,13 +111,15 @@ pub(crate) enum Action {
     /// Gets the write token, or a place in its queue. From the holder, this is a keepalive.
     Ask,
     /// Takes the write token from a silent holder. It is refused unless the ledger's `activity`, a counter of the
-    /// holder's commands, still has this value.
+    /// holder's commands, still has this value. It also empties the queue, so waiting nodes that are still alive send
+    /// `Ask` again.
     Take {
         activity: u64,
     },
     /// Gives up the token, or the place in its queue.
     Pass(Pass),
-    /// A chunk of a large commit: whole blocks, by rising number. `before` blocks were in earlier chunks.
+    /// A chunk of a large commit, which is sent ahead of its `Commit`: up to 256 whole blocks, by rising number.
+    /// `before` blocks were in earlier chunks.
     Stage {
         id: CommitId,
         before: u32,

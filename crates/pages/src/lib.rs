@@ -12,7 +12,8 @@
 //!
 //! The *ledger* is the replicated record of the last commit and of the queue for the write token. A commit is *pending*
 //! until the ledger has accepted or refused it. The *store* keeps the committed blocks of one node, and a reader *pins*
-//! one version of them. `writers/mod.rs` tells how a commit survives a failover.
+//! one version of them. `writers/mod.rs` tells how a commit survives a failover. `store/mod.rs` describes the stored
+//! format, and says which module has which layout.
 //!
 //! Invariants:
 //! 1. Each commit names its predecessor, and the ledger refuses it unless that is the last commit. So the commits form

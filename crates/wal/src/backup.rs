@@ -1,9 +1,14 @@
-//! A backup is one file: a frame that describes the cluster and a snapshot, then a frame for each of its pieces.
-//! The images of the state machines on disk follow, in frames of the same size.
+//! The backup file. This module encodes a backup, verifies it, and restores it into an empty data directory.
 //!
-//! A *frame* is a block with a magic, a length and a checksum (see `frame.rs`). An *image* is the whole state of an
-//! on-disk state machine as one file. This module encodes a backup, verifies it, and restores it into an empty data
-//! directory.
+//! A backup file is a sequence of *frames*: blocks with a magic, a length and a checksum (see `frame.rs`).
+//!
+//! 1. The first frame has the magic `slimback`. Its body is the Protobuf message `HeadRecord`, which holds the cluster
+//!    id, the node name, the cluster's UUID, the nodes that bootstrapped the cluster, and the baseline of a snapshot.
+//!    From version 4 on, it also lists the name and size of each on-disk state machine.
+//! 2. Frames with the magic `slimpart` each hold one piece of the snapshot. Only the last piece is shorter than
+//!    256 KiB, so a truncated file is detected.
+//! 3. Frames with the magic `slimdisk` hold the images of the on-disk state machines, in the listed order, with up to
+//!    256 KiB in each frame. An *image* is the whole state of an on-disk state machine as one file.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

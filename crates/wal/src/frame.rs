@@ -1,8 +1,19 @@
-//! A *frame* is a block of bytes with a checksum: `magic 8 | version u32 | length u32 | crc32c u32 | body`. The small
-//! files such as `identity` and `hardstate` consist of frames, and so do snapshots and backups.
+//! A *frame* is a block of bytes with a checksum. It begins with 8 magic bytes that identify its type:
 //!
-//! The checksum covers everything but itself. The layout is the same in every format version, so that a file of a newer
-//! version does not look damaged.
+//! ```text
+//! magic 8 | version u32 | length u32 | crc u32 | body (length bytes)
+//! ```
+//!
+//! The checksum covers the whole frame except the `crc` field. A frame has at most 1 MiB. It has the same layout in
+//! every format version, so a file from a later version does not look damaged.
+//!
+//! The small files `identity`, `peers` and `beginning`, a label, and each slot of `hardstate` consist of one frame with
+//! a Protobuf body. Snapshots and backups are sequences of frames.
+//!
+//! To *replace* a file atomically, the store writes `NAME.new`, fsyncs it, renames it to `NAME`, and fsyncs the
+//! directory. After a crash, the file has either the old or the new contents. If there is no space for `NAME.new`, the
+//! store removes that file, keeps the old contents, and retries later. If a crash leaves `NAME.new` behind, the next
+//! replacement overwrites it.
 
 use std::io::{self, Read};
 

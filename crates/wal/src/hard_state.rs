@@ -1,7 +1,14 @@
-//! The file with Raft's hard state: the current term and the vote, which must survive a crash. It has two slots that
-//! are written alternately.
+//! The file `hardstate`, with Raft's hard state: the current term and the vote, which must survive a crash.
 //!
-//! A write goes to the slot that does not hold the current state, so a torn write leaves the current state intact.
+//! The file has two slots of 4096 bytes. Each slot is one frame with the magic `slimvote`, whose body is a
+//! `SlotRecord`. A slot holds the store id, the *write number* (a counter of the writes to this file), `log_batch`, and
+//! the term and vote of each group. `log_batch` is the last batch that was fsynced before the slot was written.
+//!
+//! The current slot is the newest valid one. Write number *n* goes to slot *n mod 2*, so a torn write never harms the
+//! current slot. If a batch changes the term or vote, the slot is fsynced before any record of that batch is written.
+//!
+//! A restore without `--force` writes the UUID of the original cluster as the vote of its new term. The node then first
+//! asks for that cluster (rule 46). Its first election replaces the vote.
 
 use prost::Message as _;
 use slimcluster_core::types::{COUNTER_MAX, StoreId};

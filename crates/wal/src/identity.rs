@@ -1,8 +1,15 @@
-//! The identity file: the node's id, its cluster, its *generation* (the number of process starts), and its *phase* (how
-//! far it has come in forming or joining a cluster).
+//! The file `identity`: one frame with the magic `slimself`, whose body is an `IdentityRecord`. The version of the
+//! frame is the format version of the whole store.
 //!
-//! The file also has the format version of the whole data directory. It is always replaced as a whole, by an atomic
-//! rename.
+//! The file holds the node id, store id, cluster id and *generation* (the number of process starts). For bootstrap
+//! (rules 22, 24), it holds the node's *phase* (how far it is in forming or joining a cluster), and the sets of nodes
+//! with which it agreed to form a cluster before it gave up waiting for them. The fields `log_batch` and
+//! `hard_state_number` are the numbers of the last batch and the last `hardstate` write that were fsynced before this
+//! file. They reveal if the log or `hardstate` later loses data.
+//!
+//! The file is replaced atomically (see `frame.rs`) each time the store is opened, to raise the generation, and
+//! whenever the phase changes. In a new directory, `identity` is created last. So if it exists, all other required
+//! files must exist too.
 
 use prost::Message as _;
 use slimcluster_core::raft::Configuration;

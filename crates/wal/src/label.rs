@@ -1,10 +1,18 @@
 //! The *label* of an on-disk state machine: a small file beside its state, with its last applied command, its files and
 //! any known damage.
 //!
-//! `slimcluster recover` cannot read a machine's own files. It uses the label to check that the state agrees with the
-//! log (rule 55). An *image* is a full copy of the state from another node, and may be ahead of this node's log.
+//! The disaster recovery command `slimcluster recover` must check that each on-disk state machine agrees with the log
+//! (rule 55), but cannot interpret every state machine's files. So the node keeps the necessary facts in the label.
 //!
-//! A node needs no label to run. Release 0.1.2 neither reads nor writes one, so a label may be missing or outdated.
+//! A label is one frame (see `frame.rs`) with the magic `slimlabl`, version 1 and a Protobuf body. `Label` describes
+//! the fields of the body. A log position is a nested message with the term in field 1 and the index in field 2.
+//!
+//! The node updates the label when it opens, fsyncs or closes the state, before it imports an image, and when it finds
+//! damage. An *image* is a full copy of the state from another node, and may be ahead of this node's log. The node
+//! writes `NAME.label.new`, and renames it to `NAME.label`.
+//!
+//! A node needs no label to run, and a damaged label is treated as missing. Release 0.1.2 neither reads nor writes
+//! labels. So they need no new format version, and a label may be missing or outdated.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -30,12 +38,16 @@ pub(crate) struct Label {
     /// `last` is that of an image, and the machine has not opened it yet.
     #[prost(bool, tag = "2")]
     pub is_image: bool,
+    /// If the state is unusable, the reason.
     #[prost(string, optional, tag = "3")]
     pub damage: Option<String>,
-    /// The files of the state that are neither empty nor transient.
+    /// The names of the state machine's files, so that a missing file is noticed. Empty, numbered, temporary and
+    /// `*.note` files are left out. A *numbered* file has a digit in its name, such as `journal-7`, and the state
+    /// machine may delete it at any time. With more than 128 names, the list is empty.
     #[prost(string, repeated, tag = "4")]
     pub files: Vec<String>,
-    /// One item for each recovery since the state was last opened.
+    /// One message for each disaster recovery since the state was last opened: the position at which the recovered log
+    /// ended (field 1), and the new term (field 2).
     #[prost(message, repeated, tag = "5")]
     pub lost: Vec<LostEntries>,
 }

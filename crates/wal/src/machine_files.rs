@@ -1,12 +1,15 @@
 //! The files of one on-disk state machine, beside the log. An *image* is a full copy of its state as one file.
 //!
-//! | Name | Contents |
-//! |---|---|
-//! | `NAME/` | the machine's own files |
-//! | `NAME.incoming` | a part of the image of another node |
-//! | `NAME.import` | a whole image, from another node or from a backup. It replaces the state before the next use |
-//! | `NAME.label` | how far the state has come, and whether it is damaged |
-//! | `NAME.given-up-N/` | the files of a state that a recovery has set aside |
+//! The files are in the folder `machines/S/`, where S is the store id in 32 hex digits. NAME is the name of the state
+//! machine.
+//!
+//! * `NAME/` has the state machine's own files, which it writes itself.
+//! * `NAME.incoming` is a partly received image from another node. It is written as the data arrives.
+//! * `NAME.import` is a complete image, from another node or from a backup. It is created by a rename, and replaces the
+//!   state when the state machine is next opened.
+//! * `NAME.label` says how far the state has come, and whether it is damaged (see `label.rs`).
+//! * `NAME.given-up-N/` has the files of a state that `slimcluster recover` has set aside by a rename. An operator may
+//!   delete them.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

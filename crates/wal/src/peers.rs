@@ -1,5 +1,9 @@
 //! The file of known peers. With their addresses, a node finds its cluster again without seeds. It also has the last
 //! known process start of each peer, which reveals a peer that runs on an old copy of its data directory.
+//!
+//! The file `peers` is one frame with the magic `slimpeer`, and is replaced atomically (see `frame.rs`). Its body is a
+//! `PeersRecord`, which holds the id, name, address, generation and nonce of each peer. A damaged file is treated as an
+//! empty list.
 
 use prost::Message as _;
 use slimcluster_core::storage::KnownPeer;

@@ -1,9 +1,45 @@
-//! The format of log records. The log is a sequence of records in *segment* files. The records that are written with
-//! one fsync form a *batch*.
+//! The format of log records. The log is a sequence of records in *segment* files (see `segment.rs`).
 //!
-//! Each header names the record's store (the id of the data directory), segment, offset and batch, and has the checksum
-//! of the record before it. So recovery recognises bytes that are misplaced, or left over in a reused file.
-//! `docs/extend/wal-format.md` has the layout.
+//! Each header names the record's store, segment, offset and batch, and has the checksum of the record before it. So
+//! recovery recognises bytes that are misplaced, or left over in a reused file.
+//!
+//! # Layout
+//!
+//! Each record starts at an offset that is a multiple of 8, and is padded with zeros to the next multiple. The first
+//! column is the byte offset. [`RecordKind`] lists the kinds and their bodies.
+//!
+//! ```text
+//! 0   crc                    u32     of everything after it, padding included
+//! 4   length                 u32     of the body
+//! 8   store                  16
+//! 24  use number             u64     of the segment
+//! 32  offset                 u64     of this record in the segment
+//! 40  batch                  u64
+//! 48  hard state             u64     write number of the current hard state
+//! 56  previous               u32     crc of the previous record, across segments; 0 in the first record
+//! 60  kind                   u8
+//! 61  flags                  u8      1: the last record of its batch
+//! 62  0                      u16
+//! 64  body
+//! ```
+//!
+//! The last record is followed by zeros, or by old bytes if the file was reused.
+//!
+//! # Batches
+//!
+//! The records that are written with one fsync form a *batch*, and batches are numbered consecutively. A batch holds
+//! the records of one call to `Wal::write`. If that call also changes `identity`, the records before and after the
+//! change form separate batches. A batch never spans segments: if it does not fit, it starts the next segment. A batch
+//! that is larger than a segment gets a segment of its own size. Batch *k+1* is written only after batch *k* is
+//! fsynced.
+//!
+//! # Checks
+//!
+//! Reading applies two checks to each record:
+//!
+//! * A record *verifies* if its checksum is correct, and its store id, use number and offset match where it was found.
+//! * A record *links* if it contains the previous record's checksum and the expected batch number. The expected number
+//!   is the previous record's batch number, plus one if that record ended its batch.
 
 use bytes::{BufMut, BytesMut};
 use slimcluster_core::types::StoreId;
@@ -20,14 +56,18 @@ const FLAG_LAST: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum RecordKind {
-    /// The state of the log before the first batch of a segment.
+    /// Summarizes the log before this segment, as Protobuf (see `segment.rs`). It is the first record of each segment,
+    /// and occurs nowhere else.
     Checkpoint = 1,
-    /// Log entries, as a *run*: consecutive entries of one term. It replaces everything in the log from its first index
-    /// on.
+    /// The body is one *run*: consecutive entries of one term, in the layout of `crates/core/src/run.rs`. The record
+    /// appends the run's entries, replacing any existing entries from the run's first index on. This is also how
+    /// entries that conflict with a new leader's log are removed.
     Splice = 2,
     /// Reserved for copies of old runs. A copy never truncates, and any later record with the same indices replaces it.
+    /// The body is one run. The store never writes this kind, and rejects it when reading.
     Relocated = 3,
-    /// A record without a body. It follows the last data when the log is idle, or ends a torn batch.
+    /// A record without a body. It is written after the log has been idle for 100 ms, and at startup to close a batch
+    /// whose end was lost in a crash.
     Empty = 4,
 }
 

@@ -1,16 +1,41 @@
 //! Crash recovery: opens the *store* (the files with a node's identity, log and snapshots) that an earlier process
 //! left, or creates a new one.
 //!
-//! Opening has two phases. [`find`] reads and verifies everything, and changes nothing, so that a damaged store stays
-//! as it is. [`take_over`] then cuts off a *torn tail*, the rest of a write that a crash interrupted, and starts the
-//! writer. To repair damage, [`open`] creates a new store beside the damaged one (see `stores.rs`).
+//! # Opening a directory
 //!
-//! Recovered data may exist only in the page cache, because the earlier process may have ended before its sync. So
-//! recovery syncs every file that it keeps, and the directory, before the caller learns what it found.
+//! At each start, the node performs crash recovery in these steps:
 //!
-//! The log consists of *segments* (files) of records, and the records of one fsync form a *batch*. A *baseline* is the
-//! log position of a snapshot. The file `beginning` has the baseline after which a compacted log starts. A node's
-//! *phase* says how far it has come in forming or joining a cluster.
+//! 1. Lock the directory. Drop each file from the page cache before reading it, so that the checks see what is on disk.
+//! 2. If `identity` is missing although other files hold data, report damage. If no file holds data, create the store:
+//!    remove the remains of an interrupted creation, write and fsync `hardstate` and segment 1, fsync the directory,
+//!    and write `identity` last.
+//! 3. Read `identity`, and reject a directory that belongs to another cluster. Read `hardstate` and `beginning`.
+//! 4. Read the log from its oldest segment on, up to the first record that fails to verify or link (see `scan.rs`).
+//! 5. Decide whether the log ends in a torn write or in damage. It is damaged if a record of a later batch verifies
+//!    anywhere after the end (see `scan.rs`).
+//! 6. Report damage in these cases, too:
+//!    * The log ends before the batch that `log_batch` names in `identity` or `hardstate`.
+//!    * The current slot of `hardstate` has a lower write number than a log record or `identity` names, or neither slot
+//!      is valid.
+//!    * A record verifies but contradicts the log before it: a gap in the indices, a lower term, a broken hash chain,
+//!      or a checkpoint record that does not match.
+//!    * A segment belongs to another store, has the wrong file name, or is shorter than when it was created.
+//!    * A segment contains data, although the log ends more than one segment before it.
+//! 7. Overwrite any non-zero bytes after the end of the log with zeros, in the last segment and the next one. A reused
+//!    file is full of old bytes, so fsync after every 4 MiB: one large fsync would delay all other fsyncs on the disk.
+//!    Remove any other empty segments, and the spares.
+//! 8. Fsync every remaining file and the directory, because the data may have been only in the page cache: the earlier
+//!    process may have ended before its fsync.
+//! 9. If the last record did not end its batch, write an empty record that ends the batch.
+//! 10. Replace `identity`, with the generation raised by one. Only then return the recovered data to the node.
+//!
+//! Nothing in an existing store changes before step 7, so a damaged store stays as it was found. [`find`] reads and
+//! verifies everything (steps 3 to 6). [`take_over`] then performs the remaining steps, and starts the writer. To
+//! repair damage, [`open`] creates a new store beside the damaged one (see `stores.rs`).
+//!
+//! In the code, a *torn tail* is the rest of a write that a crash interrupted. A *baseline* is the log position of a
+//! snapshot, and the file `beginning` has the baseline after which a compacted log starts. A node's *phase* says how
+//! far it has come in forming or joining a cluster.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! The file system frees the space when the last descriptor is closed. It may discard all blocks in one request, and
 //! every sync on the disk then waits: about 50 ms for 256 MiB. So a thread shortens the file first.
+//!
+//! After unlinking a file, the store truncates it in steps of 4 MiB through an open descriptor. It does not truncate a
+//! file that has another hard link, or on which a reader holds a shared `flock`. A program that reads without that
+//! lock, such as `cp`, may see the file shrink.
 
 use std::fs::File;
 use std::io;

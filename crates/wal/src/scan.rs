@@ -1,9 +1,14 @@
 //! Reads the log from its oldest *segment* (file) to its end, and distinguishes a torn end from damage. A *batch* is
 //! the group of records that were written with one fsync.
 //!
-//! The log ends at the first record that is invalid or does not continue the record before it. Batch k+1 is written
-//! only after batch k is synced. So if a valid record of a later batch follows anywhere, the batch at the end of the
-//! log was synced and is now damaged. Otherwise that batch is torn: a crash interrupted its write.
+//! The log is read in pieces of 256 KiB. Each length field is checked against the file size before memory is allocated.
+//! The log ends at the first record that fails to verify or link (see `record.rs`). If segment 1 has been deleted after
+//! a snapshot, the first remaining record has no predecessor, so its link is not checked.
+//!
+//! Let *t* be the batch that a crash may have interrupted: the batch of the last good record, or the next batch if that
+//! record ended its batch. A batch is written only after the previous one is fsynced. So if a record of a batch above
+//! *t* verifies anywhere after the end, then batch *t* had been fsynced, and the log is **damaged**. Otherwise the end
+//! is clean, or *torn*: a crash interrupted the write of batch *t*.
 
 use slimcluster_core::types::StoreId;
 

@@ -1,5 +1,44 @@
-//! A *segment* is one preallocated file of the log. This file has its name, its size, its header, and its first record:
-//! the *checkpoint*, which describes the log before this segment.
+//! A *segment* is one preallocated file of the log. Segment N has the name `log-N`, where N has 16 hex digits and
+//! starts at 1. Records are appended to it inside the preallocated space; `record.rs` has their layout.
+//!
+//! # Size
+//!
+//! A segment is a file of fixed length. Before its first use, it is filled with zeros and fsynced, together with its
+//! directory entry. So the space is reserved, and an append never changes the file's length. An fsync then need not
+//! update the metadata of the file system, which doubles the fsync rate.
+//!
+//! The store prepares the next segment in steps while the second half of the current segment fills. The first segment
+//! has 4 MiB, and each further one is twice as large, up to 64 MiB (`segment_bytes`). On Linux, after a batch of
+//! 128 KiB or more, the store only allocates the space with `fallocate`. With such large batches, writing the zeros
+//! would cost more time than it saves.
+//!
+//! # Header
+//!
+//! A segment begins with this header. The first column is the byte offset, and `store` is the store id. The *use
+//! number* distinguishes the segment's records from old records in a reused file (see `spare.rs`).
+//!
+//! ```text
+//! 0   magic "slimlog\n"      8
+//! 8   version                u32
+//! 12  0                      u32
+//! 16  store                  16
+//! 32  use number             u64     new at every use of a file; equal to the number
+//! 40  number                 u64     as in the file's name
+//! 48  length                 u64     of the file
+//! 56  0                      u32
+//! 60  crc of bytes 0 to 59   u32
+//! 64  the first record, a checkpoint
+//! ```
+//!
+//! The 64-byte header has the same layout in every format version. It is written together with the segment's checkpoint
+//! record (see below) and first batch. In segment 1, the checkpoint record itself is the first batch.
+//!
+//! # Checkpoint record
+//!
+//! The first record of a segment is the *checkpoint*, which describes the log before this segment. Its body is the
+//! Protobuf message `CheckpointRecord`. For every group, a checkpoint record holds the hard state, the position after
+//! which the log begins, the position of the last entry, and the *hash chain* (a running hash of all entries) at both
+//! positions.
 
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;

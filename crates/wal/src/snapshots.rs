@@ -1,11 +1,39 @@
-//! The snapshot files. Each snapshot is one file of *frames* (blocks with a checksum). The first frame has
-//! the *baseline*: the position of the snapshot in the log, and the configuration there. Each further frame has one
-//! piece of the contents.
+//! The snapshot files, and the file `beginning`.
 //!
-//! A snapshot is written as `snapshot-N.new`. It is *kept*, and so counts, once it is synced and renamed to
-//! `snapshot-N`. The newest two are kept, in case one is damaged.
+//! # `snapshot-N`
 //!
-//! This file also writes `beginning`, which says where the log starts after its oldest segments were deleted.
+//! The file holds the state of the state machines after entry N, where N has 16 hex digits. It is written once, and is
+//! a sequence of *frames* (see `frame.rs`). The first frame has the magic `slimbase`, and 64 KiB are reserved for it.
+//! Its body is a `HeadRecord` with the *baseline* of entry N: the position of the snapshot in the log, and the
+//! configuration there.
+//!
+//! The snapshot data follows in pieces, each in a frame with the magic `slimsnap`. Each piece has 256 KiB, except the
+//! last one, which is shorter. A piece begins with the XXH3 hash of the previous piece (8 bytes). The body of its frame
+//! is:
+//!
+//! ```text
+//! store id 16 | N u64 | piece number u64 | piece
+//! ```
+//!
+//! A snapshot is written piece by piece as `snapshot-N.new`, and the store fsyncs the file after every MiB. Once the
+//! log is durable up to entry N, the store writes the first frame, fsyncs the file, and renames it to `snapshot-N`. The
+//! snapshot is then *kept*, and counts. A later snapshot deletes a leftover `snapshot-N.new`.
+//!
+//! The store keeps the two newest snapshots, and verifies both at startup. If the newer one is damaged, it uses the
+//! older one, provided that the log still has all entries after it.
+//!
+//! A node that is too far behind receives a snapshot from another node, and the first frame marks the snapshot as
+//! received (`is_ahead`). The rename is then the atomic step that discards the old log, and makes the log continue
+//! after entry N. Afterwards the store writes `beginning`, deletes the old segments, and starts a new segment. If a
+//! crash interrupts these steps, the next start repeats them.
+//!
+//! # `beginning`
+//!
+//! The file says where the log starts after its oldest segments were deleted. It is one frame with the magic
+//! `slimbase`, whose body is a `BeginningRecord` with a baseline. The log begins after the baseline's entry. The store
+//! replaces the file atomically before it deletes segments. Entries up to the baseline are ignored, even if some
+//! segments still contain them. If a snapshot from another node has replaced the log, the file also names the last
+//! batch of the old log. All entries up to that batch are ignored too.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,7 +1,14 @@
 //! Recycles log files. A *spare* is the file of a freed segment (one file of the log), which is renamed to become a
 //! later segment. That saves filling a new file with zeros.
 //!
-//! The store can always do without them. So any thread that finds the disk full deletes the spares.
+//! When snapshots make old segments unnecessary, the store keeps three of their files as spares, or one if less than
+//! 1 GiB is free. Their names are `spare-segment`, `spare-segment-2` and `spare-segment-3`. The store can always do
+//! without them. So any thread that finds the disk full deletes the spares, and so does each start.
+//!
+//! To turn a spare into the next segment, the store overwrites its first 64 bytes with zeros, fsyncs it, renames it,
+//! and fsyncs the directory. The old records stay in the file. They have a different use number and lower batch
+//! numbers, so they count neither as entries nor as damage. A user's command among the old bytes could imitate a valid
+//! record only if its sender knew the random store id, which no network message contains.
 
 use slimcluster_core::situations::{Situation, sometimes};
 

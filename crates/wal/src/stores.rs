@@ -1,11 +1,15 @@
 //! Finds the stores in a data directory. A *store* is one set of a node's files: identity, log and snapshots.
 //!
-//! A directory usually has one store. To repair damage, the node creates another one beside it, and fills that from its
-//! peers (rule 20). The files of the second store begin with `2.`, those of the third with `3.`. A store that is no
-//! longer used is *given up*: it moves into the folder `given-up-N`, and is never deleted.
+//! A data directory normally contains one store. If that store is damaged, the node leaves it in place, creates another
+//! one beside it, and fills that from its peers (rule 20). The files of the new store have a numeric prefix:
+//! `2.identity`, `2.log-N` and so on. Those of a third store begin with `3.`.
 //!
-//! The oldest store that can be read counts. So if a faulty build has seen damage where there is none, the previous
-//! build continues with the old store.
+//! At each start, the node uses the oldest store that is not damaged. So if a faulty build has seen damage where there
+//! is none, the previous build continues with the old store. The start fails if more than three stores are damaged.
+//!
+//! When the cluster no longer needs the damaged store number N, the node *gives it up*: it moves the store's files into
+//! the directory `given-up-N`, without their prefix, and never deletes them. The store is ignored as soon as this
+//! directory exists, and the next start finishes an interrupted move. The files of the new store keep their prefix.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -12,6 +12,24 @@
 //! 3. A new term or vote is synced before the entries that come with it.
 //! 4. A failed write or sync of the log *poisons* the store: all later calls fail. The page cache may then hold bytes
 //!    that the disk never got, so only a restart can find out what is durable.
+//!
+//! # Lack of space or file descriptors
+//!
+//! An append to the current segment needs no new disk space, except on copy-on-write file systems such as ZFS and
+//! btrfs. If an append fails there, the store stops, as after any failed write.
+//!
+//! Preparing the next segment can fail: with `ENOSPC`, `EDQUOT` or `ENOMEM` when the file is created or written, and
+//! with `EMFILE` or `ENFILE` when it is created. The store then removes the unfinished segment and retries later.
+//! Meanwhile, `Wal::space` reports `Full`, so that the node rejects new commands. Half of the current segment is still
+//! free for the writes in flight.
+//!
+//! If the current segment fills up too, `Wal::write` returns `Full` before it writes any entries of the batch. The
+//! caller may retry the same batch, because writing the same entries or hard state again is idempotent. The node can
+//! still vote, because a write to `hardstate` needs neither new space nor a new file descriptor. An *fsync* that fails
+//! for lack of space is not retried: like any failed fsync, it stops the store.
+//!
+//! `Wal::space` also reports `Full` when the log exceeds its size limit: `log_bytes_max`, or four times the largest
+//! snapshot if that is more. In that case, calls to `Wal::write` still succeed.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};

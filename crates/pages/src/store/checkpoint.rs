@@ -1,16 +1,24 @@
-//! A checkpoint: moves the *layers* of one version, its blocks that are newer than the main file, into the main file.
+//! A checkpoint: moves the *layers* of one version, its blocks that are newer than the main file, into the main file,
+//! so that old journals can be deleted.
 //!
-//! It runs in small steps, so that commands and readers go on. A step that meets a full disk can be repeated.
+//! A checkpoint begins when 16 MiB of blocks have changed, when the journal reaches 64 MiB, after a large transaction,
+//! after 5 s without a command, at startup, and at a graceful shutdown. It runs in small steps, so that commands and
+//! readers go on. The node records those commands in a new journal. A step that meets a full disk can be repeated.
 //!
-//! | Phase | Work | After a crash in this phase |
-//! |---|---|---|
-//! | `Save` | copies the layers from memory to files of blocks, and syncs them | the journals still have everything |
-//! | (`record`) | writes the *plan*, which names those files, to the manifest | as before, or as in the next row |
-//! | `Copy` | saves old blocks for readers, and overwrites the main file | the start copies the blocks again |
-//! | `Cleanup` | deletes the old journals and files of blocks | the next checkpoint deletes them |
+//! A checkpoint has four phases, and each of the first three ends with an fsync:
 //!
-//! The copy that `Save` makes is a doublewrite buffer. A power loss can tear a block of the main file, and the journal
-//! could not repair that, because it has only the changed bytes of each block.
+//! 1. `Save` writes the changed blocks from memory to a `blocks-N` file. After a crash in this phase, the journals
+//!    still have everything.
+//! 2. `record` appends the *plan*, which names those files, to the manifest. A crash here has the effect of one in
+//!    phase 1 or in phase 3.
+//! 3. `Copy` writes the blocks into the main file. If a read transaction still uses an older version of the database,
+//!    it first copies the old blocks to a temporary file for that reader. Then the end record `Done` is appended to the
+//!    manifest. If a starting node finds a plan without an end record, it copies the blocks again.
+//! 4. `Cleanup` deletes the older journals and `blocks-N` files. After a crash in this phase, the next checkpoint
+//!    deletes them.
+//!
+//! The copy that `Save` makes is a doublewrite buffer. A power loss can leave garbage in a block of the main file that
+//! was being overwritten. The journal could not repair that, because it has only the changed bytes of each block.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

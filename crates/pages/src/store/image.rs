@@ -1,12 +1,17 @@
-//! An *image*: a snapshot of the whole store as one file, for another node or a backup.
+//! An *image*: a snapshot of the whole store as one file, for another node or a backup. It contains, in this order:
 //!
-//! ```text
-//! the blocks of the replicated file | staged blocks | format | summary | offset of the format: u64 | MAGIC
-//! ```
+//! 1. the blocks of the database;
+//! 2. the *staged* blocks, which `Stage` commands have sent for a transaction that is not committed yet;
+//! 3. a record (see `store/records.rs`) with the format version;
+//! 4. a record with the `Summary`: the position in the Raft log, and all block checksums;
+//! 5. the offset of the first of these two records (8 bytes);
+//! 6. the magic bytes `SLIMPAGE`.
 //!
-//! *Staged* blocks are the chunks of a large commit that is still arriving. The receiver needs them, because the rest
-//! of that commit follows in the log. An image begins like the main file, so an import renames it and cuts off the
-//! rest.
+//! The receiver needs the staged blocks, because the rest of that commit follows in the log. An image begins like the
+//! main file, so an import renames it and cuts off the rest.
+//!
+//! An image taken during the conversion of a database of release 0.1.2 (see `store/mod.rs`) contains the old database
+//! file, the image of the new files, the size of the old file (8 bytes), and the magic bytes `SLIMBOTH`.
 
 use serde::{Deserialize, Serialize};
 use slimcluster_core::machine::disk::{DiskError, Image};

@@ -1,6 +1,11 @@
-//! The redo journal: one record for each batch of commands since the last checkpoint. A start replays it.
+//! The redo journal: the files `journal-N`, with one record for each batch of commands since the last checkpoint. A
+//! start replays them.
 //!
-//! The Raft log already makes a commit durable. So a journal is synced only when the node wants to compact its log.
+//! A record (see `store/records.rs`) is a `Batch`. It has the *bookmark* (the log position of the batch's last
+//! command), the state of the write token, and the patches.
+//!
+//! The Raft log already makes a commit durable. So a journal is synced only before the node deletes old parts of its
+//! Raft log. If a power loss tears a journal record, the node applies the lost commands again from the Raft log.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,11 @@
 //! The manifest: the file from which recovery starts. It names the other files, and has the checksums of the main file.
 //!
-//! Its records are the format version, the checksums with a first [`Plan`], and then two for each checkpoint: `Begun`
-//! with its plan, and `Done`. A plan without `Done` tells a start that the main file may be half overwritten.
+//! The manifest is a sequence of records (see `store/records.rs`). The first record is the format version. The second
+//! has all block checksums and the first [`Plan`]. A plan describes a checkpoint: its position in the Raft log, the
+//! `blocks-N` files to copy into the main file, and the first journal with later changes.
+//!
+//! Each further checkpoint appends `Begun` with its plan when it begins, and the end record `Done` when it is complete.
+//! A plan without `Done` tells a start that the main file may be half overwritten.
 //!
 //! Reading stops at the first bad record, because a crash may have torn the last one. Damage in an earlier record is
 //! still noticed: the records before it name files that are deleted by now.

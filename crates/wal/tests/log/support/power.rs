@@ -1,4 +1,5 @@
-//! The states that a power loss may leave: every combination that `docs/extend/wal-format.md` allows.
+//! The states that a power loss may leave: every combination that the assumptions about the medium in
+//! `crates/wal/src/lib.rs` allow.
 //!
 //! Until a sync, each sector has its old contents, any newer contents, a mixture of both, or garbage in the bytes that
 //! were written. Sectors, file lengths and changed names vary independently of each other. Zeros after the durable end
