@@ -17,6 +17,20 @@ use crate::table::Table;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The outbox of one database, for all queues. Clones are cheap. The relay continues if this handle is dropped.
+///
+/// The relay moves each row of the outbox table to its queue, and then deletes the row. The queue keeps a *receipt*, a
+/// record that it has received the row, until the row is deleted. If the leader crashes before the deletion, the next
+/// leader pushes the row again, and the queue ignores the duplicate. Each row therefore produces exactly one job,
+/// however long an outage lasts, and also after `slimcluster restore` and `slimcluster recover`. Only removing the
+/// queue with `Queue::remove` discards receipts early.
+///
+/// * **All job options work through the outbox.** Ordered jobs keep the commit order of their transactions. Delays and
+///   deduplication start when the job reaches its queue, not when the transaction commits.
+/// * **Adding a job to the outbox fails** if the job is invalid, if it is larger than half the queue's size limit
+///   (`with_bytes_max`), or while a million rows are waiting for that queue. The error comes from the outbox function
+///   or from the SQL statement that inserts the row.
+/// * **Importing an SQLite file into the database also replaces the outbox table,** so import before you start the
+///   outbox. Each outbox row in the imported file produces one job.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Outbox {

@@ -89,6 +89,9 @@ impl<J> NewJob<J> {
     ///
     /// The spacing has a small margin, so that timer jitter cannot exceed the limit. The margin costs up to 2 %: a
     /// limit of 100 per second yields about 98.
+    ///
+    /// For the rate limit, a job starts when the log assigns it to a worker. Its handler begins after a short, variable
+    /// delay.
     pub fn rate(mut self, starts: u32, per: Duration) -> Self {
         self.options.rate = Some((starts, per));
         self
@@ -101,6 +104,8 @@ impl<J> NewJob<J> {
     }
 
     /// The job is ready at this date by the clock of the leader, at most 366 days ahead. This replaces a delay.
+    ///
+    /// The job may be up to 10 s late after a period without a leader, or after the leader's clock was changed.
     pub fn at(mut self, date: SystemTime) -> Self {
         self.options.due = Due::At(wall_time(date));
         self

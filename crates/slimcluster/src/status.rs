@@ -234,6 +234,15 @@ pub struct Status {
     /// old.
     pub receiving: Option<Receiving>,
     /// The damage that this node has found in its data since its start, and what it has done about it.
+    ///
+    /// A running node repairs a corrupt log or snapshot by writing a new snapshot, with these limits:
+    ///
+    /// * If the repair happens on an upgraded node during a deployment, the new snapshot can prevent a rollback to the
+    ///   old build of your program, like any other snapshot.
+    /// * If a node cannot read log entries that it has not applied yet, it stops with an error. It repairs itself at
+    ///   its next start.
+    /// * Corruption in unused parts of a file is not reported. For example, the file `hardstate` stores the node's Raft
+    ///   term and vote in two alternating slots, and the older slot counts as unused.
     pub damage: Option<String>,
     /// The name of the key with which this node encrypts its messages. `None` if it has no key.
     pub key: Option<String>,

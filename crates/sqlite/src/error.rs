@@ -30,6 +30,9 @@ pub enum Error {
     ///   applied even though your SQL failed, so query the affected rows instead.
     /// * After `SubmitError::Reply`, the outcome is unknown, because the missing reply may have been an SQL error. The
     ///   HTTP status is therefore 504 instead of 500.
+    ///
+    /// A node that lags so far that it must fetch the database from another node does not learn the outcomes of its own
+    /// in-flight writes. Their callers get `SubmitError::Forgotten`: the write may have been applied.
     #[error(transparent)]
     Submit(#[from] SubmitError),
     /// Nothing was read. It is safe to try again. `ReadError::Behind` can also mean that this node is still copying the

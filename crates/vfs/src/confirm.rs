@@ -18,6 +18,17 @@ impl DatabaseFile {
     /// A handle from [`per_request`](DatabaseFile::per_request) first makes one linearizable read. The queries of
     /// `work` then need no further round trip.
     ///
+    /// # Transactions that only read
+    /// Two kinds of transactions are treated as writers even if they only read the database, because the node must
+    /// predict from the first statement whether a transaction will write. They may then read in-flight commits (those
+    /// still being replicated), so confirm even background tasks that only read.
+    ///
+    /// * The first statement is a query that was followed by a write in all of its recent runs (up to eight) on this
+    ///   node. The transaction normally waits until in-flight commits are decided. But while any confirmed code, even
+    ///   an unrelated request, is using the same database on this node, it reads them without waiting.
+    /// * The first statement is an `INSERT`, `UPDATE` or `DELETE` that the node has not seen before, and turns out to
+    ///   write only a temporary table.
+    ///
     /// # Errors
     /// [`Cause::Unknown`](crate::Cause::Unknown) if this node has meanwhile lost a commit that some transaction had
     /// read, or if the cluster has [failed a statement](DatabaseFile::without_failure_check). The result of `work` may

@@ -1,4 +1,4 @@
-//! Replaces the nodes one by one, as "Drain a node" in `docs/operate/operations.md` says.
+//! Replaces the nodes one by one, as "Rolling upgrade" in `docs/operate/deploy.md` says, always with a drain.
 
 use std::path::Path;
 use std::time::Duration;

@@ -40,7 +40,10 @@ pub trait Codec<C>: Send + Sync + 'static {
     fn decode(&self, bytes: &[u8]) -> Result<C, CodecError>;
 }
 
-/// Why encoding or decoding failed. If `submit` gets this error, it proposes nothing. If apply gets it, apply halts.
+/// Why encoding or decoding failed.
+///
+/// During `submit`, the command is rejected before it enters the log. While a committed command is applied, this error
+/// halts the state machines of the node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CodecError(pub String);

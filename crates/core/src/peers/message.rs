@@ -298,21 +298,24 @@ pub enum ForwardOutcome {
 }
 
 /// Why a request has no answer.
+///
+/// Inside a `slimcluster::MessageError`, the HTTP status is 503 for `NoHandler` and `Overloaded`, 504 for `Gone` and
+/// `Timeout`, and 500 for the other reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswered {
     /// The member has no handler for the topic. The request was not handled.
     #[error("the member has no handler for the topic; call answer(..) there")]
     NoHandler,
-    /// Too many requests are under way. The request was not handled.
+    /// Too many requests are under way. The request was not handled. Try again.
     #[error("too many requests are under way; try again")]
     Overloaded,
-    /// The handler ran, and panicked.
+    /// The handler ran, and panicked. See the log output of the destination node.
     #[error("the handler panicked; the log of the member says why")]
     Panicked,
     /// The handler ran, and its answer is too large.
     #[error("the answer has more than {BYTES_MAX} bytes; ask for smaller parts")]
     TooLarge,
-    /// The handler ran, and its answer found no room in a queue.
+    /// The handler ran, and its answer was dropped because a buffer was full.
     #[error("the request was handled, but too many answers were under way; ask for less at a time")]
     Dropped,
     /// The member is dead, or one of the two nodes has stopped. The member may have handled the request.

@@ -48,6 +48,7 @@ pub struct Configuration {
 /// The most nodes of a configuration. The leader keeps a connection to each.
 pub const NODES_MAX: usize = 64;
 
+/// Why a Raft configuration (the set of voters and learners) was rejected as invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigurationError {
     #[error("the list of voters and learners cannot be decoded")]

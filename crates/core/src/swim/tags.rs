@@ -44,6 +44,8 @@ impl Tags {
 }
 
 /// Why a tag was not set. Nothing changed.
+///
+/// Inside a `slimcluster::Error`, each variant has the HTTP status 500.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TagError {

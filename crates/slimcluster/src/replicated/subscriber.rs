@@ -32,10 +32,17 @@ pub struct Emitted<E> {
 }
 
 /// Why a subscriber gets no further event.
+///
+/// The HTTP status is 410 for `Missed`, 503 for `Stopped`, and 400 for `Position`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EventError {
-    /// This node does not have all events after the position any more, or the position is from another cluster.
+    /// This node does not have all events after the position any more, or the position is from another cluster. Start
+    /// over from the current state with `read_and_subscribe`.
+    ///
+    /// A subscriber can get this error although no event was lost. This happens if its node started from a snapshot
+    /// that is newer than the subscriber's position. Snapshots do not record events, so the node cannot tell whether
+    /// there were any in between.
     #[error(
         "this node lacks events after {after}, because that position is too old or from another cluster: begin anew \
          with read_and_subscribe"
@@ -50,7 +57,7 @@ pub enum EventError {
         /// The reason, in plain words.
         reason: String,
     },
-    /// A text is not that of an [`EventPosition`].
+    /// A text is not that of an [`EventPosition`]. Start over from the current state with `read_and_subscribe`.
     #[error("{} is no position of an event: give the text of an EventPosition", Excerpt(text))]
     Position {
         /// The text.

@@ -38,6 +38,9 @@ pub struct Hold {
 pub struct HoldPart(Hold);
 
 /// The hold was lost before the work was done.
+///
+/// Another node may take over. The work may be partly done, so the outcome is unknown. Inside a `slimcluster::Error`,
+/// the HTTP status is 503, with the outcome `unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("another process may continue this work: the hold is lost")]
 #[doc(alias = "lease expired")]

@@ -12,6 +12,7 @@ use crate::sql::versions::Checked as _;
 use crate::sql::{Failure, Fault, limits};
 use crate::{SqlError, SqlErrorKind, lock};
 
+/// The connection that writes has a page cache of 16 MiB.
 const SETTINGS: &str = "PRAGMA foreign_keys = ON; PRAGMA cache_size = -16384";
 
 /// The pragmas that a call may set. They either write the database, or affect only the connection, which is then not

@@ -2,6 +2,9 @@
 //!
 //! The leader offers a snapshot to a peer that needs compacted entries, and answers each of its requests with one
 //! piece. It remembers which snapshot the peer has begun, so that this one is not deleted during the transfer.
+//!
+//! The leader keeps that snapshot for a minute after the peer last fetched a piece of it, so that an interrupted
+//! transfer can resume. Snapshots and backups that would replace it wait meanwhile, unless the storage is full or damaged.
 
 use std::time::Duration;
 

@@ -54,10 +54,15 @@ impl Cluster {
     /// * `POST /admin/voters?target=N`: like [`Cluster::set_voters`]. 200, or 409 with the reason.
     /// * `POST /admin/voters?name=A&name=B`: like [`Cluster::change_voters`]. 200, or 409 with the reason.
     /// * `POST /admin/remove?name=NAME`: like [`Cluster::remove`]. 200, or 409 with the reason.
-    /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200, 409, 503 or 504.
-    /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 409, 503 or 504.
+    /// * `POST /admin/transfer?to=NAME`: like [`Cluster::transfer_leadership`]. 200 if the named node is now the
+    ///   leader, 409 if it is not a voter or has not caught up with the leader, 503 if the cluster has no leader, and
+    ///   504 if it is unknown whether the transfer happened.
+    /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 503 or 504, or 409
+    ///   if the node that received the request has no schedule with that name.
     /// * `POST /admin/convert?name=DATABASE`: moves a database of release 0.1.2 to the present engine, with no way
-    ///   back. 200 when that is done, 202 while it runs, 409, 503 or 504. It is safe to ask again.
+    ///   back. 200 when that is done, 202 while it runs, and 503 or 504 if the database is unavailable. 409 means that
+    ///   the conversion was rejected, or that the node that received the request has no such database. It is safe to
+    ///   ask again.
     /// * `GET /admin/backup`: a file for `slimcluster restore`, with every write that was acknowledged before.
     /// * `POST /admin/slimcluster/TABLE/ACTION?name=ROW`: the [actions](crate::metrics::ShownTable::with_actions) on a
     ///   queue or a database, for the dashboard and for `slimcluster sql`. 404 if this node has no such row.
@@ -68,8 +73,9 @@ impl Cluster {
     ///   202 if that takes longer than [`request_timeout`](crate::ClusterBuilder::request_timeout).
     ///
     /// Without a name, the last two are about the node that gets the request. With one, that node must serve the same
-    /// routes under the same path. The answer is 409 if it is dead or has left, 503 if it cannot be reached, and 504 if
-    /// the outcome is unknown. An unknown parameter gets a 400.
+    /// routes under the same path. The answer is 409 if it is dead or has left, or if a different node now has its
+    /// address. It is 503 if the node cannot be reached, and 504 if the outcome is unknown. An unknown parameter gets a
+    /// 400.
     ///
     /// A request needs the header `Authorization: Bearer TOKEN`. `slimcluster token` prints this API token, which is
     /// derived from the cluster key. Over plain HTTP, everybody on the way can read it. Without a key, only clients on

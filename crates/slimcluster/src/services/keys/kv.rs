@@ -83,10 +83,13 @@ pub struct Write {
 }
 
 /// Why nothing was written, or why the outcome is unknown.
+///
+/// Inside a `slimcluster::Error`, the HTTP status is 409 for `Conflict`, 400 for `Invalid`, 503 for `Lost` and `Full`,
+/// and that of the inner error for `Submit`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// A condition does not hold. Nothing was written.
+    /// The condition of a compare-and-swap is not met. Nothing was written.
     #[error("{key:?} was not written: {}", match revision {
         Some(revision) => format!("its revision is {revision}"),
         None => "it does not exist".to_owned(),
@@ -97,13 +100,13 @@ pub enum WriteError {
         /// Its present revision, or `None` if it does not exist.
         revision: Option<u64>,
     },
-    /// The hold that this write depends on is lost. Nothing was written.
+    /// The hold that this write depends on is lost. Nothing was written. Stop the work that the hold protected.
     #[error("nothing was written: another process may continue this work")]
     Lost,
-    /// All keys and values together would take more than 256 MiB. Nothing was written.
+    /// All keys and values together would take more than 256 MiB. Nothing was written. Delete some keys first.
     #[error("nothing was written: all keys and values together have at most 256 MiB; delete some first")]
     Full,
-    /// The write can never be accepted. Nothing was written.
+    /// A key, a value or a TTL is outside its limits, so the write can never be accepted. Nothing was written.
     #[error("nothing was written: {problem}")]
     Invalid {
         /// The value, the limit and the remedy.

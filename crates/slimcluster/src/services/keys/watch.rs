@@ -103,6 +103,9 @@ impl Watch {
 
     /// Continues after this revision, on any node, instead of beginning with the present keys. If the cluster does not
     /// know the changes since then, the watch begins with [`Change::Compacted`].
+    ///
+    /// A new watch that resumes from revision 7 gets every change after 7, including any that your previous watch had
+    /// already delivered.
     #[must_use]
     pub fn from(self, revision: u64) -> Self {
         Watch { watcher: self.watcher.after(Index(revision)), ..self }

@@ -36,6 +36,9 @@ pub struct Guard {
 }
 
 /// Why a caller got no lock.
+///
+/// The HTTP status is 503 for `TooMany`, that of the inner reason for `Refused`, and 500 for the other variants. The
+/// message of each variant names the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
@@ -103,6 +106,9 @@ impl Cluster {
     }
 
     /// Like [`Cluster::lock`], but this many callers can hold it at the same time.
+    ///
+    /// During a rolling upgrade, nodes may be configured with different permit counts for one semaphore. Each caller
+    /// then waits until the number of holders is below the permit count that it specified.
     pub fn semaphore(&self, name: impl Into<String>, permits: u32) -> Lock {
         Lock { cluster: self.clone(), name: name.into().into(), permits, is_share: false }
     }

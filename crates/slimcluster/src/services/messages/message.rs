@@ -18,6 +18,12 @@ pub enum Message {
     },
     /// Messages of a member may be lost, so a cache should empty itself. A connection broke, a queue was full, or the
     /// member has stopped, or has only now met this node.
+    ///
+    /// `Missed` is delivered on all topics, not only on the topic of a lost message.
+    ///
+    /// It can be late. Subscribers get `Missed` about 7 s after a network failure, and again when the network recovers.
+    /// If TCP is blocked between two nodes but UDP works, `Missed` arrives only with the first successful connection,
+    /// and the sender's log output names the blocked port.
     Missed {
         /// The sender.
         from: NodeId,
@@ -25,6 +31,11 @@ pub enum Message {
 }
 
 /// Why a message was not sent, or a request has no answer.
+///
+/// Except after `Unanswered`, the call had no effect: it sent no message and registered no handler.
+///
+/// The HTTP status is 413 for `TooLarge`, and 503 for `UnknownMember`, `Overloaded` and `ShuttingDown`. `Unanswered`
+/// has the status of its reason, and the other variants have 500.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MessageError {
@@ -58,7 +69,7 @@ pub enum MessageError {
         /// The number of living members.
         members: usize,
     },
-    /// This process may not open enough connections.
+    /// `ulimit -n` is too low to connect to all nodes. The error names the required value.
     #[error("messages between {members} members need more open files: start the process with `ulimit -n {files}`")]
     TooFewFiles {
         /// The number of living members.
@@ -66,7 +77,7 @@ pub enum MessageError {
         /// The lowest limit of open files that is enough.
         files: usize,
     },
-    /// The application sends faster than the node works.
+    /// Too many messages and commands are waiting on this node. Try again.
     #[error("too many messages and commands wait in this node: try again")]
     Overloaded,
     /// The node has stopped.

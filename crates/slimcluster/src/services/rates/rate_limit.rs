@@ -31,7 +31,10 @@ impl Cluster {
     /// period, because a budget that was not used for a while is full. [`RateLimit::burst`] makes the limit strict.
     ///
     /// A busy node reserves several permits at a time. Reserved permits that the node has not spent expire after an
-    /// eighth of the period or after one second, whichever is shorter.
+    /// eighth of the period or after one second, whichever is shorter. Without `burst`, nodes therefore spend permits
+    /// slightly later than they reserve them. To compensate, an unused budget stores up to an eighth fewer than
+    /// `permits`: 70 for a limit of 80 per second. The nodes may still exceed twice `permits` by a few if a Raft commit
+    /// takes longer than an eighth of the period, or longer than 1 s.
     ///
     /// Limits share a budget if they have the same name and the same numbers (permits, period and burst).
     ///
@@ -60,7 +63,8 @@ impl Cluster {
 
 impl RateLimit {
     /// Returns a strict limit: at most `burst` permits are spent at once, and at most `permits + burst - 1` in any
-    /// period. So with a burst of 1, no period has more than `permits`. The average is up to 6 % below the limit.
+    /// period. So with a burst of 1, no period has more than `permits`. The average is up to 6 % below the limit. It is
+    /// lower still if a Raft commit takes more than a thirtieth of the period.
     ///
     /// ```
     /// # use std::time::Duration;

@@ -35,6 +35,11 @@ pub(super) struct Budget {
 }
 
 /// Why it is unknown whether a permit is left. The caller decides whether to go on.
+///
+/// This error means that the rate limit could not be checked, not that it was exceeded. The call has acquired no
+/// permit.
+///
+/// The HTTP status is 500 for `Invalid`, 503 for `TooMany` and `TimedOut`, and that of the inner reason for `Refused`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RateError {
@@ -44,10 +49,10 @@ pub enum RateError {
         /// The value, the limit and the remedy.
         problem: String,
     },
-    /// The cluster has too many rate limits in use.
+    /// The cluster has too many rate limits in use. Use fewer names, or a shorter period.
     #[error("more than 65,536 rate limits are in use: use fewer names, or a shorter period")]
     TooMany,
-    /// No leader answered in time, or this node is stopping.
+    /// No leader answered in time, or this node is stopping. Try again.
     #[error("the rate limit could not be asked: {0}")]
     Refused(Refused),
     /// The answer did not come in time.

@@ -27,6 +27,9 @@ pub struct Shards {
 }
 
 /// Why this node owns no shards of a name.
+///
+/// Inside a `slimcluster::Error`, the HTTP status is 503 for `OtherCount` and `ShuttingDown`, and 500 for the other
+/// variants. The message of each variant names the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShardError {
@@ -49,7 +52,7 @@ pub enum ShardError {
         /// The highest number allowed.
         count_max: u32,
     },
-    /// This node has shards of this name already.
+    /// This node has shards of this name already. The first registration stays in effect.
     #[error("this node has shards named {name:?} already: clone their handle, or use another name")]
     InUse {
         /// The name.
@@ -110,6 +113,10 @@ impl Cluster {
     /// The node's status shows the library's own task for these shards, here `shards of customers`. That task acquires
     /// and releases shards for this node. A node takes part in the distribution of shards only while it is ready and is
     /// applying the replicated log.
+    ///
+    /// Each node takes only its quota of shards, and a crashed node counts in that calculation until its holds expire.
+    /// With 12 shards, if one of three nodes crashes and another is drained, the third takes only 6. So 2 of the
+    /// drained node's 4 shards have no owner for a few seconds.
     ///
     /// # Changing the number of shards
     ///

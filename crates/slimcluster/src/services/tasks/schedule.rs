@@ -44,6 +44,10 @@ impl Cluster {
     /// due time. If several due times have passed meanwhile, only the last one is run. A changed expression waits for
     /// its next due time.
     ///
+    /// Setting the leader's clock back can repeat runs. Suppose that the last run was due at 12:00. If the clock goes
+    /// back to 11:30, the job pauses until its first due time after 12:00. But if it goes back to more than an hour
+    /// before that run, say to 10:30, the due times between 10:30 and 12:00 run again.
+    ///
     /// ```
     /// # async fn report(_: std::time::SystemTime) -> std::io::Result<()> { Ok(()) }
     /// # #[tokio::main(flavor = "current_thread")]

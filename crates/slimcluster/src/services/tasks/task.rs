@@ -26,6 +26,8 @@ pub struct Task {
 }
 
 /// Why a task was not accepted.
+///
+/// The call has not registered the task. Inside a `slimcluster::Error`, each variant has the HTTP status 500.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TaskError {
@@ -40,7 +42,7 @@ pub enum TaskError {
         /// The longest name allowed, in bytes.
         bytes_max: usize,
     },
-    /// The times of a schedule cannot be read, or never come.
+    /// The cron expression is invalid, or never matches.
     #[error("the schedule {cron:?} is refused: {problem}; for example, \"0 3 * * *\" is every day at 03:00 UTC")]
     Cron {
         /// The schedule.
@@ -48,7 +50,8 @@ pub enum TaskError {
         /// The problem.
         problem: String,
     },
-    /// This node has a task of this name already.
+    /// This node has a task of this name already. The first registration stays in effect. Stop that task first, or use
+    /// another name.
     #[error("this node has a task named {name:?} already: stop that one first, or use another name")]
     InUse {
         /// The name.
@@ -93,7 +96,8 @@ impl Cluster {
     /// ```
     ///
     /// If the node shuts down gracefully, [`Hold::lost`] returns first. The task then has 3 s to end, and the next
-    /// leader waits for that.
+    /// leader waits for that. If the leader leaves the cluster permanently or is removed, its tasks get no grace period
+    /// to finish.
     ///
     /// # Errors
     /// The name is invalid or in use on this node, or the node has no consensus or is stopping. Nothing runs.
