@@ -4,7 +4,8 @@
 //! piece. It remembers which snapshot the peer has begun, so that this one is not deleted during the transfer.
 //!
 //! The leader keeps that snapshot for a minute after the peer last fetched a piece of it, so that an interrupted
-//! transfer can resume. Snapshots and backups that would replace it wait meanwhile, unless the storage is full or damaged.
+//! transfer can resume. Snapshots and backups that would replace it wait meanwhile, unless the storage is full or
+//! damaged.
 
 use std::time::Duration;
 
