@@ -1,0 +1,2 @@
+CREATE TABLE items (name TEXT PRIMARY KEY);
+INSERT INTO items VALUES ('tea');
