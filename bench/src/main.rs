@@ -1,5 +1,5 @@
 //! The benchmarks. Some compare SlimCluster with openraft, etcd and the limits of the machine. The others measure it
-//! alone. All processes share this machine. `docs/reference/performance.md` has the results.
+//! alone. All processes share this machine. `bench/README.md` lists the commands.
 
 mod broadcast;
 mod burst;

@@ -1,5 +1,5 @@
-//! `torture bench` measures what a slow or lost node costs the clients of the others. `docs/reference/performance.md`
-//! has the results. A round of all rows takes about five minutes for each system.
+//! `torture bench` measures what a slow or lost node costs the clients of the others. A round of all rows takes about
+//! five minutes for each system.
 //!
 //! Each row starts three processes, each in its own network namespace and with its data in memory. The benchmark holds
 //! each packet between them for 1 ms, and each sync for 2 ms. Clients reach their copy without a delay. Both systems
