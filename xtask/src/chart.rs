@@ -122,6 +122,7 @@ path {{ stroke: #d9dee4 }}
 .title {{ font-weight: 600 }}
 .faster {{ fill: #2563eb }}
 .slower {{ fill: #d97706 }}
+.level {{ fill: #9aa5b1 }}
 </style>
 <rect width="100%" height="100%" fill="white"/>
 <text x="12" y="22">{title}</text>
@@ -130,15 +131,17 @@ path {{ stroke: #d9dee4 }}
     ))
 }
 
-fn draw_bar(y: usize, label: &str, ratio: f64) -> String {
-    let (class, left, right) =
-        if ratio < 1.0 { ("slower", x_of(ratio), EQUAL_X) } else { ("faster", EQUAL_X, x_of(ratio)) };
+fn draw_bar(y: usize, label: &str, ratio: Ratio) -> String {
+    let end = x_of(ratio.value);
+    let (side, left, right) = if ratio.value < 1.0 { ("slower", end, EQUAL_X) } else { ("faster", EQUAL_X, end) };
+    let (class, text) =
+        if ratio.is_level() { ("level", "level".to_owned()) } else { (side, format!("{:.2}×", ratio.value)) };
     let top = y - 12;
     let width = right - left;
     format!(
         r#"<text x="24" y="{y}">{label}</text>
 <rect class="{class}" x="{left}" y="{top}" width="{width}" height="15"/>
-<text x="{right}" dx="6" y="{y}">{ratio:.2}×</text>
+<text x="{right}" dx="6" y="{y}">{text}</text>
 "#
     )
 }
@@ -147,15 +150,35 @@ fn x_of(ratio: f64) -> f64 {
     (EQUAL_X + ratio.log2() * DOUBLING_WIDTH).round()
 }
 
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Ratio {
+    value: f64,
+    /// The standard error, in percent of the value.
+    error: f64,
+}
+
+impl Ratio {
+    /// Reads a cell such as `1.05 ± 5 %`.
+    fn parse(cell: &str) -> Option<Ratio> {
+        let (value, error) = cell.trim().strip_suffix(" %")?.split_once(" ± ")?;
+        Some(Ratio { value: value.parse().ok()?, error: error.parse().ok()? })
+    }
+
+    /// A ratio within two errors of 1 shows no difference.
+    fn is_level(self) -> bool {
+        (self.value - 1.0).abs() <= 2.0 * self.value * self.error / 100.0
+    }
+}
+
 impl Bar {
     /// The paired ratio of the throughputs, against the fastest contestant whose name begins like `rival`.
-    fn ratio(&self, output: &str, rival: &str) -> Option<f64> {
+    fn ratio(&self, output: &str, rival: &str) -> Option<Ratio> {
         let heading = format!("| throughput of {} / this |", self.subject);
         let start = format!("| {} | {rival}", self.load);
         let rows = output.split("\n\n").filter(|table| table.contains(&heading)).flat_map(str::lines);
         let figures = rows.filter(|row| row.starts_with(&start)).filter_map(|row| {
-            let number = |column: usize| row.split('|').nth(column)?.split_whitespace().next()?.parse::<f64>().ok();
-            number(3).zip(number(6))
+            let cell = |column: usize| row.split('|').nth(column);
+            cell(3)?.trim().parse::<f64>().ok().zip(Ratio::parse(cell(6)?))
         });
         figures.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, ratio)| ratio)
     }
@@ -176,6 +199,13 @@ mod tests {
         let output = "| throughput of other / this |\n| 1 | a 1 | 50 | 1 | 1 | 9.00 ± 1 % |\n\n\
                       | throughput of leader / this |\n| 1 | a 1 | 10 | 1 | 1 | 2.00 ± 1 % |\n\
                       | 1 | a 2 | 20 | 1 | 1 | 1.10 ± 1 % |\n| 10 | b | 20 | 1 | 1 | 3.00 ± 1 % |";
-        assert_eq!(["a", "b"].map(|rival| commits("", "1").ratio(output, rival)), [Some(1.1), None]);
+        let ratios = ["a", "b"].map(|rival| commits("", "1").ratio(output, rival));
+        assert_eq!(ratios, [Some(Ratio { value: 1.1, error: 1.0 }), None]);
+    }
+
+    #[test]
+    fn a_ratio_within_its_noise_is_level() {
+        let cells = ["1.05 ± 5 %", "0.92 ± 8 %", "1.09 ± 2 %", "0.80 ± 5 %"];
+        assert_eq!(cells.map(|cell| Ratio::parse(cell).unwrap().is_level()), [true, true, false, false]);
     }
 }

@@ -1,5 +1,6 @@
 //! `cargo xtask check` only reads, `cargo xtask fix` writes.
 
+mod book;
 mod chart;
 mod evidence;
 mod interface;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::{evidence, release};
+use crate::{book, evidence, release};
 
 pub const README: &str = "README.md";
 /// The README shows this program.
@@ -151,6 +151,9 @@ const HARNESS: &str = "slimcluster-harness";
 /// Only `slimcluster` and the packages above it may use these crates, even in tests.
 const RUNTIMES: &[&str] = &["tokio", "async-std", "smol", "futures", "hyper", "axum", "tower", "mio", "socket2"];
 
+/// The rules read the files whose names end so.
+const ENDS: &[&str] = &[".rs", ".js", ".md", ".toml", ".yaml", ".yml", ".conf", ".hcl", ".service"];
+
 /// The sources, manifests and Markdown pages, by their paths from the root of the repository.
 pub type Tree = BTreeMap<String, String>;
 
@@ -158,7 +161,7 @@ pub type Tree = BTreeMap<String, String>;
 /// If a file cannot be read.
 pub fn repository() -> Tree {
     let files = crate::workspace::files().expect("a readable repository").into_iter();
-    let files = files.filter(|file| [".rs", ".js", ".md", "Cargo.toml"].iter().any(|end| file.ends_with(end)));
+    let files = files.filter(|file| ENDS.iter().any(|end| file.ends_with(end)));
     let read = |file: &str| std::fs::read_to_string(Path::new(crate::ROOT).join(file)).expect(file);
     files.map(|file| (file.clone(), read(&file))).collect()
 }
@@ -180,7 +183,10 @@ pub fn check(tree: &Tree) -> Vec<String> {
         module_heads,
         program,
         citations,
-        links,
+        book::links,
+        book::named_pages,
+        book::redirects,
+        book::recipes,
     ];
     rules.iter().flat_map(|rule| rule(tree)).collect()
 }
@@ -292,7 +298,7 @@ fn sizes(tree: &Tree) -> Vec<String> {
 fn names(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     // This package lists the forbidden names, and the others must name the types of diesel and sea-orm.
-    let exempt = ["xtask/", "compatibility/sqlite-programs/", "torture/drivers/src/with_diesel.rs"];
+    let exempt = ["xtask/", "compatibility/sqlite-programs/", book::RECIPES, "torture/drivers/src/with_diesel.rs"];
     let is_exempt = |path: &str| exempt.iter().any(|start| path.starts_with(start));
     for (path, text) in rust(tree).filter(|(path, _)| !is_exempt(path)) {
         let empty = NAMES.iter().filter(|name| text.contains(**name) || path.contains(&name.to_lowercase()));
@@ -375,43 +381,6 @@ fn citations(tree: &Tree) -> Vec<String> {
         }
     }
     found
-}
-
-/// Each link leads to a file, and to a heading that it has. The book links only to itself, to source files and to the
-/// web, because mdBook shows no other page.
-fn links(tree: &Tree) -> Vec<String> {
-    let mut found = Vec::new();
-    let is_document = |path: &str| path.ends_with(".md") && (path.starts_with("docs/") || !path.contains('/'));
-    for (path, text) in tree.iter().filter(|(path, _)| is_document(path)) {
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = resolved(path, file);
-            if link.contains("://") || !target.ends_with(".md") && !target.ends_with(".rs") {
-                continue;
-            }
-            let leaves_book = path.starts_with("docs/") && !target.starts_with("docs/") && target.ends_with(".md");
-            let has_anchor = |page: &String| anchor.is_empty() || anchors(page).any(|it| it == anchor);
-            if leaves_book || !tree.get(&target).is_some_and(has_anchor) {
-                found.push(format!("{path} links to {link}, which is no page or heading of the book"));
-            }
-        }
-    }
-    found
-}
-
-fn resolved(page: &str, link: &str) -> String {
-    let mut parts: Vec<&str> = page.split('/').collect();
-    if !link.is_empty() {
-        parts.pop();
-        link.split('/').for_each(|part| if part == ".." { _ = parts.pop() } else { parts.push(part) });
-    }
-    parts.join("/")
-}
-
-fn anchors(page: &str) -> impl Iterator<Item = String> {
-    let titles = page.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches(['#', ' ']));
-    let is_dropped = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
-    titles.map(move |title| title.to_lowercase().replace(' ', "-").replace(is_dropped, ""))
 }
 
 fn rust(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
@@ -507,8 +476,5 @@ mod tests {
         assert_eq!(violations(module_heads, "crates/a/src/b/mod.rs", "//! `b/mod.rs`, `c.rs`, `od.rs`"), 2);
         assert_eq!(violations(program, README, "```rust\nfn main() {}\n```"), 1);
         assert_eq!(violations(citations, "a.rs", "// By rules 8, 9: a ruler."), 2);
-        let lost = |text| violations(links, "docs/use/a.md", &format!("## The `b`, too\n{text}"));
-        assert_eq!(lost("[a](../use/a.md#the-b-too), [a](#the-b-too), [c](https://c/c.md)"), 0);
-        assert_eq!(lost("[a](a.md#b), [b](b.md), [a](../a.md), [readme](../../README.md)"), 4);
     }
 }

@@ -26,6 +26,11 @@
 #[doc = include_str!("../guide.md")]
 mod guide {}
 
+/// The page on testing uses both `slimcluster` and the simulator, as the tests of this crate do.
+#[cfg(all(doctest, feature = "http"))]
+#[doc = include_str!("../testing.md")]
+mod testing_guide {}
+
 // The layers, from the top: `http`; the public handles (`queues`, `queue` with `operations`, and `jobs`); the
 // background tasks (`worker`, `rescuer`, `warnings`); `service` and `store`, through which all of them submit commands
 // and read; `state`, the replicated state machine that makes the decisions.

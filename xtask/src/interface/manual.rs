@@ -1,5 +1,7 @@
-//! Generates the book's reference of the program `slimcluster` from its `--help`.
+//! Generates the book's reference of the program `slimcluster` from its `--help`. An option that several commands
+//! share is described once, and the later commands link there.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -14,14 +16,20 @@ const INTRODUCTION: &str = "\
 <!-- `cargo xtask interface programs --add` generates this page. Change the help in crates/cli or crates/options. -->
 
 This page has the `--help` of every command. [Operate a cluster](../operate/operations.md) shows how to install the CLI,
-and which command does which task.
+and how to use it.
+
+## Common options
+
+Most commands call a running cluster, and take these options:
 ";
+const COMMON: &str = "Common options";
 const COLUMNS: usize = 100;
 
 /// Returns whether the page is up to date. [`Mode::Add`] rewrites it.
 pub fn compare(programs: &Programs, mode: Mode) -> Result<bool> {
-    let mut page = INTRODUCTION.to_owned();
-    describe(programs, TOOL, &mut page)?;
+    let mut helps = Vec::new();
+    collect(programs, TOOL, &mut helps)?;
+    let page = page(&helps)?;
     let path = Path::new(crate::ROOT).join(PAGE);
     if mode == Mode::Add {
         std::fs::write(&path, &page)?;
@@ -33,12 +41,100 @@ pub fn compare(programs: &Programs, mode: Mode) -> Result<bool> {
     Ok(is_current)
 }
 
-fn describe(programs: &Programs, command: &str, page: &mut String) -> Result<()> {
-    let help = programs.help(command)?;
-    let level = "#".repeat(command.split(' ').count().max(2));
-    let text: String = help.lines().map(wrapped).collect();
-    write!(page, "\n{level} `{command}`\n\n```text\n{text}```\n")?;
-    subcommands(command, &help).iter().try_for_each(|subcommand| describe(programs, subcommand, page))
+struct Help {
+    command: String,
+    text: String,
+}
+
+fn collect(programs: &Programs, command: &str, helps: &mut Vec<Help>) -> Result<()> {
+    let text = programs.help(command)?;
+    let subcommands = subcommands(command, &text);
+    helps.push(Help { command: command.to_owned(), text });
+    subcommands.iter().try_for_each(|subcommand| collect(programs, subcommand, helps))
+}
+
+fn page(helps: &[Help]) -> Result<String> {
+    let all_parts = || helps.iter().flat_map(|help| parts(&help.text));
+    // The heading under which each option is described.
+    let mut homes = BTreeMap::new();
+    let mut common = String::new();
+    for part in all_parts().filter(|part| option_name(part).is_some()) {
+        let is_common = all_parts().filter(|other| words(other) == words(&part)).count() * 2 > helps.len();
+        if is_common && homes.insert(words(&part), COMMON.to_owned()).is_none() {
+            common += &part;
+        }
+    }
+    let mut page = format!("{INTRODUCTION}\n{}", code_block(&common));
+    helps.iter().try_for_each(|help| describe(help, &mut homes, &mut page))?;
+    Ok(page)
+}
+
+fn describe(help: &Help, homes: &mut BTreeMap<String, String>, page: &mut String) -> Result<()> {
+    let heading = format!("`{}`", help.command);
+    let mut shown = String::new();
+    let mut described_elsewhere = BTreeMap::<String, Vec<String>>::new();
+    for part in parts(&help.text) {
+        if let Some(name) = option_name(&part) {
+            let home = homes.entry(words(&part)).or_insert_with(|| heading.clone());
+            if *home != heading {
+                described_elsewhere.entry(home.clone()).or_default().push(format!("`{name}`"));
+                continue;
+            }
+        }
+        shown += &part;
+    }
+    let level = "#".repeat(help.command.split(' ').count().max(2));
+    write!(page, "\n{level} {heading}\n\n{}", code_block(&shown))?;
+    for (home, names) in described_elsewhere {
+        let anchor = home.to_lowercase().replace('`', "").replace(' ', "-");
+        let introduction = if home == COMMON { "" } else { "Options as in " };
+        write!(page, "\n{}", wrapped(&format!("{introduction}[{home}](#{anchor}): {}.", names.join(", "))))?;
+    }
+    Ok(())
+}
+
+/// Splits a help into options with their descriptions, and other lines. Leaves out `--help`, which every command has.
+fn parts(help: &str) -> Vec<String> {
+    let mut parts: Vec<String> = Vec::new();
+    for line in help.lines() {
+        // In clap's long layout, a description stands under its option, and an empty line may follow.
+        let is_description = line.trim().is_empty() || line.starts_with("        ");
+        match parts.last_mut() {
+            Some(option) if is_description && option_name(option).is_some() => *option += &format!("{line}\n"),
+            _ => parts.push(format!("{line}\n")),
+        }
+    }
+    parts.retain(|part| option_name(part) != Some("--help"));
+    parts
+}
+
+/// Returns the long name, if the part describes an option.
+fn option_name(part: &str) -> Option<&str> {
+    let is_option = part.starts_with("  -") || part.starts_with("      --");
+    part.split_whitespace().take(2).find(|word| is_option && word.starts_with("--"))
+}
+
+/// The same option has other gaps in another command, because clap aligns the descriptions.
+fn words(part: &str) -> String {
+    part.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Drops each heading that has lost all its options, and puts one empty line before the others.
+fn code_block(help: &str) -> String {
+    let lines: Vec<&str> = help.lines().collect();
+    let mut text = String::new();
+    for (number, line) in lines.iter().enumerate() {
+        let begins_section = !line.is_empty() && !line.starts_with(' ');
+        let next_line = lines[number + 1..].iter().find(|next| !next.trim().is_empty());
+        if begins_section && line.ends_with(':') && !next_line.is_some_and(|next| next.starts_with(' ')) {
+            continue;
+        }
+        if begins_section && !text.is_empty() {
+            text = format!("{}\n\n", text.trim_end());
+        }
+        text += &wrapped(line);
+    }
+    format!("```text\n{}\n```\n", text.trim_end())
 }
 
 /// A terminal wraps long lines, but a browser does not. Further lines begin under the description of their option.
@@ -69,5 +165,65 @@ mod tests {
         let long = "x".repeat(COLUMNS - 9);
         assert_eq!(wrapped(&format!("  --a  b {long} c d  ")), format!("  --a  b {long}\n       c d\n"));
         assert_eq!(wrapped("   "), "\n");
+    }
+
+    #[test]
+    fn a_shared_option_is_described_once() {
+        let helps = [
+            ("t a", "      --url  Address\n      --all  Every job\n  -h, --help  Help\n\nExit codes: 0\n"),
+            ("t b", "      --url\n          Address\n\n      --all\n          Every job\n"),
+            ("t c", "      --url    Address\n      --all    Every key\n"),
+            ("t d", "  -h, --help  Help\n"),
+        ];
+        let helps = helps.map(|(command, text)| Help {
+            command: command.to_owned(),
+            text: format!("Usage: {command}\n\nOptions:\n{text}"),
+        });
+        let expected = "
+```text
+      --url  Address
+```
+
+## `t a`
+
+```text
+Usage: t a
+
+Options:
+      --all  Every job
+
+Exit codes: 0
+```
+
+[Common options](#common-options): `--url`.
+
+## `t b`
+
+```text
+Usage: t b
+```
+
+[Common options](#common-options): `--url`.
+
+Options as in [`t a`](#t-a): `--all`.
+
+## `t c`
+
+```text
+Usage: t c
+
+Options:
+      --all    Every key
+```
+
+[Common options](#common-options): `--url`.
+
+## `t d`
+
+```text
+Usage: t d
+```
+";
+        assert_eq!(page(&helps).unwrap(), format!("{INTRODUCTION}{expected}"));
     }
 }

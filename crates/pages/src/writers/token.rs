@@ -36,6 +36,7 @@ use crate::mutants::mutant;
 /// A holder begins transactions for this time, even if other processes wait.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 /// The slice is extended for transactions that already waited at its start. All processes in the queue share this time.
+/// With two waiting processes, the holder therefore stops beginning transactions after 10 to 250 ms.
 const ROTATION_MAX: Duration = Duration::from_millis(500);
 /// The interval of keepalives while others wait for an open transaction.
 const KEEPALIVE_EVERY: Duration = Duration::from_millis(200);
