@@ -116,6 +116,10 @@ impl<J> Queue<J> {
 
     /// Returns a handle whose pushes are refused when the queue would exceed this size. The default is 512 MiB. All
     /// queues of [`Queues`](crate::Queues) together have at most 1 GiB.
+    ///
+    /// The error messages of failed jobs count towards the size, but even a full queue stores them. While they take
+    /// more than 16 KiB plus a quarter of the jobs' total size (about 25 MiB for 100 MiB of jobs), the queue cuts each
+    /// new message to its first 100 bytes.
     #[must_use]
     pub fn with_bytes_max(self, bytes: u64) -> Self {
         // The health warning for a nearly full queue needs this limit, too.

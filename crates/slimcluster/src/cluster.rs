@@ -282,9 +282,10 @@ impl Cluster {
     /// Adds or changes a [tag](crate::ClusterBuilder::tag) of this node until it stops. An empty value removes the
     /// tag. The members, also this one, see the change within about a second.
     ///
-    /// SlimCluster sets three tags itself. `slimcluster.build` carries `Member::build`, the name of the node's build.
-    /// `slimcluster.ops` carries `Member::ops`, the address of the node's separate HTTP port for operators.
-    /// `slimcluster.etcd` carries the URL at which the node serves etcd clients.
+    /// SlimCluster sets tags whose names begin with `slimcluster.` itself. For example, `slimcluster.build` carries
+    /// `Member::build`, the name of the node's build. `slimcluster.ops` carries `Member::ops`, the address of the
+    /// node's separate HTTP port for operators. `slimcluster.etcd` carries the URL at which the node serves etcd
+    /// clients.
     ///
     /// # Errors
     /// The tag has a forbidden character, or all tags would exceed 256 bytes. Nothing changed.
@@ -381,6 +382,10 @@ impl Cluster {
     /// Stops the node and waits for its end, at most ten seconds. A leader gives up its leadership first. The other
     /// nodes expect this one to return, unless its storage is [`Memory`](crate::Memory). If the disk does not answer in
     /// time, [`Cluster::status`] says that this process still holds the storage.
+    ///
+    /// If the leader fails while a stopping voter needs a learner to take its vote, that voter waits for a new leader:
+    /// 2 s by default, and up to 5 s with a longer election timeout. If no leader answers in that time, the node stops
+    /// while it is still a voter.
     ///
     /// A server in [`Cluster::serve_with`] finishes its requests first, which may take five seconds more.
     ///

@@ -235,6 +235,9 @@ pub struct Status {
     pub receiving: Option<Receiving>,
     /// The damage that this node has found in its data since its start, and what it has done about it.
     ///
+    /// A running node continuously rereads its log and snapshots. It reads about 256 KiB per second, so a pass over
+    /// 1 GiB takes 70 minutes.
+    ///
     /// A running node repairs a corrupt log or snapshot by writing a new snapshot, with these limits:
     ///
     /// * If the repair happens on an upgraded node during a deployment, the new snapshot can prevent a rollback to the

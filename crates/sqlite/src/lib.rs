@@ -176,6 +176,10 @@
 //!
 //! * **Limits.** A call is aborted when it reaches its time or memory limit (`docs/reference/limits.md`), or when you
 //!   drop its future. A write whose future was dropped may still have been applied.
+//! * **Precision of the limits.** A query can be interrupted only between two steps of SQLite's virtual machine, so one
+//!   long step can exceed the time limit. The memory limit is less precise if your program uses SQLite before it opens
+//!   its first `Database`. The memory growth of all SQLite connections then counts towards the limit, which is checked
+//!   only between steps.
 //! * **Several statements in one SQL string** are allowed only in a migration, or in a write that begins with
 //!   `PRAGMA foreign_keys`, as the output of `sqlite3 .dump` does. Like a migration, such a write is one transaction,
 //!   and ignores `BEGIN`, `COMMIT` and tuning pragmas.

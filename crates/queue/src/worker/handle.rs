@@ -97,6 +97,19 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
     /// At a graceful shutdown, the worker takes no more jobs. Its handlers get 2 s after [`Hold::lost`] has
     /// returned. A job that has not finished by then goes to another node, and loses no attempt.
     ///
+    /// # Poison jobs
+    ///
+    /// A job that may have crashed its process runs in a *trial*, isolated from other jobs. After the first crash that
+    /// interrupts a job, the job runs again without backoff and alongside other jobs. The interrupted run uses an
+    /// attempt. The job's last attempt is a trial, however; if the crash interrupted the last attempt, that attempt is
+    /// repeated as the trial. After the second crash, which uses no attempt, every further run is a trial. After a
+    /// crash during its trial, the job is dead.
+    ///
+    /// Before a trial, all workers on the node stop taking jobs, and the running jobs get 30 s to finish. The suspected
+    /// job then has the node to itself for up to 30 s. If the trial takes longer, other jobs start alongside it, except
+    /// for jobs that were themselves interrupted by a crash. After blocking other jobs for, say, 40 s, the node starts
+    /// no trial for the next 40 s.
+    ///
     /// # Errors
     /// [`QueueError::Option`] for a setting beyond its limits. Nothing runs.
     ///

@@ -311,6 +311,13 @@ impl ClusterBuilder {
     /// The memory that this process may use, in bytes. Near it, the cluster
     /// [refuses new data](crate::Cluster::check_memory). It has an effect only on Linux, and with consensus.
     ///
+    /// The setting overrides all detected limits. With a very large value, the node never considers itself short of
+    /// memory, and risks an OOM kill.
+    ///
+    /// A voter that is full announces that in its tags, for which it needs 24 free bytes. To free memory, a full node
+    /// also compacts the revision history of the etcd API, keeping the last ten minutes. A restarted node treats all
+    /// existing revisions as new, so it frees nothing this way in its first ten minutes.
+    ///
     /// Default: the environment variable `SLIMCLUSTER_MEMORY_LIMIT`, or the limits of the container and of `ulimit`.
     pub fn memory_limit(mut self, bytes: u64) -> Self {
         self.settings.memory_limit = Some(bytes);
@@ -319,6 +326,9 @@ impl ClusterBuilder {
 
     /// The size of the cache that all SQL databases of this process share, in bytes. Queries are fastest if it holds
     /// the databases. It takes its memory as it fills, and shrinks when the process nears its memory limit.
+    ///
+    /// The process fixes this size when it opens its first database, so a limit that is raised later does not enlarge
+    /// it. The size never exceeds the memory of the host or the container.
     ///
     /// Default: the environment variable `SLIMCLUSTER_SQL_CACHE`, or an eighth of the
     /// [memory limit](ClusterBuilder::memory_limit), or 64 MiB without one.

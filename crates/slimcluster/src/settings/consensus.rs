@@ -131,6 +131,12 @@ impl Raft {
     /// last saved state if that is more. After a restart, it applies only the rest of the log. The limit is 256 MiB.
     ///
     /// The default on a disk is four times the state, but at least 64 and at most 128 MiB. In memory, it is 64 MiB.
+    ///
+    /// The nodes stagger their snapshots: each one starts up to a quarter of this interval late, at a different log
+    /// position. They do not wait for each other, so snapshots can still overlap if the log grows fast.
+    ///
+    /// At startup, a node replays at most 1.25 intervals of log. If the node stopped while writing a snapshot, it also
+    /// replays the entries that arrived during that attempt.
     #[must_use]
     pub fn snapshot_after(mut self, bytes: u64) -> Self {
         self.snapshot_after = bytes.min(SNAPSHOT_AFTER_MAX);

@@ -18,6 +18,16 @@ use crate::error::StartError;
 use crate::{descriptors, log};
 
 /// UDP and TCP on one port number, over IPv4 or IPv6. SWIM uses the datagrams, Raft uses the streams.
+///
+/// If a firewall blocks the port, the nodes log what to open:
+///
+/// * **A node cannot reach its seeds.** After 10 s without finding another node, the node logs its seeds. If a seed
+///   accepts TCP connections, the message also names the UDP port to open.
+/// * **A firewall blocks TCP, but not UDP.** If a live member accepts no connection for about 30 s, the connecting node
+///   logs the TCP port to open.
+/// * **A firewall blocks UDP, but not TCP.** The affected node is declared dead until UDP works again. After about
+///   20 s, that node and the leader log the port to open. Raft is unaffected, so the node still votes, serves requests
+///   and passes its readiness probe. However, `Cluster::members_with` omits the node, and messages are not sent to it.
 #[derive(Clone, Debug)]
 pub struct IpTransport {
     host: String,
