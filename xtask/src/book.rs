@@ -17,6 +17,11 @@ pub fn links(tree: &Tree) -> Vec<String> {
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = resolved(path, file);
+            // A web page of a folder shows its README.
+            let readme = format!("{target}/README.md");
+            if tree.contains_key(&readme) && !has_heading(tree, &readme, anchor) {
+                found.push(format!("{path} links to {link}, which is no heading of {readme}"));
+            }
             if link.contains("://") || !target.ends_with(".md") && !target.ends_with(".rs") {
                 continue;
             }
@@ -104,6 +109,7 @@ mod tests {
         assert_eq!(lost("docs/use/c.md", "# C\n[a](../use/a.md#the-b-too), [c](#c), [d](https://d/d.md)"), 0);
         assert_eq!(lost("docs/use/c.md", "[a](a.md#b), [b](b.md), [a](../a.md), [readme](../../README.md)"), 4);
         assert_eq!(lost("examples/README.md", "[a](../docs/use/a.md), [b](../docs/use/b.md)"), 1);
+        assert_eq!(lost("examples/README.md", "# C\n[c](../examples#c), [d](../examples#d)"), 1);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 mod book;
 mod chart;
+#[cfg(test)]
+mod error_statuses;
 mod evidence;
 mod interface;
 mod recording;

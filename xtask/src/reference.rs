@@ -87,7 +87,7 @@ fn constants<'a>(tree: &'a Tree, prefix: &'a str) -> impl Iterator<Item = &'a st
         .filter(|name| !name.is_empty())
 }
 
-fn listings() -> String {
+pub fn listings() -> String {
     let files = std::fs::read_dir(Path::new(crate::ROOT).join("compatibility/interface")).expect("the listings");
     files.map(|file| std::fs::read_to_string(file.expect("a listing").path()).expect("a readable listing")).collect()
 }

@@ -1,4 +1,5 @@
-//! Every error has the HTTP response that its rustdoc names, also after `?`. This package sees all crates with errors.
+//! The HTTP response of each error, also after `?`. This package sees all crates with errors.
+//! The documentation of each error names the same status, so change both together.
 
 use axum::response::{IntoResponse, Response};
 use slimcluster::*;
