@@ -77,11 +77,12 @@ fn exit_codes(listings: &str) -> BTreeSet<String> {
     listings.lines().filter_map(|line| line.split_once(" exits with ")).map(|(_, code)| format!("| {code} |")).collect()
 }
 
-/// The names in capitals that follow `prefix` in the crates, outside their tests.
+/// The names in capitals that follow `prefix` in the crates, outside their tests and comments.
 fn constants<'a>(tree: &'a Tree, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     let is_source = |path: &str| path.starts_with("crates/") && path.ends_with(".rs") && !path.contains("/tests");
     let texts = tree.iter().filter(move |(path, _)| is_source(path)).map(|(_, text)| rules::without_tests(text));
-    let rests = texts.flat_map(move |text| text.split(prefix).skip(1));
+    let lines = texts.flat_map(str::lines).filter(|line| !line.trim_start().starts_with("//"));
+    let rests = lines.flat_map(move |line| line.split(prefix).skip(1));
     rests
         .filter_map(|rest| rest.split(|c: char| !c.is_ascii_uppercase() && c != '_').next())
         .filter(|name| !name.is_empty())
@@ -113,7 +114,9 @@ slimcluster::Index::next is fn(self: Self) -> Self
 slimcluster agent --key VALUE
 slimcluster agent --help
 slimcluster --unknown (a wrong option) exits with 2";
-    let source = "read(\"SLIMCLUSTER_KEY\"); StatusCode::NOT_FOUND\n#[cfg(test)]\nmod tests { SLIMCLUSTER_TYPO }";
+    let source = "\
+/// An example reads SLIMCLUSTER_OWN.
+read(\"SLIMCLUSTER_KEY\"); StatusCode::NOT_FOUND\n#[cfg(test)]\nmod tests { SLIMCLUSTER_TYPO }";
     let missing = |settings: &str, errors: &str| {
         let files = [("crates/a/src/b.rs", source), (SETTINGS, settings), (ERRORS, errors)];
         check(&files.map(|(path, text)| (path.to_owned(), text.to_owned())).into(), listings).len()

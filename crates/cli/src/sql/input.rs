@@ -88,7 +88,7 @@ pub struct Options {
     ///
     /// Blobs look like x'00ff'.
     ///
-    /// Text is quoted if it could be mistaken for another type. The export puts an apostrophe before text in a numeric
+    /// Text is quoted if it could be read as another type. The export puts an apostrophe before text in a numeric
     /// column, and before text that a spreadsheet would run as a formula. The import removes such an apostrophe,
     /// whichever program wrote the file: '+49 becomes +49.
     #[arg(long, value_name = "FILE", value_parser = values::path(), conflicts_with = "sql")]
