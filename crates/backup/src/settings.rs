@@ -78,7 +78,9 @@ impl Backups {
             (Some(key), None) => checked_keys(KEY, Key::list(&key)),
             (None, Some(file)) => checked_keys(KEY_FILE, read_key_file(&file)),
             (Some(_), Some(_)) => checked_keys(KEY, Err(format!("{KEY_FILE} is set too; set only one of them"))),
-            (None, None) => Err(missing(KEY, "give the key of the backups. `slimcluster key` prints a new one".into())),
+            (None, None) => {
+                Err(missing(KEY, "give the key of the backups. For a new target, `slimcluster key` prints one".into()))
+            }
         };
         let mut backups = Backups::with_keys(&place, keys?)?;
         backups.is_from_variables = true;
