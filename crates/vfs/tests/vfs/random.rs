@@ -22,12 +22,14 @@ impl Random {
     fn statement(&mut self) -> String {
         let (k, few, bits) = (self.below(400), self.below(3), self.below(17));
         let body = format!("printf('%0{}d', {k})", 1 + self.below(1 << bits));
+        // Before SQLite 3.53, an aborted insert into FTS5 keeps its read lock, which blocks the plain file's writers.
+        let abort = if rusqlite::version_number() >= 3_053_000 { "ABORT" } else { "IGNORE" };
         match self.below(32) {
             0..=4 => format!("INSERT INTO t (k, body) VALUES ({k}, {body}) RETURNING id"),
             5 | 6 => format!(
                 "WITH RECURSIVE n(i) AS (SELECT {k} UNION ALL SELECT i + 1 FROM n LIMIT 60)
                  INSERT OR {} INTO t (k, body) SELECT i, {body} FROM n",
-                ["REPLACE", "ABORT", "FAIL"][few as usize]
+                ["REPLACE", abort, "FAIL"][few as usize]
             ),
             7 => format!("UPDATE t SET body = {body} WHERE k % 3 = {few}"),
             8 => "UPDATE t SET k = k + 1".to_owned(),
