@@ -68,8 +68,11 @@ async fn a_failed_temporary_file_fails_the_whole_transaction() {
     let data = tempfile::tempdir().unwrap();
     let copies = copies_in(1, data.path()).await;
     let db = connect(&copies[0]);
-    run(&db, &format!("{}; CREATE TABLE steps (a)", fill(1_500)));
+    run(&db, &format!("CREATE TABLE steps (a); {}", fill(1_500)));
     assert_eq!(one::<i64>(&db, SORT), 1_500);
+    // A checkpoint that misses its folder would make the whole database unusable.
+    wait_until(|| main_file(data.path(), 0).metadata().is_ok_and(|file| file.len() >= 1_500_000));
+    wait_until_checkpoint_ends(data.path());
     let folder = main_file(data.path(), 0).parent().unwrap().to_owned();
     for first in ["INSERT INTO steps VALUES ('debit')", "SELECT * FROM steps"] {
         run(&db, &format!("BEGIN; {first}"));

@@ -13,8 +13,7 @@ async fn an_open_query_keeps_its_rows_while_their_cached_blocks_are_replaced() {
         writer.execute("UPDATE t SET a = ?", [&text]).unwrap();
         let in_main_file = || std::fs::read(main_file(data.path(), 0)).unwrap().into_iter();
         wait_until(|| in_main_file().filter(|byte| *byte == letter as u8).count() >= 1_500_000);
-        let names = || main_file(data.path(), 0).parent().unwrap().read_dir().unwrap().flatten();
-        wait_until(|| names().all(|file| !file.file_name().to_string_lossy().starts_with("blocks-")));
+        wait_until_checkpoint_ends(data.path());
         // The next commit drops the layer that the checkpoint has copied.
         run(&writer, "INSERT INTO other VALUES (1)");
         text

@@ -127,6 +127,12 @@ fn wait_until(holds: impl FnMut() -> bool) {
     slimcluster_harness::until(HANG, "a condition", holds);
 }
 
+/// The checkpoint of a large commit on the first copy ends by deleting the file of that commit's blocks.
+fn wait_until_checkpoint_ends(data: &Path) {
+    let names = || main_file(data, 0).parent().unwrap().read_dir().unwrap().flatten();
+    wait_until(|| names().all(|file| !file.file_name().to_string_lossy().starts_with("blocks-")));
+}
+
 fn has_metric(node: &Cluster, column: &str, value: u64) -> bool {
     node.metrics().to_string().contains(&format!("slimcluster_database_{column}{{database=\"shop\"}} {value}\n"))
 }
