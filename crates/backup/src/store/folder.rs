@@ -28,9 +28,12 @@ pub(super) struct Folder {
     root: PathBuf,
     retry_policy: RetryPolicy,
     calls: Arc<Semaphore>,
-    /// The device and the inode of the root at the last call.
-    identity: Arc<Mutex<Option<(u64, u64)>>>,
+    /// The identity of the root at the last call.
+    identity: Arc<Mutex<Option<Identity>>>,
 }
+
+/// The device and the inode of a folder.
+type Identity = (u64, u64);
 
 impl Folder {
     pub fn new(root: &Path, retry_policy: RetryPolicy) -> Self {
@@ -57,17 +60,13 @@ impl Folder {
             let permit = Arc::clone(&self.calls).acquire_owned().await;
             crate::thread::blocking(move || {
                 let _permit = permit;
-                let now = fs::metadata(&root).map(|it| (it.dev(), it.ino())).map_err(|it| with_remedy(&root, &it))?;
-                // After a remount, this may be another folder. The error makes the caller check the target again before
-                // it writes more.
-                let previous = identity.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
-                if previous.is_some_and(|previous| previous != now) {
-                    return Err(BackupError::Place(format!(
-                        "{} was replaced, or its mount was: check that the right volume is mounted",
-                        root.display()
-                    )));
-                }
-                work(&path).map_err(|error| with_remedy(&path, &error))
+                let before = identify(&root)?;
+                let previous = identity.lock().unwrap_or_else(PoisonError::into_inner).replace(before);
+                check_same(&root, previous.unwrap_or(before), before)?;
+                let result = work(&path);
+                // If the root has gone meanwhile, an object that was not found may exist, and a new one may be lost.
+                check_same(&root, before, identify(&root)?)?;
+                result.map_err(|error| with_remedy(&path, &error))
             })
             .await
         };
@@ -84,7 +83,9 @@ impl Folder {
 
 impl TargetStore for Folder {
     fn put<'a>(&'a self, path: &'a str, bytes: Vec<u8>) -> LocalBoxFuture<'a, Result<()>> {
+        let root = self.root.clone();
         Box::pin(self.call(path, bytes.len() as u64, move |path| {
+            create_folder(&root, parent(path))?;
             let mut unfinished = path.as_os_str().to_owned();
             unfinished.push(TEMPORARY_SUFFIX);
             // Remove the temporary file after a failure, because the disk may be full.
@@ -149,9 +150,22 @@ impl TargetStore for Folder {
     }
 }
 
+fn identify(root: &Path) -> Result<Identity> {
+    fs::metadata(root).map(|it| (it.dev(), it.ino())).map_err(|error| with_remedy(root, &error))
+}
+
+/// After a remount, the root may be another folder. The error makes the caller check the target again before it writes
+/// more.
+fn check_same(root: &Path, earlier: Identity, now: Identity) -> Result<()> {
+    if earlier == now {
+        return Ok(());
+    }
+    let root = root.display();
+    Err(BackupError::Place(format!("{root} was replaced, or its mount was: check that the right volume is mounted")))
+}
+
 /// Writes and syncs the temporary file `unfinished`, and renames it to `path`.
 fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
-    create_folder(parent(path))?;
     let mut file = File::create(unfinished)?;
     bytes.chunks(SYNCED_BYTES).try_for_each(|piece| file.write_all(piece).and_then(|()| file.sync_data()))?;
     drop_cache(&file);
@@ -159,14 +173,17 @@ fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_folder(parent(path))
 }
 
-/// Like `create_dir_all`, and syncs the parent of each new folder, so that a crash cannot lose it.
-fn create_folder(folder: &Path) -> io::Result<()> {
-    if folder.try_exists()? {
+/// Creates `folder` and its missing parents below `root`. Syncs the parent of each, so that a crash cannot lose it.
+fn create_folder(root: &Path, folder: &Path) -> io::Result<()> {
+    if folder == root || folder.try_exists()? {
         return Ok(());
     }
-    create_folder(parent(folder))?;
-    fs::create_dir_all(folder)?;
-    sync_folder(parent(folder))
+    create_folder(root, parent(folder))?;
+    // `create_dir_all` would also create a root that has just vanished.
+    match fs::create_dir(folder) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => sync_folder(parent(folder)),
+    }
 }
 
 /// Some network file systems cannot sync a folder, and need not.
@@ -219,4 +236,43 @@ fn with_remedy(path: &Path, error: &io::Error) -> BackupError {
         _ => "check the disk or the file server",
     };
     BackupError::Place(format!("{}: {error}; {remedy}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_root_is_not_created_for_its_subfolders() {
+        let data = tempfile::tempdir().unwrap();
+        for name in ["plain", "slash/", "dot/."] {
+            let root = data.path().join(name);
+            let nested = root.join("log/1");
+            assert_eq!(create_folder(&root, &nested).unwrap_err().kind(), ErrorKind::NotFound);
+            assert!(!root.exists());
+            fs::create_dir(root.components().as_path()).unwrap();
+            create_folder(&root, &nested).unwrap();
+            assert!(nested.is_dir());
+        }
+    }
+
+    #[tokio::test]
+    async fn an_object_is_not_reported_missing_if_its_root_goes_during_the_call() {
+        for (is_replaced, remedy) in [(false, "or mount it"), (true, "was replaced")] {
+            let data = tempfile::tempdir().unwrap();
+            let [root, away] = ["place", "away"].map(|name| data.path().join(name));
+            fs::create_dir(&root).unwrap();
+            let folder = Folder::new(&root, RetryPolicy::default());
+            folder.put("log/1", vec![1]).await.unwrap();
+            let open = move |path: &Path| {
+                fs::rename(&root, away)?;
+                if is_replaced {
+                    fs::create_dir(&root)?;
+                }
+                if_present(File::open(path))
+            };
+            let error = folder.call("log/1", 0, open).await.unwrap_err().to_string();
+            assert!(error.contains(remedy), "{error}");
+        }
+    }
 }
