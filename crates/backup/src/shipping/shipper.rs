@@ -120,6 +120,7 @@ impl<'a> Shipper<'a> {
     async fn ship(&self, tail: &mut LogTail, hold: &Hold) -> Result<(), TurnEnd> {
         let cluster = &self.context.cluster;
         let mut shipped = Instant::now();
+        let mut is_in_gap = false;
         // `Claimed` is the least access that allows writing to the target.
         while self.context.has_access(Access::Claimed) && hold.is_held() {
             let began = Instant::now();
@@ -127,6 +128,10 @@ impl<'a> Shipper<'a> {
             else {
                 // Log compaction has discarded the next entry.
                 self.skip_compacted(tail)?;
+                // A skip may reach another discarded entry. The next one then only widens the same gap.
+                if !std::mem::replace(&mut is_in_gap, true) {
+                    self.lag.stats().gaps += 1;
+                }
                 continue;
             };
             // `runs` are the entries. Further ones are committed, but this node hands out only those that it has
@@ -140,7 +145,7 @@ impl<'a> Shipper<'a> {
             // `is_idle` means that the entries only renew the leases of locks, and change no data.
             let is_due = !log.is_idle || log.has_more || shipped.elapsed() >= IDLE_EVERY;
             for part in tail.append(self.repository, if is_due { &log.runs } else { &[] }).await? {
-                shipped = began;
+                (shipped, is_in_gap) = (began, false);
                 self.lag.stats().sent_bytes += part.bytes;
                 self.unaudited.update(|before| Unaudited { count: before.count + 1, last: part.last });
                 self.has_unaudited_writes.update(|has| has || !log.is_idle);
@@ -174,7 +179,6 @@ impl<'a> Shipper<'a> {
         let cause = "were discarded by log compaction before they were shipped, so you cannot restore to a time in \
                      this gap. A new base backup will cover later times";
         log!(WARN, node = cluster.node_name(), "the entries {first} to {last} {cause}");
-        self.lag.stats().gaps += 1;
         self.coverage.borrow_mut().note_gap(last);
         tail.skip_to(last);
         Ok(())
