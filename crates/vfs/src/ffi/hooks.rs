@@ -330,11 +330,25 @@ impl Hooks {
             self.has_failed.set(true);
             self.has_failed_write.set(true);
         }
+        self.release_leaked_read_lock(statement);
         // After a failure in an inner statement, the outer one still runs. Its end updates the tracker.
         if !(self.has_failed.get() && self.is_inner(statement)) {
             self.track_transaction();
         }
         self.maybe_note_pause(statement);
+    }
+
+    /// Before SQLite 3.53, the rollback of a write to an FTS5 table can leave the read lock held. The next query would
+    /// then read that old version. The end of any read releases the lock, so this runs one.
+    fn release_leaked_read_lock(&self, ended: *mut sqlite3_stmt) {
+        // SAFETY: see `Hooks`. The statement lives during its event.
+        let is_idle_after_write = unsafe {
+            sqlite3_stmt_readonly(ended) == 0 && !self.is_in_transaction() && running(self.connection).next().is_none()
+        };
+        if is_idle_after_write && self.with_session(|session| session.is_reading()) == Some(true) {
+            // Unlike a `SELECT`, this does not load the schema first, which would take a second lock.
+            self.run(c"PRAGMA main.schema_version");
+        }
     }
 
     /// Whether the statement runs within a step of another one.

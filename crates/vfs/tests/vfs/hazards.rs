@@ -120,3 +120,23 @@ async fn vacuum_into_takes_the_write_lock_from_no_writer() {
     run(&writer, "COMMIT");
     assert_eq!(count(&Connection::open(path).unwrap()), 1);
 }
+
+/// Only SQLite before 3.53 has this bug, so `.ci/floors` is the run that can fail.
+#[tokio::test]
+async fn a_query_after_an_aborted_write_to_a_full_text_index_sees_later_commits() {
+    let copies = copies(1).await;
+    let other = connect(&copies[0]);
+    run(
+        &other,
+        "CREATE TABLE t (a UNIQUE); CREATE VIRTUAL TABLE words USING fts5(text);
+         CREATE TRIGGER index_words AFTER INSERT ON t BEGIN INSERT INTO words VALUES (new.a); END",
+    );
+    let inserts = ["INSERT", "BEGIN; INSERT OR ROLLBACK", "BEGIN; CREATE TABLE u (a); INSERT OR ROLLBACK"];
+    for (rows, insert) in (1..).zip(inserts) {
+        let db = connect(&copies[0]);
+        let error = db.execute_batch(&format!("{insert} INTO t VALUES ('a'), ('a')")).unwrap_err();
+        assert_eq!(error.to_string(), "UNIQUE constraint failed: t.a");
+        run(&other, &format!("INSERT INTO t VALUES ({rows})"));
+        assert_eq!(count(&db), rows, "{insert}");
+    }
+}
