@@ -8,7 +8,8 @@ use axum::http::{Request, StatusCode};
 use axum::routing::any;
 use futures_util::future::try_join_all;
 use tokio::net::TcpListener;
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, watch};
+use tokio::time::timeout;
 use tower::ServiceExt as _;
 
 use super::*;
@@ -133,13 +134,20 @@ async fn a_post_that_only_reads_gets_no_answer_from_a_leader_that_is_cut_off() {
 #[tokio::test]
 async fn writes_go_to_the_leader_once_it_has_the_layer() {
     let (copies, leader, follower) = with_table().await;
+    let (probes, mut probed) = watch::channel(0);
+    let (of_leader, current) = watch::channel(Router::new());
+    let server = Router::new()
+        .route("/livez", any(async move || probes.send_modify(|count| *count += 1)))
+        .fallback(move |request: Request<Body>| current.borrow().clone().oneshot(request));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     copies.node(leader).advertise_http(Some(listener.local_addr().unwrap().to_string()));
-    wait_until(|| copies.node(follower).leader().is_some_and(|leader| leader.http.is_some()));
+    tokio::spawn(axum::serve(listener, server).into_future());
     let of_follower = service(&copies, follower);
+    // A write also stays on its node until a probe has passed. The second probe shows that the first one has.
+    timeout(HANG, probed.wait_for(|count| *count >= 2)).await.unwrap().unwrap();
     assert_eq!(ask(&of_follower, "POST", INSERT).await, (200, format!("{follower} 1")));
 
-    tokio::spawn(axum::serve(listener, service(&copies, leader)).into_future());
+    of_leader.send(service(&copies, leader)).unwrap();
     wait_until(|| copies.node(follower).members_with("slimcluster.sql", "layer").len() == 2);
     assert_eq!(ask(&of_follower, "POST", INSERT).await, (200, format!("{leader} 2")));
     assert_eq!(ask(&of_follower, "GET", INSERT).await, (200, format!("{follower} 3")));
