@@ -84,7 +84,8 @@ kinds! {
     KeysFull = "keys_full", true, "Delete keys, or let them expire";
     /// A state machine on disk lacks its state on this node, or its disk has no space.
     StateOnDisk = "state_on_disk", true,
-        "A full disk needs space. A missing or damaged state comes from another node; if none has it, restore a backup";
+        "A full disk needs space. A missing or damaged state comes from another node. If none has it, put the files \
+         back and restart this node, or else restore a backup";
     /// A voter has stopped in order.
     VoterStopped = "voter_stopped", false, "Stop no other voter until it is back, or remove it";
     /// A voter does not answer the leader.

@@ -12,10 +12,11 @@ const SUM: &str =
     "SELECT count(*), sum(length(name)) FROM accounts WHERE (SELECT * FROM pragma_integrity_check) = 'ok'";
 
 /// A cluster whose logs no longer begin with the first command.
-async fn with_short_log() -> TestCluster<Database> {
-    let settings = |_, node: slimcluster::ClusterBuilder| node.consensus(Raft::nodes(3).snapshot_after(64 << 10));
+async fn with_short_log(count: usize) -> TestCluster<Database> {
+    let raft = move || Raft::nodes(count).snapshot_after(64 << 10);
+    let settings = move |_, node: slimcluster::ClusterBuilder| node.consensus(raft());
     let attach = |node: Cluster| async move { Ok(builder().attach(&node).await?) };
-    let cluster = TestCluster::start_with(3, settings, attach).await.unwrap();
+    let cluster = TestCluster::start_with(count, settings, attach).await.unwrap();
     let name = "x".repeat(20_000);
     while cluster.nodes().any(|node| node.status().snapshot.is_none() || node.status().log.first.0 < 50) {
         cluster[0].execute("INSERT INTO accounts (name) VALUES (random() || ?)", [&name]).await.unwrap();
@@ -42,7 +43,7 @@ async fn assert_repaired(cluster: &TestCluster<Database>, node: usize, expected:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_node_and_a_damaged_file_get_the_state_from_a_peer() {
-    let mut cluster = with_short_log().await;
+    let mut cluster = with_short_log(3).await;
     let expected = cluster[0].query_one(SUM, ()).await.unwrap();
     cluster.wipe(2).await.unwrap();
     cluster.restart(2).await.unwrap();
@@ -60,6 +61,22 @@ async fn a_wiped_node_and_a_damaged_file_get_the_state_from_a_peer() {
     std::fs::remove_dir_all(path.parent().unwrap()).unwrap();
     cluster.restart(2).await.unwrap();
     assert_repaired(&cluster, 2, expected).await;
+}
+
+/// A backup would lack the newest writes, so the remedy must name the restart first.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_whose_folder_has_returned_needs_only_a_restart() {
+    let mut cluster = with_short_log(1).await;
+    let expected = cluster[0].query_one(SUM, ()).await.unwrap();
+    let folder = file_of(&cluster[0]).await.parent().unwrap().to_owned();
+    let away = folder.with_extension("away");
+    std::fs::rename(&folder, &away).unwrap();
+    wait_for_problem(cluster.node(0), ProblemKind::StateOnDisk, true).await;
+    assert!(ProblemKind::StateOnDisk.remedy().contains("put the files back and restart this node, or else restore"));
+
+    std::fs::rename(&away, &folder).unwrap();
+    cluster.restart(0).await.unwrap();
+    assert_repaired(&cluster, 0, expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
