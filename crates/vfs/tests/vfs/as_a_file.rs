@@ -66,15 +66,12 @@ async fn a_failed_temporary_file_fails_the_whole_transaction() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let copies = copies_in(1, data.path()).await;
-    let db = connect(&copies[0]);
-    run(&db, &format!("CREATE TABLE steps (a); {}", fill(1_500)));
-    assert_eq!(one::<i64>(&db, SORT), 1_500);
-    // A checkpoint that misses its folder would make the whole database unusable.
-    wait_until(|| main_file(data.path(), 0).metadata().is_ok_and(|file| file.len() >= 1_500_000));
-    wait_until_checkpoint_ends(data.path());
+    let mut copies = copies_in(1, data.path()).await;
+    run(&connect(&copies[0]), &format!("CREATE TABLE steps (a); {}", fill(1_500)));
     let folder = main_file(data.path(), 0).parent().unwrap().to_owned();
     for first in ["INSERT INTO steps VALUES ('debit')", "SELECT * FROM steps"] {
+        let db = connect(&copies[0]);
+        assert_eq!(one::<i64>(&db, SORT), 1_500);
         run(&db, &format!("BEGIN; {first}"));
         std::fs::rename(&folder, data.path().join("away")).unwrap();
         let sorted = db.query_row(SORT, (), |_| Ok(()));
@@ -82,8 +79,13 @@ async fn a_failed_temporary_file_fails_the_whole_transaction() {
         assert!(cause(sorted).is_some());
         assert_eq!(cause(db.execute_batch("INSERT INTO steps VALUES ('credit')")), Some(Cause::Interrupted));
         assert!(db.execute_batch("COMMIT").is_err());
+
+        // If the node's background work has missed the folder too, the database is unusable until a restart.
+        drop(db);
+        copies.restart(0).await.unwrap();
+        copies.ready().await.unwrap();
+        assert_eq!(one::<i64>(&connect(&copies[0]), "SELECT count(*) FROM steps"), 0);
     }
-    assert_eq!(one::<i64>(&db, "SELECT count(*) FROM steps"), 0);
 }
 
 #[cfg(target_os = "linux")]
