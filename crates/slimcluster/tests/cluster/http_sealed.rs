@@ -1,4 +1,4 @@
-//! Forwarding between nodes with a key. All their traffic passes through taps, which carry no datagrams.
+//! Forwarding between nodes with a key. Their traffic usually passes through taps, which carry no datagrams.
 #![cfg(target_os = "linux")]
 
 use std::net::SocketAddr;
@@ -85,6 +85,15 @@ fn app(cluster: &Cluster, rig: Arc<Rig>) -> Router {
 
 impl Pair {
     async fn start(key: Option<&str>) -> Pair {
+        Pair::start_with(key, true).await
+    }
+
+    /// Without datagrams, each node replaces its links once, to announce its HTTP address. That can lose a message.
+    async fn start_without_taps(key: Option<&str>) -> Pair {
+        Pair::start_with(key, false).await
+    }
+
+    async fn start_with(key: Option<&str>, has_taps: bool) -> Pair {
         let rig = Arc::new(Rig {
             traffic: Mutex::default(),
             steps: Barrier::new(2),
@@ -93,14 +102,16 @@ impl Pair {
         });
         let mut pair = Pair { nodes: Vec::new(), http: Vec::new(), rig };
         let ports = [free_port(), free_port()];
+        let host = if has_taps { "127.0.0.2" } else { "127.0.0.1" };
         for (at, raft) in [Raft::nodes(1), Raft::nodes(1).never_votes()].into_iter().enumerate() {
             let [own, http] = [ports[at], free_port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+            let advertised = async |to| if has_taps { tap(to, &pair.rig).await } else { to.to_string() };
             let node = Cluster::builder("tapped")
                 .node_name(format!("n{at}"))
                 .transport(IpTransport::port(own.port()))
-                .advertise(tap(own, &pair.rig).await)
-                .advertise_http(tap(http, &pair.rig).await)
-                .membership(StaticMembers::new(ports.map(|port| format!("127.0.0.2:{port}"))))
+                .advertise(advertised(own).await)
+                .advertise_http(advertised(http).await)
+                .membership(StaticMembers::new(ports.map(|port| format!("{host}:{port}"))))
                 .consensus(patient(raft))
                 .storage(Memory)
                 .handle_signals(false);
@@ -200,7 +211,7 @@ async fn a_handler_outlives_the_node_that_has_forwarded_its_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_leaves_cancels_its_handler_on_whichever_node_it_runs() {
     for key in [Some(KEY), None] {
-        let pair = Pair::start(key).await;
+        let pair = Pair::start_without_taps(key).await;
         for node in 0..2 {
             let client = pair.send(node, "POST /hold", "", "tea").await;
             within("the handler", pair.rig.steps.wait()).await;
