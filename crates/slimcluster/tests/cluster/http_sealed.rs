@@ -88,8 +88,9 @@ impl Pair {
         Pair::start_with(key, true).await
     }
 
-    /// Without datagrams, each node replaces its links once, to announce its HTTP address. That can lose a message.
-    async fn start_without_taps(key: Option<&str>) -> Pair {
+    /// Uses SWIM, and so no taps. With static members, a node replaces its links to announce its server, which can lose
+    /// a message.
+    async fn start_with_gossip(key: Option<&str>) -> Pair {
         Pair::start_with(key, false).await
     }
 
@@ -102,7 +103,7 @@ impl Pair {
         });
         let mut pair = Pair { nodes: Vec::new(), http: Vec::new(), rig };
         let ports = [free_port(), free_port()];
-        let host = if has_taps { "127.0.0.2" } else { "127.0.0.1" };
+        let peers = ports.map(|port| format!("127.0.0.{}:{port}", if has_taps { 2 } else { 1 }));
         for (at, raft) in [Raft::nodes(1), Raft::nodes(1).never_votes()].into_iter().enumerate() {
             let [own, http] = [ports[at], free_port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
             let advertised = async |to| if has_taps { tap(to, &pair.rig).await } else { to.to_string() };
@@ -111,10 +112,11 @@ impl Pair {
                 .transport(IpTransport::port(own.port()))
                 .advertise(advertised(own).await)
                 .advertise_http(advertised(http).await)
-                .membership(StaticMembers::new(ports.map(|port| format!("{host}:{port}"))))
                 .consensus(patient(raft))
                 .storage(Memory)
                 .handle_signals(false);
+            let peers = peers.clone();
+            let node = if has_taps { node.membership(StaticMembers::new(peers)) } else { node.seeds(peers) };
             let node = key.into_iter().fold(node, |node, key| node.key(key)).start().await.unwrap();
             status(&node, "readiness", |status| status.ready).await;
             let (served, rig) = (node.clone(), Arc::clone(&pair.rig));
@@ -211,7 +213,7 @@ async fn a_handler_outlives_the_node_that_has_forwarded_its_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_leaves_cancels_its_handler_on_whichever_node_it_runs() {
     for key in [Some(KEY), None] {
-        let pair = Pair::start_without_taps(key).await;
+        let pair = Pair::start_with_gossip(key).await;
         for node in 0..2 {
             let client = pair.send(node, "POST /hold", "", "tea").await;
             within("the handler", pair.rig.steps.wait()).await;
