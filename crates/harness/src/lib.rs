@@ -14,7 +14,7 @@ pub use nodes::{Node, Nodes};
 pub use ports::{free_address, free_port, free_ports};
 pub use process::{Process, command};
 pub use rustix::process::Signal;
-pub use this_test::{leave_out, ran_in_own_process, ran_with_variables};
+pub use this_test::{leave_out, limit_descriptors, ran_in_own_process, ran_with_variables};
 #[cfg(feature = "tokio")]
 pub use wait::eventually;
 pub use wait::{LOOK_INTERVAL, Sight, try_until, until};

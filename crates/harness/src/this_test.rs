@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::process::Command;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
 const IN_OWN_PROCESS: &str = "TEST_IN_OWN_PROCESS";
 
 /// Runs the calling test again in a new process, where this function returns `false`. The caller returns after `true`.
@@ -35,18 +37,34 @@ pub fn ran_with_variables(variables: &[(&str, &str)]) -> bool {
     let ended = again.args(["--exact", &name()]).env(IN_OWN_PROCESS, "1").output().expect("this program starts");
     let said = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success() && said.contains("ok. 1 passed"), "{}\n{said}", ended.status);
+    said.lines().filter(|line| line.starts_with("LEFT OUT: ")).for_each(say);
     true
 }
 
-/// Says that a program is missing, so that no test passes silently.
+/// Sets the soft limit of file descriptors for this process and its later children, as far as the hard limit allows.
+/// Returns the new limit, so that the test can scale its load.
+///
+/// # Panics
+/// If the system refuses. macOS may refuse more than 10,240.
+pub fn limit_descriptors(wanted: u64) -> u64 {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let limit = wanted.min(maximum.unwrap_or(u64::MAX));
+    setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum }).expect("a limit below the hard one");
+    limit
+}
+
+/// Says that a program or a resource is missing, so that no test passes silently.
 ///
 /// # Panics
 /// If `TOOLS_REQUIRED` is 1, as in the scripts of `.ci`.
 pub fn leave_out(missing: &str) {
     assert!(!std::env::var("TOOLS_REQUIRED").is_ok_and(|value| value == "1"), "this test needs {missing}");
-    // The test harness would hide `eprintln!`.
-    let line = format!("LEFT OUT: the part of {} that needs {missing}\n", name());
-    std::io::stderr().write_all(line.as_bytes()).expect("an open standard error");
+    say(&format!("LEFT OUT: the part of {} that needs {missing}", name()));
+}
+
+/// The test harness would hide `eprintln!`.
+fn say(line: &str) {
+    std::io::stderr().write_all(format!("{line}\n").as_bytes()).expect("an open standard error");
 }
 
 fn name() -> String {

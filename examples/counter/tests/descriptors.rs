@@ -5,18 +5,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use slimcluster_harness::{Client, Nodes, until};
+use slimcluster_harness::{Client, Nodes, limit_descriptors, until};
 
 /// Only a blocked node takes this long.
 const PATIENCE: Duration = Duration::from_secs(20);
 const IDLE_CLIENTS: u64 = 2_000;
-
-/// Limits the file descriptors of this process, and of each process that it starts from now on.
-fn limit_descriptors(count: u64) {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: Some(count), maximum }).unwrap();
-}
+/// The test needs these beside those of its idle clients.
+const OWN_DESCRIPTORS: u64 = 64;
 
 fn wait_for_leader(nodes: &Nodes) {
     until(PATIENCE, "a leader", || nodes.iter().all(|node| node.view().is_some_and(|view| view["leader"].is_string())));
@@ -46,7 +41,7 @@ fn idle_clients_do_not_block_others() {
     for node in nodes.iter_mut() {
         node.start().unwrap();
     }
-    limit_descriptors(IDLE_CLIENTS + 256);
+    let idle_clients = limit_descriptors(IDLE_CLIENTS + OWN_DESCRIPTORS) - OWN_DESCRIPTORS;
     wait_for_leader(&nodes);
     let mut value = 0;
     count_up(&nodes, &mut value);
@@ -56,7 +51,7 @@ fn idle_clients_do_not_block_others() {
     let clients = nodes.iter().flat_map(|node| requests.map(|request| (node.http(), request)));
     let everyone: Vec<(SocketAddr, &str)> = clients.chain(links(&nodes).into_iter().map(|link| (link, ""))).collect();
     let mut idle = Vec::new();
-    for (number, (address, request)) in (0..IDLE_CLIENTS).zip(everyone.into_iter().cycle()) {
+    for (number, (address, request)) in (0..idle_clients).zip(everyone.into_iter().cycle()) {
         let mut client = TcpStream::connect(address).unwrap();
         // The node may have closed the connection already.
         let _ = client.write_all(request.as_bytes());

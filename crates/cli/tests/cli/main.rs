@@ -70,3 +70,8 @@ fn output_of(command: &mut Command) -> Result<String, String> {
 fn assert_says(text: impl AsRef<str>, expected: &str) {
     assert!(text.as_ref().contains(expected), "{expected:?} is not in {:?}", text.as_ref());
 }
+
+#[cfg(not(target_os = "linux"))]
+#[test]
+#[ignore = "LEFT OUT: `hosts` and `memory` need Linux, for namespaces and a memory limit"]
+fn modules_for_linux() {}

@@ -110,6 +110,7 @@ async fn a_full_store_takes_deletes_and_compacts_by_itself_after_ten_minutes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "LEFT OUT: needs Linux, for a memory limit")]
 async fn without_memory_the_store_cannot_grow_but_can_shrink() {
     static LIMIT: AtomicU64 = AtomicU64::new(1 << 40);
     let setup = |cluster| async move { Ok(Port::at(serve(&cluster, |builder| builder)).await) };

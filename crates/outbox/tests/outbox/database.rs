@@ -184,6 +184,7 @@ async fn a_row_has_one_job_after_a_long_stop_and_one_in_a_cluster_that_imports_i
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LEFT OUT: needs Linux, for a memory limit")]
 async fn full_memory_stops_every_kind_of_push_and_lets_jobs_end() {
     static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
     let mut test = TestCluster::start_with(1, |_, node| node.memory_limit(LIMIT.load(Relaxed)), attach).await.unwrap();

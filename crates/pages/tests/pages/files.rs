@@ -161,7 +161,7 @@ fn a_start_on_a_full_disk_takes_no_more_space_with_each_attempt() {
 }
 
 /// Linux cannot read a folder, and cannot sync `/proc`.
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "LEFT OUT: needs Linux, for /proc")]
 #[test]
 fn a_failed_read_is_damage_and_a_failed_sync_is_a_failure() {
     use slimcluster_pages::File as _;

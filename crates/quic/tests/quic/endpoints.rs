@@ -120,7 +120,7 @@ fn garbage_does_no_harm() {
 }
 
 // Only Linux has 127.0.0.2 without further setup.
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "LEFT OUT: needs Linux, for 127.0.0.2")]
 #[test]
 fn a_node_on_all_interfaces_is_reached_at_its_second_address() {
     run(async {

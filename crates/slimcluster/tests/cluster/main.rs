@@ -57,3 +57,8 @@ mod transports;
 mod upgrades;
 #[cfg(feature = "http")]
 mod web_sockets;
+
+#[cfg(not(target_os = "linux"))]
+#[test]
+#[ignore = "LEFT OUT: `http_sealed` and `memory_limit` need Linux, for 127.0.0.2 and a memory limit"]
+fn modules_for_linux() {}

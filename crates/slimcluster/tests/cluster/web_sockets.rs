@@ -2,9 +2,8 @@
 
 use axum::extract::WebSocketUpgrade;
 use axum::{Router, routing::get};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slimcluster::testing::TestCluster;
-use slimcluster_harness::ran_in_own_process;
+use slimcluster_harness::{leave_out, limit_descriptors, ran_in_own_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -18,6 +17,9 @@ async fn idle_web_sockets_leave_room_for_a_health_check() {
     if ran_in_own_process() {
         return;
     }
+    if limit_descriptors(1_024) < 1_024 {
+        return leave_out("1,024 file descriptors");
+    }
     let nodes = TestCluster::start(1, |_| async { Ok(()) }).await.unwrap();
     let listen = |upgrade: WebSocketUpgrade| async move {
         upgrade.on_upgrade(|mut socket| async move { while let Some(Ok(_)) = socket.recv().await {} })
@@ -26,7 +28,7 @@ async fn idle_web_sockets_leave_room_for_a_health_check() {
     let app = Router::new().route("/listen", get(listen)).merge(cluster.ops_router());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    setrlimit(Resource::Nofile, Rlimit { current: Some(512), ..getrlimit(Resource::Nofile) }).unwrap();
+    limit_descriptors(512);
     tokio::spawn(async move { cluster.serve_on(listener, app).await });
 
     // The clients keep their sockets in this process, too. High descriptors stay out of the server's way.
@@ -38,10 +40,9 @@ async fn idle_web_sockets_leave_room_for_a_health_check() {
         if !status.ends_with(b"101") {
             break status;
         }
-        let limit = getrlimit(Resource::Nofile);
-        setrlimit(Resource::Nofile, Rlimit { current: Some(1_024), ..limit }).unwrap();
+        limit_descriptors(1_024);
         open.push(rustix::io::fcntl_dupfd_cloexec(&stream, 512).unwrap());
-        setrlimit(Resource::Nofile, limit).unwrap();
+        limit_descriptors(512);
     };
     assert_eq!((open.len(), &refusal[9..]), (288, &b"503"[..]));
     assert!(within("the health check", crate::http_common::call(address, "GET", "/livez")).await.is_ok());

@@ -88,7 +88,7 @@ async fn a_failed_temporary_file_fails_the_whole_transaction() {
     }
 }
 
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "LEFT OUT: needs Linux, for /proc")]
 #[tokio::test]
 async fn temporary_files_go_to_the_first_writable_folder_of_the_variables() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());

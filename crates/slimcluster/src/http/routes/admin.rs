@@ -192,7 +192,7 @@ async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
 async fn run(cluster: &Cluster, name: &str) -> Response {
     // A task is a schedule if it has due times.
     if !cluster.tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
-        let text = format_args!("{} is no schedule of this node: `slimcluster tasks` lists them", Excerpt(name));
+        let text = format!("{} is no schedule of this node: `slimcluster tasks` lists them", Excerpt(name));
         return answers::text(StatusCode::CONFLICT, text);
     }
     cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()

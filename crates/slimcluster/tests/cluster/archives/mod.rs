@@ -19,7 +19,7 @@ use slimcluster::disk::OnDisk;
 use slimcluster::{Cluster, ClusterBuilder, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
 use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX, FORMAT_RAISED};
 use slimcluster_core::types::StoreId;
-use slimcluster_harness::eventually;
+use slimcluster_harness::{eventually, limit_descriptors, ran_in_own_process};
 use slimcluster_wal::backup::Backup;
 use slimcluster_wal::{FreshIds, StdDisk, make_only_voter};
 use tempfile::TempDir;
@@ -133,10 +133,23 @@ async fn kill(nodes: Vec<Node>) {
     }
 }
 
-/// Runs `test` for all archives at the same time, because it mostly waits.
+/// Runs `test` for many archives at the same time, because it mostly waits. That takes more descriptors than a process
+/// with other tests can spare.
 async fn for_each<F: Future<Output = ()> + Send + 'static>(archives: Vec<Archive>, test: fn(Archive) -> F) {
+    const DESCRIPTORS_PER_ARCHIVE: usize = 128;
+    if ran_in_own_process() {
+        return;
+    }
     assert!(archives.len() >= 2);
-    archives.into_iter().map(test).collect::<JoinSet<()>>().join_all().await;
+    let running_max = limit_descriptors(4_096) as usize / DESCRIPTORS_PER_ARCHIVE;
+    let mut running = JoinSet::new();
+    for archive in archives {
+        running.spawn(test(archive));
+        if running.len() >= running_max {
+            running.join_next().await.unwrap().unwrap();
+        }
+    }
+    running.join_all().await;
 }
 
 #[test]

@@ -69,12 +69,14 @@ async fn a_flood_deposes_no_leader_and_keeps_no_member_out() {
     if ran_in_own_process() {
         return;
     }
+    // The other half of the descriptors is for the flood.
+    let silent_count = slimcluster_harness::limit_descriptors(2_048) as usize / 2;
     let mut nodes = Nodes::start(Some(KEY)).await;
     nodes.say().await.unwrap();
     let before = nodes.until("a leader", |view| view.leader.is_some()).await;
     let targets: Vec<u16> = nodes.ports.iter().map(|ports| ports.node).collect();
     let (recorded, _) = nodes.recording().await;
-    let silent = attack::silent_links(targets[0], 1_024).await;
+    let silent = attack::silent_links(targets[0], silent_count).await;
     let (began, flood) = (Instant::now(), Flood::start(targets, recorded));
     let (mut said, mut slowest) = (0, Duration::ZERO);
     // The new member joins during the flood, however slow the machine is.

@@ -57,7 +57,7 @@ pub(super) async fn change(
             Ok(response(cluster.client_locks().map_err(Error::from)?.release(&name, owner, token).await?))
         }
         _ => {
-            let text = format_args!("{} has no verb: give /v1/locks/NAME/acquire, /renew or /release", Excerpt(&path));
+            let text = format!("{} has no verb: give /v1/locks/NAME/acquire, /renew or /release", Excerpt(&path));
             Ok(answers::text(StatusCode::NOT_FOUND, text))
         }
     }
