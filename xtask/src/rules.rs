@@ -172,6 +172,7 @@ pub fn check(tree: &Tree) -> Vec<String> {
         driver_names_no_service,
         http_only_translates,
         libraries_log_without_waiting,
+        syncs_have_a_fallback,
         packages,
         hidden_items,
         pins,
@@ -212,6 +213,13 @@ fn libraries_log_without_waiting(tree: &Tree) -> Vec<String> {
     let macros = ["tracing::error!", "tracing::warn!", "tracing::info!", "tracing::debug!", "tracing::trace!"];
     let mut found = forbidden(tree, "crates/", &macros, ": use slimcluster::log!");
     found.retain(|line| line.contains("/src/") && !line.contains("/logging.rs"));
+    found
+}
+
+/// The methods of `File` fail on some volumes of macOS.
+fn syncs_have_a_fallback(tree: &Tree) -> Vec<String> {
+    let mut found = forbidden(tree, "crates/", &["sync_all()", "sync_data()"], ": call the function of that name");
+    found.retain(|line| line.contains("/src/") && !line.contains("/fsync.rs"));
     found
 }
 

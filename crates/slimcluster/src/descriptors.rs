@@ -9,6 +9,7 @@
 
 use std::os::fd::AsRawFd;
 
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
@@ -51,6 +52,15 @@ pub(crate) fn strangers_max() -> usize {
 /// The descriptor limit (`ulimit -n`) at which `strangers_max` allows this many connections.
 pub(crate) fn needed_for(strangers: usize) -> usize {
     strangers * DESCRIPTORS_PER_STRANGER
+}
+
+/// The remedy for `error`, if a lack of descriptors has caused it.
+pub(crate) fn remedy(error: &std::io::Error) -> Option<&'static str> {
+    match Errno::from_io_error(error)? {
+        Errno::MFILE => Some("raise the limit of open files with `ulimit -n`"),
+        Errno::NFILE => Some("stop other programs, or raise the system's limit of open files"),
+        _ => None,
+    }
 }
 
 /// The size of the reserve.

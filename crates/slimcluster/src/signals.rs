@@ -60,8 +60,10 @@ impl Drop for Signals {
 /// Installs the second handler for each signal that would end the process now.
 fn install() -> io::Result<Arc<AtomicBool>> {
     let has_no_listener = Arc::new(AtomicBool::new(true));
-    let taken = taken_signals();
-    for number in [SIGTERM, SIGINT].into_iter().filter(|number| taken >> (number - 1) & 1 == 0) {
+    for number in [SIGTERM, SIGINT] {
+        if !has_default_action(number)? {
+            continue;
+        }
         // PID 1, the first process of a container, has no default action for signals. So it must exit explicitly. By
         // convention, the exit code after a signal is 128 plus its number.
         match std::process::id() {
@@ -72,10 +74,14 @@ fn install() -> io::Result<Arc<AtomicBool>> {
     Ok(has_no_listener)
 }
 
-/// A bit for each signal that the application handles or ignores. Only Linux tells that without unsafe code. Signal n
-/// has the bit n - 1.
-fn taken_signals() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let masks = status.lines().filter_map(|line| line.strip_prefix("SigCgt:").or(line.strip_prefix("SigIgn:")));
-    masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).fold(0, |all, mask| all | mask)
+/// Whether the application neither handles nor ignores the signal.
+#[expect(unsafe_code, reason = "no safe interface reads the action of a signal")]
+fn has_default_action(signal: libc::c_int) -> io::Result<bool> {
+    // SAFETY: The struct has only numbers and optional pointers, for which zero is valid.
+    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+    // SAFETY: Without a new action, the call only writes the present one to a valid place.
+    if unsafe { libc::sigaction(signal, std::ptr::null(), &raw mut action) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(action.sa_sigaction == libc::SIG_DFL)
 }

@@ -120,6 +120,7 @@ impl ClusterBuilder {
     /// The box keeps this body from being compiled again in each calling crate; see `boxed.rs`.
     fn start_boxed(mut self) -> BoxFuture<'static, Result<Cluster, StartError>> {
         Box::pin(async move {
+            slimcluster_wal::fsync::warn_with(|warning| crate::log!(WARN, "{warning}"));
             // Each extension calls `start` again for the remaining ones. The outermost call takes this list, so that
             // each extension is attached only once.
             let to_attach = std::mem::take(&mut self.extensions.to_attach);

@@ -12,6 +12,7 @@ use std::time::Duration;
 use libsqlite3_sys::{
     SQLITE_CANTOPEN, SQLITE_ERROR, SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_URI, SQLITE_READONLY,
 };
+use slimcluster::disk::{sync_all, sync_data};
 use slimcluster::{Cluster, Lock, log};
 use slimcluster_pages::ScratchFolder;
 use tempfile::NamedTempFile;
@@ -217,10 +218,10 @@ pub(crate) fn export(replica: &Replica, reads: Reads, path: &Path) -> Result<(),
     let mut part = vec![0; PART_BYTES];
     for offset in (0..snapshot.bytes()).step_by(PART_BYTES) {
         let length = snapshot.read(offset, &mut part).map_err(Failure::of)?;
-        new.write_all(&part[..length]).and_then(|()| new.as_file().sync_data()).map_err(at(path))?;
+        new.write_all(&part[..length]).and_then(|()| sync_data(new.as_file())).map_err(at(path))?;
     }
     new.persist_noclobber(path).map_err(at(path))?;
-    fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
+    fs::File::open(folder).and_then(|folder| sync_all(&folder)).map_err(at(folder))
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -22,6 +22,7 @@ use prost::Message as _;
 use slimcluster_core::machine::disk::DiskError;
 use slimcluster_core::{Index, LogId, Term};
 
+use crate::fsync::sync_all;
 use crate::{MachineFiles, disk_error, frame};
 
 const MAGIC: [u8; 8] = *b"slimlabl";
@@ -86,7 +87,7 @@ impl Label {
         let new = files.label().with_extension("label.new");
         let mut file = File::create(&new)?;
         file.write_all(&frame::encode(MAGIC, &self.encode_to_vec()).map_err(io::Error::other)?)?;
-        file.sync_all()?;
+        sync_all(&file)?;
         fs::rename(new, files.label())?;
         files.sync()
     }

@@ -143,6 +143,7 @@
 // `wal/src/wal.rs` appends. When the log is opened, `wal/src/scan.rs` distinguishes a torn end from corruption.
 // `wal/src/snapshots.rs` keeps the newest two snapshots, which `snapshots/kept.rs` in the core relies on.
 pub mod disk;
+pub mod fsync;
 mod move_path;
 mod removal;
 mod std_disk;

@@ -21,6 +21,7 @@ use rustix::io::Errno;
 use slimcluster_core::machine::disk::{DiskError, Incoming};
 
 use crate::directory::STEP_BYTES;
+use crate::fsync::{sync_all, sync_data};
 use crate::move_path::move_path;
 use crate::std_disk::create_directory;
 
@@ -96,7 +97,7 @@ impl MachineFiles {
         for path in [self.label(), self.part(), self.image(), self.own.clone()] {
             unless_missing(move_path(&path, &folder.join(path.file_name().unwrap_or_default())))?;
         }
-        File::open(folder)?.sync_all()?;
+        sync_all(&File::open(folder)?)?;
         self.sync()
     }
 
@@ -115,7 +116,7 @@ impl MachineFiles {
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
-        File::open(&self.parent)?.sync_all()
+        sync_all(&File::open(&self.parent)?)
     }
 }
 
@@ -178,11 +179,11 @@ impl Incoming for IncomingFile {
         if is_due {
             self.unsynced = 0;
         }
-        self.with(|file| file.write_all_at(bytes, offset).and_then(|()| if is_due { file.sync_data() } else { Ok(()) }))
+        self.with(|file| file.write_all_at(bytes, offset).and_then(|()| if is_due { sync_data(file) } else { Ok(()) }))
     }
 
     fn finish(&mut self, bytes: u64) -> Result<(), DiskError> {
-        self.with(|file| file.set_len(bytes).and_then(|()| file.sync_all()))?;
+        self.with(|file| file.set_len(bytes).and_then(|()| sync_all(file)))?;
         self.file = None;
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use crate::fsync::sync_all;
 use crate::std_disk::create_directory;
 
 /// Moves a file or a folder, and replaces nothing. After a crash, each file is in one of the two places, and a second
@@ -29,7 +30,7 @@ fn move_contents(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
         move_path(&entry.path(), &to.join(entry.file_name()))?;
     }
-    File::open(to)?.sync_all()?;
+    sync_all(&File::open(to)?)?;
     fs::remove_dir(from)
 }
 

@@ -16,6 +16,7 @@ use std::time::Instant;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 
 use crate::directory::STEP_BYTES;
+use crate::fsync::{sync_all, sync_data};
 
 /// The most files that wait to be freed in steps. Further files are freed at once, so that a fast writer cannot pile up
 /// removed files.
@@ -71,7 +72,7 @@ fn shrink(file: &File, directory: &File, shrink_lock: &Mutex<()>) -> io::Result<
     // Wait for all readers. See `protect`.
     rustix::fs::flock(file, FlockOperation::LockExclusive)?;
     // Otherwise a power loss could bring the name back with a shorter file, which is damage.
-    directory.sync_all()?;
+    sync_all(directory)?;
     let _shrinking = shrink_lock.lock().unwrap_or_else(PoisonError::into_inner);
     let length = file.metadata()?.len();
     for step in (0..length.div_ceil(STEP_BYTES)).rev() {
@@ -82,7 +83,7 @@ fn shrink(file: &File, directory: &File, shrink_lock: &Mutex<()>) -> io::Result<
         let began = Instant::now();
         file.set_len(step * STEP_BYTES)?;
         // A file system with a journal would gather the discards of all steps until its next commit.
-        file.sync_data()?;
+        sync_data(file)?;
         // Leave the disk to the log for half of the time.
         std::thread::sleep(began.elapsed());
     }

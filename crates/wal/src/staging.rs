@@ -17,6 +17,7 @@ use slimcluster_core::storage::Phase;
 
 use crate::backup::BackupError;
 use crate::directory::Directory;
+use crate::fsync::sync_all;
 use crate::identity::IdentityFile;
 use crate::inspect::inspect_store;
 use crate::machine_files::unless_missing;
@@ -53,7 +54,7 @@ pub fn mark(directory: &Path, is_begun: bool) -> Result<bool, BackupError> {
     let path = directory.join(BEGUN);
     let was_begun = path.exists();
     let changed = if is_begun { File::create(&path).map(drop) } else { unless_missing(fs::remove_file(&path)) };
-    changed.and_then(|()| File::open(directory)?.sync_all()).map_err(at(&path))?;
+    changed.and_then(|()| sync_all(&File::open(directory)?)).map_err(at(&path))?;
     Ok(was_begun)
 }
 
@@ -173,11 +174,11 @@ fn move_up(directory: &Path) -> io::Result<()> {
         return Err(io::Error::other(text));
     }
     // Each step is durable before the next one: the commit, the moved files, and the removal of `restore.begun`.
-    File::open(directory)?.sync_all()?;
+    sync_all(&File::open(directory)?)?;
     names.iter().try_for_each(|name| fs::rename(committed.join(name), directory.join(name)))?;
-    File::open(directory)?.sync_all()?;
+    sync_all(&File::open(directory)?)?;
     unless_missing(fs::remove_file(directory.join(BEGUN)))?;
-    File::open(directory)?.sync_all()?;
+    sync_all(&File::open(directory)?)?;
     fs::remove_dir_all(committed)
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags};
 
 use crate::disk::{Disk, DiskFile};
+use crate::fsync::{sync_all, sync_data};
 use crate::move_path::move_path;
 use crate::removal::{self, Removals};
 
@@ -98,7 +99,7 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    File::open(parent)?.sync_all()
+    sync_all(&File::open(parent)?)
 }
 
 impl Drop for StdDisk {
@@ -162,8 +163,7 @@ impl Disk for StdDisk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        // On macOS, this uses F_FULLFSYNC. A plain fsync would leave the names in the cache of the drive.
-        self.directory.sync_all()
+        sync_all(&self.directory)
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -202,7 +202,7 @@ impl DiskFile for StdFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        sync_data(&self.0)
     }
 
     fn drop_cache(&self) -> io::Result<()> {

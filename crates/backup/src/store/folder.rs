@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::LocalBoxFuture;
+use slimcluster::disk::{sync_all, sync_data};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -167,7 +168,7 @@ fn check_same(root: &Path, earlier: Identity, now: Identity) -> Result<()> {
 /// Writes and syncs the temporary file `unfinished`, and renames it to `path`.
 fn write(unfinished: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(unfinished)?;
-    bytes.chunks(SYNCED_BYTES).try_for_each(|piece| file.write_all(piece).and_then(|()| file.sync_data()))?;
+    bytes.chunks(SYNCED_BYTES).try_for_each(|piece| file.write_all(piece).and_then(|()| sync_data(&file)))?;
     drop_cache(&file);
     fs::rename(unfinished, path)?;
     sync_folder(parent(path))
@@ -188,7 +189,7 @@ fn create_folder(root: &Path, folder: &Path) -> io::Result<()> {
 
 /// Some network file systems cannot sync a folder, and need not.
 fn sync_folder(folder: &Path) -> io::Result<()> {
-    match File::open(folder)?.sync_all() {
+    match sync_all(&File::open(folder)?) {
         Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
         result => result,
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::{Resource, getrlimit};
+use slimcluster_wal::fsync::sync_data;
 
 use super::report::Finding;
 use crate::node::Node;
@@ -51,7 +52,7 @@ fn sync_times(directory: &Path) -> std::io::Result<Vec<Duration>> {
     let timed = (0..SYNCS).map(|_| {
         let begin = Instant::now();
         file.write_all(&[0; 4_096])?;
-        file.as_file().sync_data()?;
+        sync_data(file.as_file())?;
         Ok(begin.elapsed())
     });
     let mut times = timed.collect::<std::io::Result<Vec<Duration>>>()?;

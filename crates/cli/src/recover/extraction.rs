@@ -33,6 +33,7 @@ use slimcluster_pages::{
     Command, Entry, MAIN_FILE, PlainCopy, StdFile, StdFolder, StoppedStore, VARIANT, bytes_in_image, old_bytes_in_image,
 };
 use slimcluster_wal::backup::Backup;
+use slimcluster_wal::fsync::sync_all;
 use slimcluster_wal::{Agreement, Flaw, History, StateOnDisk, StdDisk, WalError};
 use tempfile::NamedTempFile;
 
@@ -91,7 +92,7 @@ pub fn extract(
         (from_backup(source, machine, &mut new)?, String::new())
     };
     new.persist_noclobber(file).map_err(|error| write_error(error.error))?;
-    fs::File::open(folder_of(file)).and_then(|folder| folder.sync_all()).map_err(write_error)?;
+    fs::File::open(folder_of(file)).and_then(|folder| sync_all(&folder)).map_err(write_error)?;
     Ok(format!("{} holds the state of {machine:?} after entry {last}\n{note}", file.display()))
 }
 
@@ -115,7 +116,7 @@ fn from_backup(path: &Path, machine: &str, new: &mut NamedTempFile) -> Result<In
     if let Some(bytes) = StdFile::open(new.path()).and_then(|image| bytes_of_database(&image)).map_err(error_text)? {
         new.as_file().set_len(bytes).map_err(write_error)?;
     }
-    new.as_file().sync_all().map_err(write_error)?;
+    sync_all(new.as_file()).map_err(write_error)?;
     Ok(backup.head.baseline.last.index)
 }
 

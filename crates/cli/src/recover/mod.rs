@@ -27,6 +27,7 @@ use rand::rngs::SysRng;
 use slimcluster_core::NodeId;
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::FreshIds;
+use slimcluster_wal::fsync::sync_all;
 use tempfile::NamedTempFile;
 
 pub use backups::{BackupOptions, RestoreOptions, backup, restore};
@@ -48,9 +49,9 @@ fn folder_of(file: &Path) -> &Path {
 
 /// Replaces `file` durably.
 fn persist(new: NamedTempFile, file: &Path) -> Result<(), String> {
-    let persisted = new.as_file().sync_all().and_then(|()| Ok(new.persist(file)?));
+    let persisted = sync_all(new.as_file()).and_then(|()| Ok(new.persist(file)?));
     persisted
-        .and_then(|_| std::fs::File::open(folder_of(file))?.sync_all())
+        .and_then(|_| sync_all(&std::fs::File::open(folder_of(file))?))
         .map_err(|error| cannot("write", file, error))
 }
 

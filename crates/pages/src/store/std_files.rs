@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster_core::machine::disk::DiskError;
+use slimcluster_wal::fsync::{sync_all, sync_data};
 use slimcluster_wal::{disk_error, drop_cached};
 
 use super::{File, Folder, MAIN_FILE};
@@ -109,7 +110,7 @@ impl Folder for StdFolder {
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        synced(&self.path, self.directory.sync_all())
+        synced(&self.path, sync_all(&self.directory))
     }
 }
 
@@ -160,7 +161,7 @@ impl File for StdFile {
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        synced(&self.path, self.file.sync_data())
+        synced(&self.path, sync_data(&self.file))
     }
 }
 

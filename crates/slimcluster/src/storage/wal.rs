@@ -1,6 +1,7 @@
 //! `Wal`, the durable storage in a data directory. It checks the directory, and opens the write-ahead log of the crate
 //! `slimcluster-wal` there.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use slimcluster_wal::staging::unfinished;
 use slimcluster_wal::{Disk, FreshIds, Options, StdDisk};
 
 use super::{OpenOptions, Opened, Storage, StorageError};
-use crate::log;
+use crate::{descriptors, log};
 
 /// Keeps everything that a restart needs in one directory. Every acknowledgement waits for a sync of the disk.
 ///
@@ -40,9 +41,7 @@ impl Storage for Wal {
             return Err(StorageError::Failed(format!("the data directory {path} is a file: name a directory")));
         }
         let disk = StdDisk::open(&self.directory).map_err(|error| {
-            StorageError::Failed(format!(
-                "the data directory {path} cannot be opened ({error}): name one that this user may write"
-            ))
+            StorageError::Failed(format!("the data directory {path} cannot be opened ({error}): {}", remedy(&error)))
         })?;
         // An interrupted restore leaves a file or folder behind. A start would otherwise form an empty cluster in its
         // place.
@@ -74,6 +73,13 @@ impl Storage for Wal {
     }
 }
 
+fn remedy(error: &io::Error) -> &'static str {
+    descriptors::remedy(error).unwrap_or(match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free some space on its volume",
+        _ => "name one that this user may write",
+    })
+}
+
 /// Opens the log of [`Wal`] on any disk, such as one that fails in tests. Needs the feature `contract`.
 ///
 /// # Errors
@@ -86,4 +92,20 @@ pub fn open_log_on(disk: Arc<dyn Disk>, sizes: Options, options: &OpenOptions) -
     let reader = Arc::new(wal.reader());
     let snapshots = Arc::new(wal.snapshots());
     Ok(Opened { recovered, writer: Box::new(wal), reader, snapshots })
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn the_remedy_fits_the_error() {
+        for (code, words) in
+            [(Errno::MFILE, "ulimit -n"), (Errno::NFILE, "system"), (Errno::NOSPC, "space"), (Errno::ACCESS, "write")]
+        {
+            assert!(remedy(&code.into()).contains(words), "{code}");
+        }
+    }
 }

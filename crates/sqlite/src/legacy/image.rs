@@ -12,7 +12,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use slimcluster::disk::{DiskError, Image};
+use slimcluster::disk::{DiskError, Image, sync_all};
 use slimcluster_pages::{CONVERTED_FILE, CONVERTING_MAGIC, File as _, MAIN_FILE, StdFile, old_bytes_in_image};
 
 use crate::machine::folder::with_path;
@@ -55,7 +55,7 @@ pub(super) fn split(path: &Path, folder: &Path) -> Result<bool, DiskError> {
     for (name, bytes) in [(MAIN_FILE, old_bytes), (CONVERTED_FILE, end)] {
         let path = folder.join(name);
         let mut file = with_path(&path, File::create(&path))?;
-        with_path(&path, io::copy(&mut parts.by_ref().take(bytes), &mut file).and_then(|_| file.sync_all()))?;
+        with_path(&path, io::copy(&mut parts.by_ref().take(bytes), &mut file).and_then(|_| sync_all(&file)))?;
     }
     Ok(true)
 }

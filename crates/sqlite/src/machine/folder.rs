@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use slimcluster::disk::{Bookmark, DiskError, disk_error};
+use slimcluster::disk::{Bookmark, DiskError, disk_error, sync_all};
 use slimcluster_pages::MAIN_FILE;
 
 /// The marker of a graceful shutdown. It holds the bookmark: the position of the last applied log entry.
@@ -45,7 +45,7 @@ pub(crate) fn remove_file(path: &Path) -> Result<(), DiskError> {
 pub(crate) fn sync(path: &Path) -> Result<(), DiskError> {
     let file = fs::File::open(path).map_err(|error| disk_error(path, &error))?;
     // A failed fsync is fatal, because a second one may succeed although the data is lost.
-    file.sync_all().map_err(|error| DiskError::Failed(format!("{} cannot be synced: {error}", path.display())))
+    sync_all(&file).map_err(|error| DiskError::Failed(format!("{} cannot be synced: {error}", path.display())))
 }
 
 /// Adds the path to an I/O error.

@@ -42,7 +42,8 @@ impl Cluster {
     /// tags have no room for it. Nothing is served, and the node continues.
     pub async fn serve_ops(&self, address: impl ToSocketAddrs + Display, more: Router) -> Result<SocketAddr> {
         let listener = bind(&address, self.stopping()).await.map_err(|error| {
-            let remedy = "give an address of this host and a port that is free";
+            let remedy =
+                crate::descriptors::remedy(&error).unwrap_or("give an address of this host and a port that is free");
             io::Error::new(
                 error.kind(),
                 format!("the address {address} for operators cannot be bound: {error}; {remedy}"),
