@@ -13,7 +13,7 @@ env:
 jobs:
   run:
     if: github.event_name != 'schedule'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -24,14 +24,14 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - uses: mamba-org/setup-micromamba@v2
       # The script installs its tools as root, and fails without them.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - run: .ci/as-root .ci/run
       - name: Let the cache read the builds of root
         if: always()
         run: sudo chown -R "$USER" . ~/.cargo
 
   macos:
     if: github.event_name != 'schedule'
-    runs-on: macos-latest
+    runs-on: macos-15
     timeout-minutes: 60
     env:
       # This job runs no lints, so it can try the newest compiler.
@@ -40,12 +40,11 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - uses: Swatinem/rust-cache@v2
-      # Some tests open hundreds of connections, and a shell of macOS may allow only 256 open files.
-      - run: ulimit -n 4096 && cargo test --workspace
+      - run: cargo test --workspace
 
   oldest-rust:
     if: github.event_name != 'schedule'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
       # The same as `rust-version` in Cargo.toml.
@@ -58,7 +57,7 @@ jobs:
 
   deep:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
@@ -75,7 +74,7 @@ jobs:
           key: steps-${{ github.run_id }}
           restore-keys: steps-
       # The script installs its tools as root, and fails without them.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/deep --minutes 165
+      - run: .ci/as-root .ci/deep --minutes 165
       - name: Let the cache read the builds of root
         if: always()
         run: sudo chown -R "$USER" . ~/.cargo
@@ -85,9 +84,22 @@ jobs:
           path: target/steps/*.json
           key: steps-${{ github.run_id }}
 
+  platforms:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [oldest-rust, macos, arm64, musl]
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: .ci/as-root .ci/platforms ${{ matrix.step }}
+
   soak:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -103,7 +115,7 @@ jobs:
   # A new advisory can appear on any day, so this check is not part of the gate.
   advisories:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4

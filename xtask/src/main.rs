@@ -60,6 +60,7 @@ fn main() -> ExitCode {
         ["test", ref names @ ..] => test_programs::run(names),
         ["gate", ref words @ ..] => steps::run(Group::Gate, words),
         ["deep", ref words @ ..] => steps::run(Group::Deep, words),
+        ["platforms", ref words @ ..] => steps::run(Group::Platforms, words),
         ["release"] => release::run(),
         ["record"] => record().map(|()| true),
         ["chart"] => chart::write().map(|()| true),

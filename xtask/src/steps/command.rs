@@ -1,4 +1,4 @@
-//! The command line of `.ci/run` and `.ci/deep`.
+//! The command line of `.ci/run`, `.ci/deep` and `.ci/platforms`.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use super::{Group, Records, Schedule, Table};
 use crate::Result;
 
 const USAGE: &str = "\
-usage: .ci/run  [OPTION..] [STEP..]   the gate; it stops at the first failure
-       .ci/deep [OPTION..] [STEP..]   the long steps, the stalest first; it goes on after a failure
+usage: .ci/run       [OPTION..] [STEP..]   the gate; it stops at the first failure
+       .ci/deep      [OPTION..] [STEP..]   the long steps, the stalest first; it goes on after a failure
+       .ci/platforms [OPTION..] [STEP..]   other compilers and systems, in the same way as the long steps
 
   STEP                 only these steps, and those that they need
   --changed[=COMMIT]   only the steps that the changes since COMMIT touch; by default since origin/main
@@ -36,11 +37,12 @@ pub fn run(group: Group, words: &[&str]) -> Result<bool> {
     if words == ["--list"] {
         records.print("gate", table.group(Group::Gate));
         records.print("deep", table.group(Group::Deep));
+        records.print("platforms", table.group(Group::Platforms));
         records.print("evidence", &table.evidence);
         return Ok(true);
     }
     let mut steps = request.choose(&table, group)?;
-    if group == Group::Deep {
+    if group != Group::Gate {
         records.put_stalest_first(&mut steps);
     }
     let steps = table.with_needs(&steps);
@@ -54,7 +56,7 @@ pub fn run(group: Group, words: &[&str]) -> Result<bool> {
     }
     let packages = request.change.map(|change| change.packages()).unwrap_or_default();
     let variables = [("PACKAGES", &*packages)];
-    Schedule { records: &records, resumes: group == Group::Deep, limit: request.limit, variables: &variables }
+    Schedule { records: &records, resumes: group != Group::Gate, limit: request.limit, variables: &variables }
         .run(&steps)
 }
 

@@ -1,4 +1,4 @@
-//! Runs the steps in `.ci/steps.toml`, for `.ci/run`, `.ci/deep` and the evidence.
+//! Runs the steps in `.ci/steps.toml`, for `.ci/run`, `.ci/deep`, `.ci/platforms` and the evidence.
 //!
 //! Reading order: `table`, `command` (chooses the steps), `change` (what a change touches), `schedule` (their order
 //! and the limit of time), `execution` (one step as a process), `record` (its last result).

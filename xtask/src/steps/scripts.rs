@@ -34,7 +34,7 @@ impl Checkout {
 
 #[test]
 fn a_stale_lock_file_is_refused() {
-    for script in [".ci/run", ".ci/deep"] {
+    for script in [".ci/run", ".ci/deep", ".ci/platforms"] {
         let checkout = Checkout::new();
         checkout.write("Cargo.toml", "[package]\nname = 'xtask'\nversion = '0.2.0'\nedition = '2024'\n[workspace]");
         checkout.write("Cargo.lock", "version = 4\n[[package]]\nname = 'xtask'\nversion = '0.1.0'");

@@ -12,6 +12,7 @@ const FILE: &str = ".ci/steps.toml";
 pub enum Group {
     Gate,
     Deep,
+    Platforms,
 }
 
 #[derive(Deserialize)]
@@ -19,6 +20,8 @@ pub enum Group {
 pub struct Table {
     gate: Vec<Step>,
     deep: Vec<Step>,
+    #[serde(default)]
+    platforms: Vec<Step>,
     pub evidence: Vec<Step>,
 }
 
@@ -55,13 +58,14 @@ impl Table {
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Step> {
-        self.gate.iter().chain(&self.deep).chain(&self.evidence)
+        self.gate.iter().chain(&self.deep).chain(&self.platforms).chain(&self.evidence)
     }
 
     pub fn group(&self, group: Group) -> &[Step] {
         match group {
             Group::Gate => &self.gate,
             Group::Deep => &self.deep,
+            Group::Platforms => &self.platforms,
         }
     }
 
@@ -105,5 +109,13 @@ mod tests {
         for second in ["name = 'a'", "name = 'b/c'", "name = 'b', after = 'b'", "name = 'b', afer = 'a'"] {
             assert!(table(second).is_err(), "{second}");
         }
+    }
+
+    #[test]
+    fn each_platform_has_a_nightly_job_and_a_row_of_the_evidence() {
+        let names: Vec<String> = Table::read().unwrap().platforms.into_iter().map(|step| step.name).collect();
+        assert!(include_str!("../../../.github/workflows/ci.yml").contains(&format!("step: [{}]", names.join(", "))));
+        let evidence = std::fs::read_to_string(Path::new(ROOT).join(crate::evidence::PAGE)).unwrap();
+        names.iter().for_each(|name| assert!(evidence.contains(&format!("| `{name}` |")), "{name}"));
     }
 }
