@@ -86,7 +86,7 @@ pub enum ClusterCommand {
     /// Compares the state machines in memory on all nodes, also those that are too large for the automatic comparison.
     ///
     /// All nodes may stop applying commands at the same time while they encode their states. The exit code is 1 if a
-    /// state differs, or if a node could not be compared.
+    /// state differs, or if a node is missing or runs another build.
     Compare(RequestOptions),
     /// Converts a database of release 0.1.2 to the current storage engine. No downgrade is possible afterwards.
     ///

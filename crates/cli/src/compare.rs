@@ -17,7 +17,7 @@ struct Comparison {
 }
 
 /// The names of the other nodes, by how their copy of one state machine compares.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct State {
     machine: String,
     equal: Vec<String>,
@@ -26,9 +26,12 @@ struct State {
     other_build: Vec<String>,
     /// They are down, run an earlier release, or have not answered in time.
     not_compared: Vec<String>,
+    /// The encoding of the state varies, or its checks are switched off. A node of 0.1.6 lacks this field.
+    #[serde(default)]
+    cannot_be_compared: Vec<String>,
 }
 
-/// Returns the output, and whether all states are proven equal.
+/// Returns the output, and whether all states that can be compared are proven equal.
 pub fn run(node: &Node, json: bool) -> Result<(Vec<u8>, Result<(), Failure>), Failure> {
     let answer = node.send("POST", PATH, b"")?;
     let comparison: Comparison = node.read(&answer, PATH)?;
@@ -42,13 +45,14 @@ impl Comparison {
             return format!("{} has nothing to compare: no command has changed a state machine in memory\n", self.node);
         }
         let mut lines = String::new();
-        for State { machine, equal, differing, other_build, not_compared } in &self.states {
+        for State { machine, equal, differing, other_build, not_compared, cannot_be_compared } in &self.states {
             let _ = writeln!(lines, "{machine:?} on {}", self.node);
             for (verdict, nodes) in [
                 ("equal", equal),
                 ("DIFFERENT", differing),
                 ("other build", other_build),
                 ("not compared", not_compared),
+                ("cannot be compared", cannot_be_compared),
             ] {
                 if !nodes.is_empty() {
                     let _ = writeln!(lines, "  {verdict}: {}", nodes.join(", "));
@@ -60,7 +64,9 @@ impl Comparison {
 
     fn verdict(&self) -> Result<(), &'static str> {
         if self.states.iter().any(|state| !state.differing.is_empty()) {
-            Err("the replicas differ: make `apply` deterministic, and replace the data of the node that deviates")
+            Err("the replicas differ. If only the order of a `Serialize` depends on the process, set \
+                 `BACKGROUND_CHECKS` to false in that state machine. Otherwise make `apply` deterministic, and replace \
+                 the data of the node that deviates")
         } else if self.states.iter().any(|state| !state.other_build.is_empty() || !state.not_compared.is_empty()) {
             Err("not all nodes could be compared: try again when they all run, with the same build")
         } else {
@@ -79,13 +85,17 @@ mod tests {
             let names = |list: &str| list.split_whitespace().map(str::to_owned).collect();
             let (equal, differing) = (names(equal), names(differing));
             let (other_build, not_compared) = (names(other_build), names(not_compared));
-            let state = State { machine: "stock".to_owned(), equal, differing, other_build, not_compared };
+            let state =
+                State { machine: "stock".to_owned(), equal, differing, other_build, not_compared, ..State::default() };
             Comparison { node: "a".to_owned(), states: vec![state] }
         };
         assert_eq!(of(["b c", "", "", ""]).verdict(), Ok(()));
         for open in [["b", "", "c", ""], ["b", "", "", "c"]] {
             assert!(of(open).verdict().unwrap_err().starts_with("not all nodes"));
         }
+        let mut varying = of([""; 4]);
+        varying.states[0].cannot_be_compared.push("b".to_owned());
+        assert_eq!((varying.verdict(), &*varying.lines()), (Ok(()), "\"stock\" on a\n  cannot be compared: b\n"));
         let odd = of(["b", "c", "", "d"]);
         assert!(odd.verdict().unwrap_err().starts_with("the replicas differ"));
         assert_eq!(odd.lines(), "\"stock\" on a\n  equal: b\n  DIFFERENT: c\n  not compared: d\n");

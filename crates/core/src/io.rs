@@ -125,6 +125,8 @@ pub enum Input {
         request: RequestId,
         change: Change,
     },
+    /// The host begins or ends loading a state from a snapshot.
+    LoadingState(bool),
     /// Publishes new metadata of this node to the other members.
     Advertise(Meta),
     /// A message of the application for other members.

@@ -101,7 +101,9 @@ kinds! {
     SnapshotFailed = "snapshot_failed", false, io::Problem::SNAPSHOT_REMEDY;
     /// The same commands have given a state machine another state here than on another node.
     ReplicasDiffer = "replicas_differ", false,
-        "Make the commands deterministic, and take two snapshots on the leader with a write in between. Then stop the \
+        "A state in memory only seems to differ if the order of its `Serialize` depends on the process, as with interned \
+         keys: sort them, or add `const BACKGROUND_CHECKS: bool = false;` to the state machine. Otherwise make the \
+         commands deterministic, and take two snapshots on the leader with a write in between. Then stop the \
          node that is wrong, delete its data, and start it again";
     /// A node of another cluster with the same cluster id and key speaks to this node.
     OtherCluster = "other_cluster", false, io::Problem::OTHER_CLUSTER_REMEDY;

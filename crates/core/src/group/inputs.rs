@@ -185,6 +185,10 @@ impl Group {
         }
     }
 
+    pub(crate) fn on_loading_state(&mut self, is_loading: bool) {
+        self.health.on_loading_state(is_loading);
+    }
+
     pub(crate) fn on_snapshot_kept(&mut self, cx: &mut Context, baseline: Baseline) {
         self.health.recent.forget(ProblemKind::SnapshotFailed);
         self.receiver.on_kept(&baseline);

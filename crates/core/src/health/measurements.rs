@@ -36,6 +36,7 @@ pub(super) struct Measurements {
     pub(super) applies_late: bool,
     /// Apply has stood still for long, while another voter was further.
     pub(super) is_apply_stalled: bool,
+    pub(super) is_loading_state: bool,
 }
 
 impl Measurements {

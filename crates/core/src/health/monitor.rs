@@ -102,6 +102,15 @@ impl Health {
         self.disk.on_write(now, seq);
     }
 
+    pub(crate) fn on_loading_state(&mut self, is_loading: bool) {
+        self.measured.is_loading_state = is_loading;
+        if !is_loading {
+            // Only now can apply go on.
+            self.apply_stall = StallDetector::default();
+            self.measured.is_apply_stalled = false;
+        }
+    }
+
     pub(crate) fn on_written(&mut self, now: Instant, seq: WriteSeq) {
         self.disk.on_written(now, seq);
     }

@@ -35,6 +35,8 @@ pub(super) fn of_cause(cause: Cause, measured: &Measurements, pace: &Pace, seen:
             &format!("the disk of this node needs {} ms for a write", measured.disk.as_millis()),
         ),
         Cause::SlowApply => (ProblemKind::SlowApply, "this node needs seconds to apply a command"),
+        // The node must shed its work all the same, but a restart would only begin the loading again.
+        Cause::ApplyStuck if measured.is_loading_state => (ProblemKind::Behind, "this node is still loading its state"),
         Cause::ApplyStuck => {
             (ProblemKind::ApplyStuck, "this node has stopped applying commands, although others go on")
         }

@@ -4,10 +4,13 @@
 //!
 //! A node sends each new sample to its peers, which answer with their own samples of the same log index. So the node
 //! that comes last starts the comparison, and both learn the result. No node keeps the samples of another one.
+//!
+//! Different digests of a small state count only if both nodes can [reproduce](super::reproduction) their own.
 
 use std::collections::VecDeque;
 
-use super::sample::Sample;
+use super::reproduction::{Doubt, Doubts};
+use super::sample::{Sample, StateDigest};
 use crate::sorted::VecMap;
 use crate::{Index, NodeId};
 
@@ -30,18 +33,24 @@ struct LatestVerdict {
     verdict: Verdict,
     /// The entry at which the compared state of this node had last changed.
     at: Index,
+    /// The ordered digests of this node and of the peer.
+    digests: [Option<u64>; 2],
+    doubt: Option<Doubt>,
+    /// The beginning of a difference. It outlasts [`Verdict::Untested`], which neither proves nor ends one.
+    differs_since: Option<Index>,
 }
 
 /// The result of comparing one state machine with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Equal,
-    /// The states have differed in each comparison from this entry on.
-    Differs {
-        since: Index,
-    },
+    Differs,
     /// The digests differ, but so do the builds. That is normal during a deployment.
     OtherBuild,
+    /// The digests differ, and a node has yet to reproduce its own.
+    Untested,
+    /// The digests differ, but a node cannot reproduce its own.
+    Incomparable,
 }
 
 /// The peers on either side of a difference.
@@ -89,24 +98,39 @@ impl StateComparison {
         for (at, own) in matching.iter().flat_map(|sample| sample.states.iter().map(|own| (sample.first, own))) {
             let Some(other) = theirs.states.iter().find(|other| other.machine == own.machine) else { continue };
             let verdicts = self.verdicts.get_or_default(own.machine.clone());
-            let verdict = match verdicts.get(&peer) {
+            let latest = verdicts.get(&peer).copied();
+            let (mut verdict, doubt) = judge(own, other);
+            let digests = [own.ordered, other.ordered];
+            match latest {
                 // A late sample must not replace the verdict on a newer state.
                 Some(latest) if latest.at > at => continue,
-                _ if other.digest == own.digest => Verdict::Equal,
-                _ if other.build != own.build => Verdict::OtherBuild,
-                // The states differed before, so keep the entry at which the difference began.
-                Some(LatestVerdict { verdict: differs @ Verdict::Differs { .. }, .. }) => *differs,
-                _ => Verdict::Differs { since: at },
+                // Other samples of the same two states may have had the tests.
+                Some(latest) if verdict == Verdict::Untested && latest.digests == digests && latest.doubt == doubt => {
+                    verdict = latest.verdict;
+                }
+                _ => {}
+            }
+            let differed_since = latest.and_then(|latest| latest.differs_since);
+            let differs_since = match verdict {
+                Verdict::Differs => differed_since.or(Some(at)),
+                Verdict::Untested => differed_since,
+                Verdict::Equal | Verdict::OtherBuild | Verdict::Incomparable => None,
             };
-            verdicts.insert(peer, LatestVerdict { verdict, at });
+            verdicts.insert(peer, LatestVerdict { verdict, at, digests, doubt, differs_since });
         }
         matching
     }
 
     /// The verdict on a peer, if it concerns a state from the entry `since` on.
     pub fn verdict(&self, machine: &str, peer: NodeId, since: Index) -> Option<Verdict> {
-        let LatestVerdict { verdict, at } = self.verdicts.get(machine)?.get(&peer)?;
+        let LatestVerdict { verdict, at, .. } = self.verdicts.get(machine)?.get(&peer)?;
         if *at >= since { Some(*verdict) } else { None }
+    }
+
+    /// The digests that the next samples must try to reproduce, because they differ from those of some peer.
+    pub fn doubts(&self) -> Doubts {
+        let strongest = |verdicts: &VecMap<_, LatestVerdict>| verdicts.values().filter_map(|latest| latest.doubt).max();
+        self.verdicts.iter().filter_map(|(name, verdicts)| strongest(verdicts).map(|it| (name.clone(), it))).collect()
     }
 
     pub fn keep_peers(&mut self, is_kept: impl Fn(NodeId) -> bool) {
@@ -117,14 +141,13 @@ impl StateComparison {
     /// is on neither side. Counting it as equal could make a wrong state look like that of the majority.
     pub fn differences(&self) -> impl Iterator<Item = Difference<'_>> {
         self.verdicts.iter().filter_map(|(machine, verdicts)| {
-            let since = |verdict: Verdict| if let Verdict::Differs { since } = verdict { Some(since) } else { None };
-            let latest = verdicts.values().filter_map(|latest| since(latest.verdict)).max()?;
+            let began = verdicts.values().filter_map(|latest| latest.differs_since).max()?;
             let mut difference = Difference { machine, differing: Vec::new(), equal: Vec::new() };
-            for (peer, LatestVerdict { verdict, at }) in verdicts.iter() {
-                match verdict {
-                    Verdict::Differs { .. } => difference.differing.push(*peer),
-                    Verdict::Equal if *at >= latest => difference.equal.push(*peer),
-                    Verdict::Equal | Verdict::OtherBuild => {}
+            for (peer, latest) in verdicts.iter() {
+                if latest.differs_since.is_some() {
+                    difference.differing.push(*peer);
+                } else if latest.verdict == Verdict::Equal && latest.at >= began {
+                    difference.equal.push(*peer);
                 }
             }
             Some(difference)
@@ -132,19 +155,43 @@ impl StateComparison {
     }
 }
 
+fn judge(own: &StateDigest, other: &StateDigest) -> (Verdict, Option<Doubt>) {
+    let have_same_items = own.digest == other.digest;
+    if own.build != other.build {
+        return (if have_same_items { Verdict::Equal } else { Verdict::OtherBuild }, None);
+    }
+    // A large state is never loaded for a test.
+    if own.ordered.is_none() || other.ordered.is_none() {
+        return (if have_same_items { Verdict::Equal } else { Verdict::Differs }, None);
+    }
+    if own.ordered == other.ordered {
+        return (Verdict::Equal, None);
+    }
+    let (doubt, tests, if_not_reproduced) = if have_same_items {
+        (Doubt::Ordered, [own.reproduced.ordered, other.reproduced.ordered], Verdict::Equal)
+    } else {
+        (Doubt::Both, [own.reproduced.unordered, other.reproduced.unordered], Verdict::Incomparable)
+    };
+    let verdict = match tests {
+        [Some(true), Some(true)] => Verdict::Differs,
+        [Some(false), _] | [_, Some(false)] => if_not_reproduced,
+        _ => Verdict::Untested,
+    };
+    (verdict, Some(doubt))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::sample::StateDigest;
 
     fn sample([first, last]: [u64; 2], build: u64, digest: u64) -> Sample {
-        let states = vec![StateDigest { machine: "m".to_owned(), build, digest }];
-        Sample { first: Index(first), last: Index(last), states }
+        let states = vec![StateDigest { machine: "m".to_owned(), build, digest, ..StateDigest::default() }];
+        Sample { first: Index(first), last: Index(last), states, ..Sample::default() }
     }
 
     #[test]
     fn only_the_same_place_and_the_same_build_prove_a_difference() {
-        let differs = Some(Verdict::Differs { since: Index(10) });
+        let differs = Some(Verdict::Differs);
         for (entries, build, digest, expected) in [
             ([10, 12], 1, 7, Some(Verdict::Equal)),
             ([10, 12], 2, 7, Some(Verdict::Equal)),

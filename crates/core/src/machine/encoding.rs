@@ -12,6 +12,7 @@ use super::codec::{
     self, CODEC_HUMAN_READABLE, CODEC_JSON, CODEC_MESSAGE_PACK, CodecError, Decoded, check_byte_strings, check_command,
     codec_error, decode_release_0_1_0, read_message_pack, write_human_readable, write_message_pack,
 };
+use super::nesting::Limited;
 use super::reply::{decode_reply, encode_reply};
 use super::scan::Scanner;
 use super::snapshot::EncodedState;
@@ -76,10 +77,10 @@ impl<S: StateMachine> Encoding<S> {
 
 fn write_state<S: StateMachine>(codec: u8, state: &S, out: &mut dyn Write) -> Result<(), CodecError> {
     if codec != CODEC_HUMAN_READABLE {
-        return write_message_pack(out, state);
+        return write_message_pack(out, &Limited(state));
     }
     out.write_all(&HUMAN_READABLE_STATE).map_err(codec_error)?;
-    write_human_readable(out, state)
+    write_human_readable(out, &Limited(state))
 }
 
 fn read_state<S: StateMachine>(state: &dyn EncodedState) -> Result<Decoded<S>, CodecError> {
@@ -108,7 +109,7 @@ fn check_state<S: StateMachine>(state: &dyn EncodedState) -> Result<(), CodecErr
     check_byte_strings(written.finish().0, again.finish().0)
 }
 
-fn codec_of_state(state: &dyn EncodedState) -> u8 {
+pub(super) fn codec_of_state(state: &dyn EncodedState) -> u8 {
     let mut first = [0; HUMAN_READABLE_STATE.len()];
     let is_marked = state.open().read_exact(&mut first).is_ok() && first == HUMAN_READABLE_STATE;
     if is_marked { CODEC_HUMAN_READABLE } else { CODEC_MESSAGE_PACK }

@@ -408,7 +408,7 @@ impl Host {
             let deadline = deadline.map_err(|error| self.halt_for(id, index, &error))?;
             if let Some(info) = self.replicated.machines.get_mut(&id) {
                 info.note_change(version, deadline);
-                self.sampling.on_change(&info.name, index, header.log_time);
+                self.sampling.on_change(id, &info.name, index, header.log_time);
             }
         }
         self.deadlines_run_through = index;
@@ -467,7 +467,7 @@ impl Host {
             match self.disks.last(&info.name) {
                 None => {
                     info.note_change(version, deadline);
-                    self.sampling.on_change(&info.name, last, run.header().log_time);
+                    self.sampling.on_change(id, &info.name, last, run.header().log_time);
                 }
                 last => info.last_on_disk = last,
             }

@@ -53,8 +53,8 @@
 //!
 //! Reading order: `state_machine`, `typed`, `host`, `session`, `to_apply`, `fenced` (commands submitted through a
 //! hold), `journal`, `builds` (finds the nodes that must not hold up the others, for `group/incompatible_nodes.rs`),
-//! `sample` and `comparison`. The bytes are in `encoding`, `codec` and `reply`, which `decode_monitor` and `scan`
-//! check.
+//! `sample`, `comparison` and `reproduction`. The bytes are in `encoding`, `codec` and `reply`, which `decode_monitor`
+//! and `scan` check. `nesting` and `guarded_state` keep those checks within the stack and the memory.
 //!
 //! In the code, `mutant!` marks a deliberate bug for mutation tests, and is off in normal builds. `sometimes` only
 //! counts a rare situation for the simulator.
@@ -68,13 +68,16 @@ pub mod disk;
 mod encoding;
 mod entry;
 mod fenced;
+mod guarded_state;
 mod host;
 mod journal;
 mod lock;
+mod nesting;
 mod outcome;
 mod readable;
 mod replicated;
 mod reply;
+mod reproduction;
 mod sample;
 mod scan;
 mod session;
@@ -104,12 +107,14 @@ pub(crate) use fenced::{is_refusal, unwrap as unwrap_fenced};
 pub use host::Host;
 pub use journal::{Journal, Missed, Place, StateEvent, event_name};
 pub use lock::is_within_apply;
+pub use nesting::declare_stack;
 pub use outcome::{Applied, CommandOutcome, CommandStatus, Unblocked, Waiting};
 pub use readable::ReadableCommands;
 pub(crate) use readable::is_engine_free;
 pub use replicated::{BUILT_IN, REGISTERS_WITHIN};
 pub(crate) use reply::encode_message_pack_reply;
 pub use reply::{decode_reply, encode_reply, failure_of_reply, reply_or_failure};
+pub use reproduction::Doubts;
 pub use sample::{NewSample, Sample, Sampled};
 pub use session::{REPLIES_BYTES_MAX, SESSIONS_MAX, WINDOW_NUMBERS};
 pub use slice::Budget;

@@ -13,11 +13,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::codec::{encode_message_pack, read_plain_message_pack};
 use super::host::catch_panic;
+use super::reproduction::{Doubt, Reproduced};
 use super::scan::Scanner;
 use super::typed::{Machine, MachineError};
-use crate::Index;
+use crate::{Index, MachineId};
 
 /// A larger state is sampled only on request, because all nodes pause at the same log entry while they encode it.
+/// This is also the most that a periodic sample encodes during that pause, for all machines together.
 pub const SMALL_BYTES_MAX: usize = 4 << 20;
 
 /// Nodes send this to each other, so only additive changes are allowed.
@@ -27,15 +29,24 @@ pub struct Sample {
     pub first: Index,
     pub last: Index,
     pub states: Vec<StateDigest>,
+    /// The machines whose checks are switched off.
+    #[serde(skip)]
+    pub unchecked: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateDigest {
     pub machine: String,
     /// A hash of the program and of the machine's type. Another build may encode the same state differently, for
     /// example with a new field.
     pub build: u64,
+    /// Ignores the order within sequences.
     pub digest: u64,
+    /// Keeps that order. A large state has none, and neither has a node of 0.1.6.
+    #[serde(default)]
+    pub ordered: Option<u64>,
+    #[serde(default)]
+    pub reproduced: Reproduced,
 }
 
 impl Sample {
@@ -51,13 +62,23 @@ impl Sample {
 
 /// A sample whose states no longer change. Any thread may finish it.
 pub struct NewSample {
-    sample: Sample,
+    /// Already has the digests of the unchanged states.
+    pub(super) sample: Sample,
     /// Tells this build of the application from others.
     program: u64,
     /// A state with a longer encoding is left out. Only a sample that an operator has requested exceeds
     /// [`SMALL_BYTES_MAX`].
     bytes_max: usize,
-    states: Vec<(String, Arc<dyn Machine>, Captured)>,
+    /// The part of `bytes_max` that may still be encoded while commands wait.
+    room: usize,
+    states: Vec<(SampledMachine, Captured)>,
+}
+
+pub(super) struct SampledMachine {
+    pub(super) id: MachineId,
+    pub(super) name: String,
+    pub(super) machine: Arc<dyn Machine>,
+    pub(super) doubt: Option<Doubt>,
 }
 
 /// How a state was kept from changing until the sample is finished.
@@ -81,61 +102,99 @@ pub struct Sampled {
     pub sample: Sample,
     /// An operator has requested the sample, so it has the large states, too.
     pub is_requested: bool,
-    /// For each small state, whether it can be written and loaded again.
+    /// For each small state that was encoded, whether it can be written and loaded again.
     pub checks: Vec<(String, Result<(), MachineError>)>,
-    pub(super) too_large: Vec<String>,
+    /// The machines that were encoded, with their digests if that has succeeded.
+    pub(super) encoded: Vec<(MachineId, Option<StateDigest>)>,
+    pub(super) too_large: Vec<MachineId>,
 }
 
 impl NewSample {
     pub(super) fn new(first: Index, last: Index, program: u64, bytes_max: usize) -> Self {
-        NewSample { sample: Sample { first, last, states: Vec::new() }, program, bytes_max, states: Vec::new() }
+        let sample = Sample { first, last, ..Sample::default() };
+        NewSample { sample, program, bytes_max, room: bytes_max, states: Vec::new() }
     }
 
-    pub(super) fn add(&mut self, name: &str, machine: Arc<dyn Machine>) {
+    /// Returns false if the earlier states have left no room for this one. `expected_bytes` is the room that the state
+    /// has taken in its last attempt, and is updated.
+    pub(super) fn add(&mut self, mut state: SampledMachine, expected_bytes: &mut usize) -> bool {
+        let has_all_room = self.room == self.bytes_max;
         // `frozen` asks the user's state machine for a cheap copy that later commands do not change.
-        let (machine, captured) = match catch_panic(|| machine.frozen()) {
-            Ok(Some(copy)) => (copy, Captured::Frozen),
-            Ok(None) => (Arc::clone(&machine), Captured::Encoded(encode(&*machine, self.bytes_max))),
-            Err(error) => (machine, Captured::Encoded(Encoded::Failed(error))),
+        let captured = match catch_panic(|| state.machine.frozen()) {
+            Ok(Some(copy)) => {
+                state.machine = copy;
+                Captured::Frozen
+            }
+            Ok(None) if !has_all_room && *expected_bytes >= self.room => return false,
+            Ok(None) => {
+                let (encoded, bytes) = encode(&*state.machine, self.room);
+                self.room -= bytes;
+                *expected_bytes = bytes;
+                if !has_all_room && matches!(encoded, Encoded::TooLarge) {
+                    return false;
+                }
+                Captured::Encoded(encoded)
+            }
+            Err(error) => Captured::Encoded(Encoded::Failed(error)),
         };
-        self.states.push((name.to_owned(), machine, captured));
+        self.states.push((state, captured));
+        true
     }
 
     /// Computes the digests, and loads the small states again.
     pub fn finish(self) -> Sampled {
-        let NewSample { sample, program, bytes_max, states } = self;
+        let NewSample { sample, program, bytes_max, states, .. } = self;
         let is_requested = bytes_max > SMALL_BYTES_MAX;
-        let mut sampled = Sampled { sample, is_requested, checks: Vec::new(), too_large: Vec::new() };
-        for (name, machine, captured) in states {
+        let mut sampled =
+            Sampled { sample, is_requested, checks: Vec::new(), encoded: Vec::new(), too_large: Vec::new() };
+        for (state, captured) in states {
             let encoded = match captured {
-                Captured::Frozen => encode(&*machine, bytes_max),
+                Captured::Frozen => encode(&*state.machine, bytes_max).0,
                 Captured::Encoded(encoded) => encoded,
             };
+            let mut digest = None;
             match encoded {
-                Encoded::Scanned(scanner) => {
-                    let (summary, bytes) = scanner.finish();
-                    // `bytes` is `None` for a large state. Such a state gets a digest, but is not loaded again.
-                    let check = |bytes| (name.clone(), catch_panic(|| machine.check_state(&Bytes::from(bytes))));
-                    sampled.checks.extend(bytes.map(check));
-                    let build = xxh3_64_with_seed(machine.type_name().as_bytes(), program);
-                    sampled.sample.states.push(StateDigest { machine: name, build, digest: summary.digest });
-                }
-                Encoded::TooLarge => sampled.too_large.push(name),
-                Encoded::Failed(error) => sampled.checks.push((name, Err(error))),
+                Encoded::Scanned(scanner) => digest = Some(sampled.check(&state, scanner, program)),
+                Encoded::TooLarge => sampled.too_large.push(state.id),
+                Encoded::Failed(error) => sampled.checks.push((state.name, Err(error))),
             }
+            sampled.sample.states.extend(digest.clone());
+            sampled.encoded.push((state.id, digest));
         }
         sampled
     }
 }
 
-fn encode(machine: &dyn Machine, bytes_max: usize) -> Encoded {
+impl Sampled {
+    /// Records whether the state can be loaded, and returns its digests.
+    fn check(&mut self, state: &SampledMachine, scanner: Scanner, program: u64) -> StateDigest {
+        let SampledMachine { name, machine, doubt, .. } = state;
+        let (summary, bytes) = scanner.finish();
+        let build = xxh3_64_with_seed(machine.type_name().as_bytes(), program);
+        let digest = StateDigest { machine: name.clone(), build, digest: summary.digest, ..StateDigest::default() };
+        // A large state is not loaded again, so its order cannot count.
+        let Some(bytes) = bytes.map(Bytes::from) else { return digest };
+        let check = catch_panic(|| machine.check_state(&bytes));
+        let reproduced = match doubt {
+            _ if check.is_err() => Reproduced::NEITHER,
+            Some(doubt) => Reproduced::test(&**machine, &bytes, summary, *doubt),
+            None => Reproduced::default(),
+        };
+        self.checks.push((name.clone(), check));
+        StateDigest { ordered: Some(summary.ordered), reproduced, ..digest }
+    }
+}
+
+/// Also returns the part of `bytes_max` that is used up.
+fn encode(machine: &dyn Machine, bytes_max: usize) -> (Encoded, usize) {
     let mut out = LimitedWriter { scanner: Scanner::new(SMALL_BYTES_MAX), room: Some(bytes_max) };
     let written = catch_panic(|| machine.write_state(&mut out));
-    match (out.room, written) {
+    let encoded = match (out.room, written) {
         (None, _) => Encoded::TooLarge,
         (_, Ok(())) => Encoded::Scanned(out.scanner),
         (_, Err(error)) => Encoded::Failed(error),
-    }
+    };
+    (encoded, bytes_max - out.room.unwrap_or(0))
 }
 
 /// A writer that fails at a size limit, and so ends the encoding of a state that is too large.

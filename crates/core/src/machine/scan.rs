@@ -2,7 +2,8 @@
 //! states. It also counts the values that may not survive a round trip, for the checks in `codec.rs`.
 //!
 //! The digest ignores the order of maps and of sequences. The order of a `HashMap` differs between processes, and serde
-//! shows a `HashSet` as a sequence. So each container adds up the hashes of its items.
+//! shows a `HashSet` as a sequence. So each container adds up the hashes of its items. The *ordered digest* differs
+//! in one point: the items of a sequence keep their order.
 
 use std::io;
 
@@ -11,6 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) digest: u64,
+    pub(super) ordered: u64,
     pub(super) byte_strings: u64,
     /// NaN or an infinity, which JSON writes as `null`.
     pub(super) has_non_finite: bool,
@@ -82,6 +84,9 @@ struct Container {
     sum: u64,
     /// The hash of the last key.
     key: u64,
+    /// Like `sum` and `key`, for the ordered digest.
+    ordered: u64,
+    ordered_key: u64,
 }
 
 /// The kind and the length of a value, from its first bytes.
@@ -102,11 +107,10 @@ impl Parser {
             let Some((token, after)) = rest.split_at_checked(length) else { break };
             rest = after;
             let hash = xxh3_64(token);
+            let container = |is_map, left| Container { is_map, left, sum: hash, key: 0, ordered: hash, ordered_key: 0 };
             match head {
-                Head::Sequence(left @ 1..) => self.open.push(Container { is_map: false, left, sum: hash, key: 0 }),
-                Head::Map(pairs @ 1..) => {
-                    self.open.push(Container { is_map: true, left: 2 * pairs, sum: hash, key: 0 })
-                }
+                Head::Sequence(left @ 1..) => self.open.push(container(false, left)),
+                Head::Map(pairs @ 1..) => self.open.push(container(true, 2 * pairs)),
                 // A scalar or an empty container is finished at once.
                 _ => {
                     self.count(token);
@@ -130,23 +134,35 @@ impl Parser {
 
     /// Adds a finished value to its container, which may then be finished, too.
     fn add(&mut self, mut hash: u64) {
+        let mut ordered = hash;
         while let Some(container) = self.open.last_mut() {
             container.left -= 1;
             // In a map, an odd number of missing values means that this one was a key. Its hash is mixed with that of
             // its value, so that swapped values change the digest.
             match (container.is_map, container.left % 2) {
-                (true, 1) => container.key = hash,
-                (true, _) => container.sum = container.sum.wrapping_add(mix(container.key, hash)),
-                (false, _) => container.sum = container.sum.wrapping_add(hash),
+                (true, 1) => {
+                    container.key = hash;
+                    container.ordered_key = ordered;
+                }
+                (true, _) => {
+                    container.sum = container.sum.wrapping_add(mix(container.key, hash));
+                    container.ordered = container.ordered.wrapping_add(mix(container.ordered_key, ordered));
+                }
+                (false, _) => {
+                    container.sum = container.sum.wrapping_add(hash);
+                    container.ordered = mix(container.ordered, ordered);
+                }
             }
             if container.left > 0 {
                 return;
             }
             // Without this, an item could move between two sibling containers unnoticed.
             hash = mix(0, container.sum);
+            ordered = mix(0, container.ordered);
             self.open.pop();
         }
         self.summary.digest = mix(self.summary.digest, hash);
+        self.summary.ordered = mix(self.summary.ordered, ordered);
     }
 }
 
@@ -203,7 +219,8 @@ mod tests {
 
     #[test]
     fn the_digest_ignores_the_order_and_nothing_else() {
-        assert_eq!(summary(&json!([1, "a", [2, 3]])), summary(&json!([[3, 2], 1, "a"])));
+        let [first, moved] = [json!([1, "a", [2, 3]]), json!([[3, 2], 1, "a"])].map(|value| summary(&value));
+        assert!(first.digest == moved.digest && first.ordered != moved.ordered);
         assert_eq!(Summary::of(b"\x82\x01\x02\x03\x04"), Summary::of(b"\x82\x03\x04\x01\x02"));
         let values = json!([
             [], {}, null, [[]], [1], [1, 1], [2, 2], [[1, 2], [3, 4]], [[1, 3], [2, 4]], [1, [2]], [[1], 2],

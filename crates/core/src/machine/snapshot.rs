@@ -10,6 +10,7 @@
 //! snapshot in *pieces* of a fixed size, which are unrelated to the chunks. A snapshot *counts* once it may replace the
 //! log.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use prost::Message;
 use super::codec::CodecError;
 use super::disk::RequiredCommands;
 use super::entry::ReadableRecord;
+use super::guarded_state::GuardedState;
 use super::host::catch_panic;
 use super::readable::ReadableCommands;
 use super::replicated::{MachineInfo, Replicated};
@@ -209,8 +211,8 @@ impl NewSnapshot {
     pub fn write(self) -> Written {
         let NewSnapshot { baseline, replicated, sources, store, .. } = self;
         let machine = |(id, source): (&MachineId, &Source)| match source {
-            Source::Machine(machine) => Some((*id, Arc::clone(machine))),
-            Source::Snapshot(_) => None,
+            Source::Machine(machine) if machine.has_background_checks() => Some((*id, Arc::clone(machine))),
+            _ => None,
         };
         let unchecked = sources.iter().flat_map(VecMap::iter).filter_map(machine).collect();
         let bytes = sources.and_then(|sources| {
@@ -226,10 +228,11 @@ impl NewSnapshot {
 
 impl Written {
     /// Loads each state from the storage, as the next start would. If one fails, the snapshot does not count, and so
-    /// frees no log. `has_room` says whether a second state with this many encoded bytes fits into memory.
+    /// frees no log. `has_room` gets the name and the encoded size of a state, and says whether the memory allows its
+    /// loading to go on. It is asked before the state is loaded, and again for each 64 KiB.
     ///
     /// The host may apply commands meanwhile. [`Host::end_snapshot`](super::Host::end_snapshot) comes next.
-    pub fn read_back(&mut self, has_room: &mut dyn FnMut(u64) -> bool) -> Vec<(String, ReadBack)> {
+    pub fn read_back(&mut self, has_room: &mut dyn FnMut(&str, u64) -> bool) -> Vec<(String, ReadBack)> {
         let machines = std::mem::take(&mut self.unchecked);
         let index = self.baseline.last.index;
         let contents = self.bytes.clone().and_then(|_| {
@@ -243,8 +246,13 @@ impl Written {
         let mut results = Vec::new();
         for (id, machine) in machines {
             let (Some(state), Some(info)) = (states.get(&id), replicated.machines.get(&id)) else { continue };
-            let result = if has_room(state.bytes) {
-                let check = catch_panic(|| machine.check_state(state));
+            let has_room = RefCell::new(&mut *has_room);
+            let may_continue = || has_room.borrow_mut()(&info.name, state.bytes);
+            let guarded = GuardedState::new(state, CHUNK_BYTES, may_continue);
+            let check = may_continue().then(|| catch_panic(|| machine.check_state(&guarded)));
+            let result = if let Some(check) = check
+                && !guarded.has_stopped()
+            {
                 // A failure of the storage says nothing about the type of the state.
                 if check.is_err()
                     && let Err(error) = io::copy(&mut state.open(), &mut io::sink())

@@ -93,6 +93,14 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + Sync + '
     /// ends the way back to older releases. A codec of your own still encodes the commands.
     const HUMAN_READABLE: bool = false;
 
+    /// Whether a node makes copies of the state in the background, to check that it can be loaded and to compare it
+    /// with the other nodes. `Deserialize` and `Drop` run on those copies. Set it to `false` for a huge state, for a
+    /// `Deserialize` or `Drop` with side effects, or for a `Serialize` whose order depends on the process.
+    ///
+    /// The price: a snapshot that cannot be loaded replaces the log unnoticed, and the next start fails. Replicas that
+    /// differ stay unnoticed too, even by `slimcluster compare`. So test a restart from a snapshot yourself.
+    const BACKGROUND_CHECKS: bool = true;
+
     /// Only the built-in state machine overrides this.
     #[doc(hidden)]
     const ENCODING: Encoding<Self> = Encoding::ANY;

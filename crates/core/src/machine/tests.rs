@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod conversion;
+mod orders;
 mod runs;
 mod states;
 

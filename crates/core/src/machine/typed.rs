@@ -12,9 +12,11 @@ use bytes::Bytes;
 
 use super::codec::{CODEC_HUMAN_READABLE, CODEC_MESSAGE_PACK, CODEC_USER_MIN, Codec, CodecError};
 use super::disk::Backlog;
-use super::encoding::{Encoding, is_library_codec};
+use super::encoding::{Encoding, codec_of_state, is_library_codec};
+use super::guarded_state::GuardedState;
 use super::journal::Journal;
 use super::lock::StateLock;
+use super::nesting::{STACK_FULL, TOO_DEEP, is_stack_full};
 use super::readable::ReadableCommands;
 use super::reply::reply_or_failure;
 use super::snapshot::EncodedState;
@@ -144,6 +146,18 @@ pub trait Machine: Send + Sync {
     /// Panics if the user's code does.
     fn check_state(&self, _state: &dyn EncodedState) -> Result<(), MachineError> {
         Ok(())
+    }
+
+    /// Loads `state` as a second state, and writes that to `out`. Returns whether both have succeeded.
+    ///
+    /// Panics if the user's code does.
+    fn rewrite_state(&self, _state: &dyn EncodedState, _out: &mut dyn io::Write) -> bool {
+        false
+    }
+
+    /// See [`StateMachine::BACKGROUND_CHECKS`].
+    fn has_background_checks(&self) -> bool {
+        true
     }
 
     /// The encoded and checked state. It may be large, so a node only uses [`Machine::write_state`].
@@ -361,11 +375,16 @@ impl<S: StateMachine> Machine for Typed<S> {
     }
 
     fn check_state(&self, state: &dyn EncodedState) -> Result<(), MachineError> {
-        (S::ENCODING.check_state)(state).map_err(|error| MachineError::Codec {
-            what: "state",
-            done: "read back",
-            error: CodecError(format!("{error}; {}", Encoding::<S>::REMEDY)),
-        })
+        check_within_stack(state, S::ENCODING.check_state, Encoding::<S>::REMEDY)
+    }
+
+    fn rewrite_state(&self, state: &dyn EncodedState, out: &mut dyn io::Write) -> bool {
+        let copy = (S::ENCODING.read_state)(state);
+        copy.and_then(|copy| (S::ENCODING.write_state)(codec_of_state(state), &copy, out)).is_ok()
+    }
+
+    fn has_background_checks(&self) -> bool {
+        S::BACKGROUND_CHECKS
     }
 
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
@@ -384,6 +403,22 @@ impl<S: StateMachine> Machine for Typed<S> {
     fn continue_after(&self, index: Index) {
         self.journal.write().unwrap_or_else(PoisonError::into_inner).continue_after(index);
     }
+}
+
+/// Runs `check`, and adds the `remedy` to its error. A state that is nested too deeply has a remedy of its own.
+fn check_within_stack(
+    state: &dyn EncodedState,
+    check: fn(&dyn EncodedState) -> Result<(), CodecError>,
+    remedy: &str,
+) -> Result<(), MachineError> {
+    let state = GuardedState::new(state, 0, || !is_stack_full());
+    let text = match check(&state) {
+        _ if state.has_stopped() => STACK_FULL.to_owned(),
+        Ok(()) => return Ok(()),
+        Err(error) if error.0 == rmp_serde::decode::Error::DepthLimitExceeded.to_string() => TOO_DEEP.to_owned(),
+        Err(error) => format!("{error}; {remedy}"),
+    };
+    Err(MachineError::Codec { what: "state", done: "read back", error: CodecError(text) })
 }
 
 fn unreadable_command(format: LogFormat, error: &CodecError) -> MachineError {

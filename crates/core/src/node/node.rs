@@ -177,6 +177,7 @@ impl Node {
             Input::Verified(damage) => group.on_verified(damage),
             Input::Fetched(fetched) => group.on_fetched(now, fetched),
             Input::Applied(applied) => group.on_applied(cx, applied),
+            Input::LoadingState(is_loading) => group.on_loading_state(is_loading),
             Input::SnapshotTaken(taken) => group.on_snapshot_taken(cx, taken),
             Input::SnapshotKept(baseline) => {
                 // Raft may have entries ready to apply. They come before the new state, not after it.

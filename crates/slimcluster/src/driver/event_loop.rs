@@ -252,6 +252,11 @@ impl<O: ApplyObserver> EventLoop<O> {
                     workers.request_sample(at, answer);
                 }
             }
+            Request::Doubts(doubts) => {
+                if let Some(workers) = &self.workers {
+                    workers.set_doubts(doubts);
+                }
+            }
             Request::Register { name, machine } => {
                 if let Some(workers) = &self.workers {
                     workers.register(name, machine);

@@ -60,6 +60,8 @@ pub(crate) enum Request {
         at: Option<LogTime>,
         answer: oneshot::Sender<LogTime>,
     },
+    /// The digests that the next samples must try to reproduce.
+    Doubts(slimcluster_core::machine::Doubts),
     /// Ask for the newest snapshot, with the `Head` that describes it in a backup. There is no answer without one.
     Backup {
         answer: oneshot::Sender<(Head, Arc<dyn SnapshotStore>)>,

@@ -25,7 +25,7 @@ use super::shared::Shared;
 use crate::error::Refused;
 use crate::latest::Latest;
 use crate::log;
-use crate::memory::{ElasticCache, Heap, Level, Limits, SnapshotReserve, Usage, cache_budget};
+use crate::memory::{ElasticCache, Heap, Level, Limits, Reading, SnapshotReserve, Usage, cache_budget};
 use crate::spawn::spawn_local;
 use crate::status::{MEMORY_TAG, MemberState, Problem, ProblemKind, StoredSnapshot};
 
@@ -39,6 +39,8 @@ pub(crate) struct MemoryState {
     of_voter: Latest<Option<Arc<Problem>>>,
     /// The caches that shrink when memory runs low, such as that of the SQL databases.
     caches: Mutex<Vec<Weak<dyn ElasticCache>>>,
+    /// The most bytes that the check of a snapshot holds now.
+    pub(super) second_state: Latest<u64>,
 }
 
 impl MemoryState {
@@ -49,8 +51,19 @@ impl MemoryState {
 
     /// The usage as it would be without the caches, which shrink when anything else needs their memory.
     pub fn usage_without_caches(&self) -> Option<Usage> {
-        let held: u64 = self.living_caches().iter().map(|cache| cache.bytes()).sum();
-        self.usage().map(|usage| Usage { used: usage.used.saturating_sub(held), ..usage })
+        self.usage().map(|usage| usage.without(self.cached_bytes()))
+    }
+
+    /// Measures now, without the caches. Returns `None` if the system does not tell.
+    pub(super) fn read(&self, limits: &Limits) -> Option<Reading> {
+        let cached = self.cached_bytes();
+        let snapshot_reserve = self.usage().map_or(0, |last| last.snapshot_reserve);
+        let usage = if limits.is_empty() { None } else { Some(limits.measure(Heap::default(), snapshot_reserve)?) };
+        Reading::take(usage.map(|usage| usage.without(cached)), cached)
+    }
+
+    fn cached_bytes(&self) -> u64 {
+        self.living_caches().iter().map(|cache| cache.bytes()).sum()
     }
 
     /// Fails while this node or another voter is full.
@@ -191,6 +204,7 @@ impl MemoryWatch {
         }
         // The sizes of the log and of the newest snapshot, from which the snapshot reserve is estimated.
         let stored = *self.shared.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let second_state = self.shared.memory.second_state.load();
         // A measurement fails if the process has no descriptor left. The last one then stays in force.
         let Some(mut usage) = self.measure(now, stored) else { return PAUSE_MAX };
         if self.shared.memory.fit_caches(Some(&usage)) {
@@ -198,7 +212,9 @@ impl MemoryWatch {
             self.heap = Heap::trimmed();
             usage = self.measure(now, stored).unwrap_or(usage);
         }
-        self.publish(now, Some(usage));
+        // The check of a snapshot gives up by itself when the room ends. So its copy must cause no warning or refusal.
+        let grown = usage.used.saturating_sub(self.shared.memory.usage().map_or(0, |last| last.used));
+        self.publish(now, Some(usage.without(second_state.min(grown))));
         if self.level < Level::Full {
             // The less room is left, the sooner the next measurement comes.
             return Duration::from_micros(usage.room() / GROWTH_PER_MICROSECOND).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -302,7 +318,7 @@ const SAVED_PER_MICROSECOND: u64 = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::has_room_for_state;
+    use crate::memory::probably_fits;
 
     struct FullCache(u64);
 
@@ -322,7 +338,7 @@ mod tests {
         let (memory, cache) = (MemoryState::default(), Arc::new(FullCache(cached)) as Arc<dyn ElasticCache>);
         memory.usage.store(Some(usage));
         memory.add_cache(&cache);
-        let has_room = |usage| has_room_for_state(state, usage, || None);
+        let has_room = |usage| probably_fits(state, usage);
         assert_eq!([memory.usage(), memory.usage_without_caches()].map(has_room), [false, true]);
     }
 }

@@ -1,4 +1,4 @@
-//! Starts the threads that call the storage, and waits for the end of a thread with a timeout.
+//! Starts the threads that call the storage or load states, and waits for the end of a thread with a timeout.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,8 +7,31 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use slimcluster_core::io::Input;
+use slimcluster_core::machine::declare_stack;
 
 use super::shared::Shared;
+use crate::memory::Limits;
+
+/// A level of a nested state takes a few KiB without the optimiser, and less than 1 KiB with it. Only the part of a
+/// stack that was used takes memory.
+const STATE_STACK_BYTES: usize = if cfg!(debug_assertions) { 32 << 20 } else { 8 << 20 };
+/// The default of the standard library.
+const USUAL_STACK_BYTES: usize = 2 << 20;
+
+/// Starts a thread that encodes and loads the application's states, which may be nested deeply.
+pub(super) fn spawn_for_states(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    let chosen = std::env::var("RUST_MIN_STACK").ok().and_then(|bytes| bytes.parse::<usize>().ok());
+    // `ulimit -v` and `ulimit -d` count a whole stack, so a larger one would take room from the data.
+    let bytes = if Limits::restrict_addresses() {
+        chosen.unwrap_or(USUAL_STACK_BYTES)
+    } else {
+        chosen.unwrap_or(0).max(STATE_STACK_BYTES)
+    };
+    std::thread::Builder::new().name(name).stack_size(bytes).spawn(move || {
+        declare_stack(bytes);
+        work();
+    })
+}
 
 /// Starts a thread that works for the storage. A panic counts as a storage failure, so that the node does not hang.
 pub(super) fn spawn_for_storage(

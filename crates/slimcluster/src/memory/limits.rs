@@ -51,6 +51,11 @@ impl Limits {
         host.map(|kib| kib.saturating_mul(1024)).into_iter().chain(nearest).min()
     }
 
+    /// Whether a limit also counts mappings that hold no data.
+    pub fn restrict_addresses() -> bool {
+        [Resource::As, Resource::Data].into_iter().any(|resource| getrlimit(resource).current.is_some())
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,84 +1,142 @@
-//! Decides whether there is enough memory to verify a new snapshot.
+//! Decides whether there is enough memory to go on verifying a new snapshot.
 //!
-//! A node verifies a snapshot by loading it, so it holds a second copy of the state for a moment. It expects that copy
-//! to take eight times the encoded state, but no more than the process uses already. For a state above 16 MiB, it skips
-//! the check if the copy would reach into the reserves, or take more than half of the host's available memory. If the
-//! previous check of that state machine has failed, the node then keeps its log.
+//! A node verifies a snapshot by loading it, so it holds a second copy of the state for a moment. The encoded size says
+//! little about that copy: small maps take 20 times as much. So the node measures its memory while it loads a state
+//! above 16 MiB, and gives up if one of these holds:
+//!
+//! * The node is about to refuse new data.
+//! * Half of the host's available memory is gone. Several nodes may share the host.
+//! * The next *jump* would pass the memory limit, or exhaust the host. A hash table grows in one step, by allocating
+//!   twice its size. That table is no larger than the copy so far, and the new one no larger than the original state.
 
 use super::cgroup::field;
 use super::usage::Usage;
 
-/// The assumed size of a loaded state, as a multiple of its encoded size. A map of small items takes several times the
-/// size of its encoding.
-const LOADED_PER_ENCODED: u64 = 8;
 /// A state up to this size is checked even on a full node. Its copy lasts a moment, but an unloadable snapshot would
 /// replace the log forever.
-const ALWAYS_CHECKED_BYTES: u64 = 16 << 20;
+pub(crate) const ALWAYS_CHECKED_BYTES: u64 = 16 << 20;
+/// Without a measurement, a loaded state is assumed to take this multiple of its encoded size.
+const LOADED_PER_ENCODED: u64 = 8;
+/// A check that was given up is tried again once the room has grown, or the state has shrunk, by this part.
+const RETRY_DIVISOR: u64 = 8;
 
-/// `bytes` is the size of the encoded state. The copy must neither make the node refuse new data, nor exhaust the host.
-/// `usage` is the measurement under the memory limit, if there is one; its `room` is what is left until that refusal.
-pub(crate) fn has_room_for_state(
-    bytes: u64,
-    usage: Option<Usage>,
-    on_host: impl FnOnce() -> Option<HostMemory>,
-) -> bool {
-    if bytes <= ALWAYS_CHECKED_BYTES {
-        return true;
-    }
-    // The copy is no larger than this process, which has the original.
-    let fits = |room: u64, used: u64| bytes.saturating_mul(LOADED_PER_ENCODED).min(used) <= room;
-    usage.is_none_or(|usage| fits(usage.room(), usage.used))
-        // Use only half of the host's free memory, because several nodes may share the host.
-        && on_host().is_none_or(|host| fits(host.available / 2, host.resident))
-}
-
-/// In bytes.
+/// One measurement, in bytes.
 #[derive(Clone, Copy)]
-pub(crate) struct HostMemory {
-    available: u64,
-    /// The part of the host's memory that this process has.
+pub(crate) struct Reading {
+    /// `None` without a memory limit.
+    usage: Option<Usage>,
+    available_on_host: u64,
+    /// The part of the host's memory that this process has, without the caches that give way.
     resident: u64,
 }
 
-/// `None` if the system does not tell.
-pub(crate) fn available_on_host() -> Option<HostMemory> {
-    // Decode lossily, because the name of the program may be invalid UTF-8.
-    let bytes_of =
-        |file, name| Some(field(&String::from_utf8_lossy(&std::fs::read(file).ok()?), name)?.saturating_mul(1024));
-    Some(HostMemory {
-        available: bytes_of("/proc/meminfo", "MemAvailable:")?,
-        resident: bytes_of("/proc/self/status", "VmRSS:")?,
-    })
+impl Reading {
+    /// Returns `None` if the system does not tell.
+    pub fn take(usage: Option<Usage>, cached: u64) -> Option<Reading> {
+        // Decode lossily, because the name of the program may be invalid UTF-8.
+        let bytes_of =
+            |file, name| Some(field(&String::from_utf8_lossy(&std::fs::read(file).ok()?), name)?.saturating_mul(1024));
+        Some(Reading {
+            usage,
+            available_on_host: bytes_of("/proc/meminfo", "MemAvailable:").unwrap_or(u64::MAX),
+            resident: bytes_of("/proc/self/status", "VmRSS:")?.saturating_sub(cached),
+        })
+    }
+
+    fn room(&self) -> u64 {
+        self.usage.map_or(u64::MAX, |usage| usage.room()).min(self.available_on_host / 2)
+    }
+}
+
+/// The loading of one state.
+#[derive(Clone, Copy)]
+pub(crate) struct SecondState {
+    pub encoded_bytes: u64,
+    pub before: Reading,
+}
+
+impl SecondState {
+    pub fn may_grow(&self, now: &Reading) -> bool {
+        let jump = self.jump(now);
+        let fits = |usage: Usage| usage.room() > usage.margin() / 4 && usage.used.saturating_add(jump) < usage.usable();
+        now.usage.is_none_or(fits) && now.available_on_host > jump.max(self.before.available_on_host / 2)
+    }
+
+    /// The most that the copy may hold until the next measurement.
+    pub fn bytes_max(&self, now: &Reading) -> u64 {
+        self.grown(now) + self.jump(now)
+    }
+
+    /// Whether this attempt has a better chance than one that was given up.
+    pub fn is_worth_trying_after(&self, given_up: &SecondState) -> bool {
+        let exceeds = |larger: u64, smaller: u64| larger > smaller + smaller / RETRY_DIVISOR;
+        exceeds(self.before.room(), given_up.before.room()) || exceeds(given_up.encoded_bytes, self.encoded_bytes)
+    }
+
+    fn grown(&self, now: &Reading) -> u64 {
+        now.resident.saturating_sub(self.before.resident)
+    }
+
+    fn jump(&self, now: &Reading) -> u64 {
+        self.grown(now).saturating_mul(2).min(self.before.resident)
+    }
+}
+
+/// The rule for a node that cannot measure now. `usage` is its last measurement under a memory limit.
+pub(crate) fn probably_fits(encoded_bytes: u64, usage: Option<Usage>) -> bool {
+    // The copy is no larger than this process, which has the original.
+    usage.is_none_or(|usage| encoded_bytes.saturating_mul(LOADED_PER_ENCODED).min(usage.used) <= usage.room())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The numbers of these tests are MiB.
+    fn reading(used: u64, limit: Option<u64>, available: u64) -> Reading {
+        let under = |limit: u64| Usage {
+            origin: "",
+            limit: limit << 20,
+            unusable: 0,
+            used: used << 20,
+            retained: 0,
+            snapshot_reserve: 30 << 20,
+            is_setting: true,
+        };
+        Reading { usage: limit.map(under), available_on_host: available << 20, resident: used << 20 }
+    }
+
     #[test]
-    fn a_second_state_needs_room_under_the_limit_and_on_the_host() {
-        // The numbers are MiB: the encoded state, the process, its limit, and the available memory of the host.
-        for (state, used, limit, available, expected) in [
-            (100, 300, None, None, true),
-            (100, 300, Some(1_000), Some(600), true),
-            (100, 300, Some(700), Some(600), false),
-            (100, 300, None, Some(599), false),
-            (20, 600, Some(1_000), None, true),
-            (16, 900, Some(1_000), Some(0), true),
-            (17, 900, Some(1_000), Some(0), false),
+    fn a_copy_stops_before_the_refusal_the_limit_and_the_end_of_the_host() {
+        for (case, used, limit, available, stops_at) in [
+            ("before the refusal", 100, Some(1_000), 9_000, 620),
+            ("before a jump over the limit", 400, Some(1_000), 9_000, 200),
+            ("on a full node", 800, Some(1_000), 9_000, 0),
+            ("at half of the host", 100, None, 600, 300),
+            ("before a jump that exhausts the host", 900, None, 600, 200),
         ] {
-            let [state, used]: [u64; 2] = [state << 20, used << 20];
-            let under = |limit: u64| Usage {
-                origin: "",
-                limit: limit << 20,
-                unusable: 0,
-                used,
-                retained: 0,
-                snapshot_reserve: state,
-                is_setting: true,
-            };
-            let host = available.map(|available: u64| HostMemory { available: available << 20, resident: used });
-            assert_eq!(has_room_for_state(state, limit.map(under), || host), expected, "{limit:?}, {available:?}");
+            let copy = SecondState { encoded_bytes: 0, before: reading(used, limit, available) };
+            let stop = (0..available).find(|grown| !copy.may_grow(&reading(used + grown, limit, available - grown)));
+            assert_eq!(stop, Some(stops_at), "{case}");
+        }
+    }
+
+    #[test]
+    fn only_more_room_or_a_smaller_state_is_worth_another_attempt() {
+        let attempt = |(encoded_bytes, used)| SecondState { encoded_bytes, before: reading(used, Some(1_000), 9_000) };
+        let is_tried = |next| attempt(next).is_worth_trying_after(&attempt((100, 600)));
+        assert_eq!([(100, 600), (99, 590), (100, 500), (80, 600)].map(is_tried), [false, false, true, true]);
+    }
+
+    #[test]
+    fn without_a_measurement_the_estimate_decides() {
+        for (state, used, limit, expected) in [
+            (100, 300, None, true),
+            (100, 300, Some(1_000), true),
+            (100, 300, Some(700), false),
+            (20, 600, Some(1_000), true),
+        ] {
+            assert_eq!(probably_fits(state << 20, reading(used, limit, 0).usage), expected, "{state} in {limit:?}");
         }
     }
 }

@@ -70,6 +70,11 @@ impl Usage {
         (self.usable() / 5).min(by_state).clamp(MARGIN_MIN, MARGIN_MAX)
     }
 
+    /// The usage as it will be when these bytes are freed.
+    pub fn without(self, bytes: u64) -> Usage {
+        Usage { used: self.used.saturating_sub(bytes), ..self }
+    }
+
     pub fn usable(&self) -> u64 {
         self.limit.saturating_sub(self.unusable)
     }

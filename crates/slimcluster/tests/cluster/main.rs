@@ -3,6 +3,7 @@
 
 #[cfg(feature = "http")]
 mod archives;
+mod background_checks;
 mod changing_nodes;
 mod common;
 #[cfg(feature = "contract")]

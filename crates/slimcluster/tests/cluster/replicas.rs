@@ -79,7 +79,10 @@ async fn a_large_state_is_compared_on_request() {
     let expected = serde_json::json!({
         "node": "n0",
         "states": [
-            { "machine": "machine", "equal": ["n1"], "differing": ["n2"], "other_build": [], "not_compared": [] },
+            {
+                "machine": "machine", "equal": ["n1"], "differing": ["n2"],
+                "other_build": [], "not_compared": [], "cannot_be_compared": [],
+            },
         ],
     });
     assert_eq!(serde_json::from_slice::<serde_json::Value>(&answer).unwrap(), expected);

@@ -7,16 +7,21 @@
 //!
 //! Each node chooses its period by the cost of its last sample. Periods are powers of two, so two nodes with different
 //! periods still meet at each multiple of the longer one.
+//!
+//! A sample encodes only the machines that have changed, and repeats the digests of the others. If the changed ones are
+//! too large together, some wait for a later sample. The log index shuffles their order, so all nodes choose the same
+//! machines, and each machine gets its turn.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
 use crate::machine::builds::LIBRARY;
-use crate::machine::sample::{NewSample, SMALL_BYTES_MAX, Sampled};
+use crate::machine::reproduction::{Doubt, Doubts};
+use crate::machine::sample::{NewSample, SMALL_BYTES_MAX, Sampled, SampledMachine, StateDigest};
 use crate::machine::snapshot::Source;
-use crate::sorted::VecSet;
-use crate::{Index, Instant, LogTime};
+use crate::random::Random;
+use crate::sorted::VecMap;
+use crate::{Index, Instant, LogTime, MachineId};
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);
 /// The period is at least this many times the cost of a sample. So samples take at most 1 % of one processor.
@@ -38,15 +43,37 @@ pub(super) struct Sampling {
     planned: Option<LogTime>,
     /// The log time at which an operator wants a sample of all states, including the large ones.
     requested: Option<LogTime>,
-    /// The machines that were too large for the last sample.
-    large: VecSet<String>,
+    machines: VecMap<MachineId, LastSample>,
+    /// The digests that a sample must try to reproduce.
+    doubts: Doubts,
     /// Relates log time to this node's clock, for the timer.
     clock: ClockReading,
     /// No periodic sample begins before this time. A node that replays its log passes many periods in a moment, and
     /// must not take a sample in each.
     earliest_next: Instant,
+    last_begun: Instant,
     /// The number of samples that have begun and not ended.
     unfinished: usize,
+}
+
+/// The findings of the last sample that has encoded a machine.
+#[derive(Default)]
+struct LastSample {
+    /// The machine has not changed since then.
+    is_current: bool,
+    is_too_large: bool,
+    bytes: usize,
+    digest: Option<StateDigest>,
+}
+
+impl LastSample {
+    fn can_be_repeated(&self, doubt: Option<Doubt>) -> bool {
+        let lacks_test = match (&self.digest, doubt) {
+            (Some(digest), Some(doubt)) => digest.ordered.is_some() && !digest.reproduced.answers(doubt),
+            _ => false,
+        };
+        self.is_current && !lacks_test
+    }
 }
 
 /// The latest log time, and when the host reached it.
@@ -69,9 +96,19 @@ impl Sampling {
         self.planned.zip(self.requested).map(|(a, b)| a.min(b)).or(self.planned).or(self.requested)
     }
 
+    /// When the wait for entries ends, and for which log time.
+    fn timer(&self) -> Option<(Instant, LogTime)> {
+        let ClockReading { log_time, reached } = self.clock;
+        let timeout = |due: LogTime| reached + due.since(log_time) + ENTRIES_ARRIVE_WITHIN;
+        // In an idle cluster, the planned time may be long past.
+        let planned = self.planned.map(|due| (timeout(due).max(self.earliest_next), due));
+        planned.into_iter().chain(self.requested.map(|due| (timeout(due), due))).min()
+    }
+
     #[inline]
-    pub(super) fn on_change(&mut self, machine: &str, index: Index, log_time: LogTime) {
+    pub(super) fn on_change(&mut self, id: MachineId, machine: &str, index: Index, log_time: LogTime) {
         if self.period.is_some() && is_sampled(machine) {
+            self.machines.get_or_default(id).is_current = false;
             self.changed_at = index;
             self.plan(log_time);
         }
@@ -80,6 +117,7 @@ impl Sampling {
     /// All digests may have changed: the states were restored, or their encoding has changed.
     pub(super) fn on_all_changed(&mut self, index: Index, log_time: LogTime) {
         self.changed_at = index;
+        self.machines.values_mut().for_each(|last| last.is_current = false);
         self.planned = None;
         self.plan(log_time);
     }
@@ -92,10 +130,15 @@ impl Sampling {
         }
     }
 
+    /// Waits half a period, so that the sample of the next period is not too early even if the last one was late.
+    fn delay_next(&mut self) {
+        self.earliest_next = self.last_begun + self.period.unwrap_or_default() / 2;
+    }
+
     /// Lets the next sample try the large states again, because they may have shrunk. The host calls this at each
     /// snapshot, which costs more than that attempt.
     pub(super) fn forget_sizes(&mut self) {
-        self.large.clear();
+        self.machines.values_mut().for_each(|last| last.is_too_large = false);
     }
 }
 
@@ -133,6 +176,14 @@ impl Host {
         *self.sampling.requested.insert(at.unwrap_or(log_time + now.since(reached) + REQUEST_ARRIVES_WITHIN))
     }
 
+    /// Takes the result of [`StateComparison::doubts`](crate::machine::StateComparison::doubts), whenever it changes.
+    pub fn set_doubts(&mut self, doubts: Doubts) {
+        if !doubts.is_empty() {
+            self.sampling.plan(self.log_time());
+        }
+        self.sampling.doubts = doubts;
+    }
+
     /// Whether a sample is planned or requested.
     #[inline]
     pub fn awaits_sample(&self) -> bool {
@@ -146,13 +197,11 @@ impl Host {
 
     /// When to call [`Host::begin_sample`] if no entry comes.
     pub fn sample_timeout(&self) -> Option<Instant> {
-        let ClockReading { log_time, reached } = self.sampling.clock;
         // With queued entries, their log times decide when the sample is due, and no timer is needed.
         if !self.queue.is_empty() {
             return None;
         }
-        let due = self.sampling.due()?;
-        Some(reached + due.since(log_time) + ENTRIES_ARRIVE_WITHIN)
+        self.sampling.timer().map(|(timeout, _)| timeout)
     }
 
     #[inline]
@@ -163,7 +212,7 @@ impl Host {
     /// Takes a sample if one is due. This encodes the states that offer no cheap copy.
     /// [`Host::end_sample`] takes the result.
     pub fn begin_sample(&mut self, now: Instant) -> Option<NewSample> {
-        let due = self.sampling.due()?;
+        let (_, due) = self.sampling.timer()?;
         if !self.is_sample_due(now) {
             return None;
         }
@@ -180,6 +229,9 @@ impl Host {
         // The thread that finishes samples may be busy with a snapshot. One request may wait behind a planned sample.
         let is_busy = sampling.unfinished > usize::from(is_requested);
         let is_too_early = !is_requested && now < sampling.earliest_next;
+        if is_busy {
+            sampling.earliest_next = sampling.earliest_next.max(now + PERIOD_MIN / 2);
+        }
         if is_busy || is_too_early {
             if is_planned {
                 sampling.plan(reached);
@@ -187,39 +239,58 @@ impl Host {
             return None;
         }
         sampling.unfinished += 1;
-        // Half a period, so that the sample of the next period is not too early even if this one was late.
-        sampling.earliest_next = now + sampling.period.unwrap_or_default() / 2;
-        Some(self.sample(is_requested))
+        sampling.last_begun = now;
+        sampling.delay_next();
+        Some(self.sample(is_requested, reached))
     }
 
     /// Captures the states of the sampled machines. A machine that the application has not registered yet is left out.
-    fn sample(&self, is_requested: bool) -> NewSample {
-        let Sampling { changed_at, program, large, .. } = &self.sampling;
+    fn sample(&mut self, is_requested: bool, reached: LogTime) -> NewSample {
+        let applied = self.replicated.applied;
         let bytes_max = if is_requested { usize::MAX } else { SMALL_BYTES_MAX };
-        let mut sample = NewSample::new(*changed_at, self.replicated.applied, *program, bytes_max);
-        for (id, source) in self.sources().iter() {
-            let name = self.name_of(*id);
-            if let Source::Machine(machine) = source
-                && is_sampled(name)
-                && (is_requested || !large.contains(&name.to_owned()))
-            {
-                sample.add(name, Arc::clone(machine));
+        let mut new = NewSample::new(self.sampling.changed_at, applied, self.sampling.program, bytes_max);
+        let mut sources: Vec<_> = self.sources().into_iter().collect();
+        if !is_requested {
+            Random::new(applied.0).shuffle(&mut sources);
+        }
+        for (id, source) in sources {
+            let name = self.name_of(id).to_owned();
+            let (Source::Machine(machine), true) = (source, is_sampled(&name)) else { continue };
+            let doubt = self.sampling.doubts.get(&name).copied();
+            let last = self.sampling.machines.get_or_default(id);
+            if !machine.has_background_checks() {
+                new.sample.unchecked.push(name);
+            } else if !is_requested && last.can_be_repeated(doubt) {
+                new.sample.states.extend(last.digest.clone());
+            } else if is_requested || !last.is_too_large {
+                last.is_current = new.add(SampledMachine { id, name, machine, doubt }, &mut last.bytes);
+                if !last.is_current {
+                    self.sampling.plan(reached);
+                }
             }
         }
-        sample
+        new
     }
 
-    /// `cost` is the processor time of the sample on all threads.
+    /// `cost` is the processor time of the sample on all threads. Samples must end in the order in which they began.
     pub fn end_sample(&mut self, sampled: &Sampled, cost: Duration) {
         let sampling = &mut self.sampling;
         sampling.unfinished -= 1;
-        for name in &sampled.too_large {
-            sampling.large.insert(name.clone());
+        for (id, digest) in &sampled.encoded {
+            let last = sampling.machines.get_or_default(*id);
+            last.digest.clone_from(digest);
+            last.is_too_large |= sampled.too_large.contains(id);
         }
         // Adapt the period only to a usual sample. The next periodic samples skip large states, and so cost less.
         if !sampled.is_requested && sampled.too_large.is_empty() {
             let seconds = (cost * PERIOD_PER_COST).as_secs_f64().ceil() as u64;
             sampling.period = Some(Duration::from_secs(seconds.next_power_of_two()).max(PERIOD_MIN));
+            // The next sample may be planned already, by a shorter period. The apply thread sleeps until then, so it
+            // may only be delayed.
+            if let Some(planned) = sampling.planned.take() {
+                sampling.plan(LogTime(planned.0 - 1));
+            }
+            sampling.delay_next();
         }
     }
 }

@@ -117,7 +117,7 @@ fn a_snapshot_counts_unless_its_read_back_fails() {
         host.apply(log_of::<Hosts<false>>([(1, text.to_owned())]).runs);
         host.step(ALL);
         let mut written = begin_snapshot(&mut host).write();
-        let results = written.read_back(&mut |_| has_room);
+        let results = written.read_back(&mut |_, _| has_room);
         assert_eq!(matches!(results[..], [(_, ReadBack::Skipped { .. })]), !has_room);
         assert_eq!(host.end_snapshot(written).unwrap().is_ok(), counts, "{results:?}");
     }
@@ -140,7 +140,7 @@ fn the_human_readable_encoding_waits_for_the_last_node_of_an_earlier_release() {
         host.apply(log.runs.clone());
         let raising = host.step(ALL).unwrap().unannounced.unwrap().into_iter().find(|entry| entry.format.is_some());
         let mut written = begin_snapshot(host).write();
-        written.read_back(&mut |_| true);
+        written.read_back(&mut |_, _| true);
         (raising, host.end_snapshot(written).unwrap().is_ok())
     };
     assert_eq!(follow(&mut host, &log), (None, false));
@@ -151,4 +151,44 @@ fn the_human_readable_encoding_waits_for_the_last_node_of_an_earlier_release() {
     let raised_at = log.single(RunKind::Machine, raising.encode());
     assert_eq!(follow(&mut host, &log), (None, true));
     assert_eq!(host.changed_at(), Index(raised_at), "digests of the two encodings must not be compared");
+}
+
+#[test]
+fn a_read_back_that_runs_out_of_room_is_skipped() {
+    let mut host = host_of::<Hosts<false>>();
+    host.apply(log_of::<Hosts<false>>([(1, "x".repeat(900_000))]).runs);
+    host.step(ALL);
+    let mut written = begin_snapshot(&mut host).write();
+    let mut answers = [true, true, true, false].into_iter();
+    let results = written.read_back(&mut |_, _| answers.next().unwrap());
+    assert!(matches!(results[..], [(_, ReadBack::Skipped { .. })]), "{results:?}");
+    assert!(host.end_snapshot(written).unwrap().is_ok());
+}
+
+#[test]
+fn samples_share_one_budget_and_encode_only_changed_or_doubted_machines() {
+    let mut host = sampling_host();
+    let mut log = Log::new();
+    let session = log.open(OWNER, 1);
+    let mut machine = 0;
+    for number in 1..=10 {
+        host.register(number.to_string(), Box::new(Typed::<Hosts<false>>::new())).unwrap();
+        machine = log.announce(&number.to_string(), OWNER, Some(Typed::<Hosts<false>>::new().readable()));
+        let text = MessagePack.encode(&"x".repeat(1_000_000)).unwrap();
+        log.command(log.header(RunKind::Command, machine, 1), session, number, &text);
+    }
+    let mut seconds = 0..;
+    // For each sample of the next ten seconds: the encoded states, and all digests.
+    let mut counts = |host: &mut Host, log: &Log| {
+        let in_second = |second: u64| sampled(host, at_millis(second * 1_000), &log.runs, Duration::ZERO);
+        let samples = seconds.by_ref().take(10).flat_map(in_second);
+        samples.map(|sampled| (sampled.checks.len(), sampled.sample.states.len())).collect::<Vec<_>>()
+    };
+    assert_eq!(counts(&mut host, &log), [(4, 4), (4, 8), (2, 10)]);
+    log.command(log.header(RunKind::Command, machine, 1), session, 11, &MessagePack.encode(&String::new()).unwrap());
+    assert_eq!(counts(&mut host, &log), [(1, 10)]);
+    for encoded in [1, 0] {
+        host.set_doubts([("3".to_owned(), reproduction::Doubt::Both)].into_iter().collect());
+        assert_eq!(counts(&mut host, &log), [(encoded, 10)]);
+    }
 }

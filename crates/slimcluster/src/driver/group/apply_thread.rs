@@ -28,16 +28,16 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use slimcluster_core::format::LogFormat;
 use slimcluster_core::io::Input;
-use slimcluster_core::machine::{Applied, Budget, CommandStatus, Host, Machine, Waiting};
+use slimcluster_core::machine::{Applied, Budget, CommandStatus, Doubts, Host, Machine, Waiting};
 use slimcluster_core::storage::Baseline;
 use slimcluster_core::{CommandId, Generation, Index, LogTime, NodeId, Run};
 use tokio::sync::oneshot;
 
-use super::snapshot_jobs::{SnapshotJob, SnapshotJobResult, Unloadable, thread_time};
+use super::snapshot_jobs::{EarlierChecks, SnapshotJob, SnapshotJobResult, thread_time};
 use crate::driver::clock::Clock;
 use crate::driver::hooks::ApplyObserver;
 use crate::driver::shared::{AppliedState, Shared};
-use crate::driver::threads::ends_within;
+use crate::driver::threads::{ends_within, spawn_for_states};
 use crate::format::KnownFormat;
 use crate::log;
 
@@ -63,6 +63,8 @@ pub(super) enum Job {
     CommandStatus(CommandId, oneshot::Sender<CommandStatus>),
     /// Take a sample at this log time; see [`Host::request_sample`].
     Sample(Option<LogTime>, oneshot::Sender<LogTime>),
+    /// See [`Host::set_doubts`].
+    Doubts(Doubts),
     /// End now, even if jobs are queued.
     End,
 }
@@ -83,17 +85,14 @@ impl<O: ApplyObserver> ApplyThread<O> {
         // This queue needs no limit, because the host begins only one snapshot and two samples at a time.
         let (snapshot_jobs, snapshot_queue) = mpsc::channel::<SnapshotJob>();
         let on_thread = Arc::clone(&work);
-        let builder = std::thread::Builder::new().name(format!("snapshot-{node_name}"));
-        let writer = builder.spawn(move || {
-            // The machines whose last snapshot could not be loaded again.
-            let mut unloadable = Unloadable::new();
+        let writer = spawn_for_states(format!("snapshot-{node_name}"), move || {
+            let mut earlier = EarlierChecks::default();
             for work in snapshot_queue {
-                on_thread.on_finished(work.finish(&on_thread.shared, &mut unloadable));
+                on_thread.on_finished(work.finish(&on_thread.shared, &mut earlier));
             }
         })?;
         let on_thread = Arc::clone(&work);
-        let builder = std::thread::Builder::new().name(format!("apply-{node_name}"));
-        let thread = builder.spawn(move || {
+        let thread = spawn_for_states(format!("apply-{node_name}"), move || {
             on_thread.run(&queue, &snapshot_jobs);
             // Closing the queue ends the snapshot thread after its remaining jobs.
             drop(snapshot_jobs);
@@ -250,7 +249,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
     fn run_job(&self, job: Job) -> bool {
         let mut applier = self.applier();
         match job {
-            Job::Restore(baseline) => applier.restore(baseline),
+            Job::Restore(baseline) => self.load_state(|| applier.restore(baseline)),
             Job::Apply(runs) => applier.host.apply(runs),
             // This job only wakes the thread.
             Job::Wake => return false,
@@ -259,7 +258,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
                 let received = applier.host.receive(index, piece);
                 self.shared.inbox.report(Input::Received { index, received });
             }
-            Job::Register(name, machine) => applier.register(name, machine),
+            Job::Register(name, machine) => self.load_state(|| applier.register(name, machine)),
             Job::ChangeOwner(node, generation) => {
                 applier.host.change_owner(node, generation);
                 applier.observer.change_owner(node, generation);
@@ -269,6 +268,7 @@ impl<O: ApplyObserver> SharedApplier<O> {
             Job::Sample(at, answer) => {
                 let _ = answer.send(applier.host.request_sample(self.shared.clock().now(), at));
             }
+            Job::Doubts(doubts) => applier.host.set_doubts(doubts),
             Job::End => return true,
         }
         // The job has loaded a snapshot. Show the versions of its state machines in the status.
@@ -277,6 +277,12 @@ impl<O: ApplyObserver> SharedApplier<O> {
         }
         self.queued.fetch_sub(1, Ordering::SeqCst);
         false
+    }
+
+    fn load_state(&self, load: impl FnOnce()) {
+        self.shared.inbox.report(Input::LoadingState(true));
+        load();
+        self.shared.inbox.report(Input::LoadingState(false));
     }
 
     /// Applies the runs on the event loop's thread. Returns the work that could take too long there.

@@ -1,13 +1,15 @@
 //! The worker threads of the Raft group: they apply the log, and write snapshots. A node without consensus has none.
 //!
 //! * `workers` owns the threads, and gives each output of the core to the right one.
-//! * `apply_thread` runs the state machines, and writes their snapshots. `snapshot_jobs` verifies those.
+//! * `apply_thread` runs the state machines, and writes their snapshots. `snapshot_jobs` verifies those, while
+//!   `check_memory` finds room for that.
 //! * `disks` is the registry of on-disk state machines. Each runs in a `disk_thread`, and its callers wait in
 //!   `disk_answers`. `batching` lets its commands accumulate while no caller waits.
 //! * `traced` gives each command a tracing span. After each change, it uses `wakers` to wake the waiting callers.
 
 mod apply_thread;
 mod batching;
+mod check_memory;
 mod disk_answers;
 mod disk_thread;
 mod disks;

@@ -13,13 +13,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use slimcluster_core::machine::{MachineError, NewSample, NewSnapshot, ReadBack, Sampled, Written};
 
+use super::check_memory::{CheckMemory, GivenUp};
 use crate::driver::shared::Shared;
 use crate::log;
-use crate::memory::{Heap, available_on_host, has_room_for_state};
-
-/// After verifying states of this size, ask the allocator to return the freed memory to the system. It would otherwise
-/// keep that memory for this thread.
-const TRIMMED_FROM_BYTES: u64 = 16 << 20;
 
 pub(super) enum SnapshotJob {
     /// Write a snapshot from frozen copies, and then verify it.
@@ -45,28 +41,32 @@ pub(super) enum SnapshotJobResult {
     },
 }
 
-/// The machines whose state could not be loaded at its latest check, with the reasons.
-pub(super) type Unloadable = BTreeMap<String, MachineError>;
+#[derive(Default)]
+pub(super) struct EarlierChecks {
+    /// The machines whose state could not be loaded at its latest check, with the reasons.
+    unloadable: BTreeMap<String, MachineError>,
+    given_up: GivenUp,
+}
 
 impl SnapshotJob {
-    /// Runs the job, and updates `unloadable` with its results.
-    pub fn finish(self, shared: &Shared, unloadable: &mut Unloadable) -> SnapshotJobResult {
-        let finished = self.run(shared, unloadable);
+    /// Runs the job, and updates `earlier` with its results.
+    pub fn finish(self, shared: &Shared, earlier: &mut EarlierChecks) -> SnapshotJobResult {
+        let finished = self.run(shared, earlier);
         let (SnapshotJobResult::Snapshot { checks, .. }
         | SnapshotJobResult::Sample { sampled: Sampled { checks, .. }, .. }) = &finished;
         for (machine, check) in checks {
             match check {
-                Ok(()) => unloadable.remove(machine),
-                Err(error) => unloadable.insert(machine.clone(), error.clone()),
+                Ok(()) => earlier.unloadable.remove(machine),
+                Err(error) => earlier.unloadable.insert(machine.clone(), error.clone()),
             };
         }
         finished
     }
 
-    fn run(self, shared: &Shared, unloadable: &Unloadable) -> SnapshotJobResult {
+    fn run(self, shared: &Shared, earlier: &mut EarlierChecks) -> SnapshotJobResult {
         match self {
-            SnapshotJob::Write(snapshot) => read_back(snapshot.write(), shared, unloadable),
-            SnapshotJob::ReadBack(written) => read_back(written, shared, unloadable),
+            SnapshotJob::Write(snapshot) => read_back(snapshot.write(), shared, earlier),
+            SnapshotJob::ReadBack(written) => read_back(written, shared, earlier),
             SnapshotJob::Sample { sample, cost } => {
                 let began = thread_time();
                 let sampled = sample.finish();
@@ -77,18 +77,10 @@ impl SnapshotJob {
 }
 
 /// Verifies a snapshot by loading each state from it, if there is memory for a second copy of that state.
-fn read_back(mut written: Written, shared: &Shared, unloadable: &Unloadable) -> SnapshotJobResult {
-    let mut loaded_bytes = 0;
-    // The closure gets the encoded size of each state, and decides whether it is loaded.
-    let results = written.read_back(&mut |bytes| {
-        let has_room = has_room_for_state(bytes, shared.memory.usage_without_caches(), available_on_host);
-        loaded_bytes += if has_room { bytes } else { 0 };
-        has_room
-    });
-    if loaded_bytes >= TRIMMED_FROM_BYTES {
-        // Only the trimming matters here, not the measurement that it returns.
-        Heap::trimmed();
-    }
+fn read_back(mut written: Written, shared: &Shared, earlier: &mut EarlierChecks) -> SnapshotJobResult {
+    let EarlierChecks { unloadable, given_up } = earlier;
+    let mut memory = CheckMemory::new(shared, given_up);
+    let results = written.read_back(&mut |machine, bytes| memory.has_room(machine, bytes));
     let mut checks = Vec::new();
     for (machine, result) in results {
         match result {

@@ -116,6 +116,14 @@ impl<S: StateMachine> Machine for Traced<S> {
         self.machine.check_state(state)
     }
 
+    fn rewrite_state(&self, state: &dyn EncodedState, out: &mut dyn io::Write) -> bool {
+        self.machine.rewrite_state(state, out)
+    }
+
+    fn has_background_checks(&self) -> bool {
+        self.machine.has_background_checks()
+    }
+
     fn restore(&self, state: Option<&dyn EncodedState>) -> Result<(), MachineError> {
         self.change_and_wake(|| self.machine.restore(state))
     }

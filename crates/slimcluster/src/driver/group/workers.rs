@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use slimcluster_core::io::Output;
-use slimcluster_core::machine::{CommandStatus, Host, Machine};
+use slimcluster_core::machine::{CommandStatus, Doubts, Host, Machine};
 use slimcluster_core::{CommandId, Durability, LogTime, write_queue};
 use tokio::sync::oneshot;
 
@@ -99,6 +99,10 @@ impl<O: ApplyObserver> Workers<O> {
     /// Asks for the digests of all states at this log time, to compare the replicas.
     pub fn request_sample(&self, at: Option<LogTime>, answer: oneshot::Sender<LogTime>) {
         self.apply.send(Job::Sample(at, answer));
+    }
+
+    pub fn set_doubts(&self, doubts: Doubts) {
+        self.apply.send(Job::Doubts(doubts));
     }
 
     pub fn reader(&self) -> Arc<dyn StorageReader> {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use slimcluster_core::machine::{Difference, Host, Sample, StateComparison};
+use slimcluster_core::machine::{Difference, Doubts, Host, Sample, StateComparison};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 
@@ -38,6 +38,8 @@ pub(in crate::services) struct Replicas {
     pub(super) requested: watch::Sender<Sample>,
     /// The machines for which this node reports a difference.
     differing: Mutex<BTreeSet<String>>,
+    /// The doubts that the host knows.
+    doubts: Mutex<Doubts>,
 }
 
 impl Replicas {
@@ -157,12 +159,19 @@ impl Exchange {
         own
     }
 
-    /// Updates the health problems from the comparison.
+    /// Updates the health problems and the doubts of the host from the comparison.
     fn report(&self) {
         let Services { replicas, reported, .. } = &*self.services;
         let peers = present_peers(&self.shared);
         let mut comparison = replicas.comparison();
         comparison.keep_peers(|peer| peers.contains(&peer));
+        let doubts = comparison.doubts();
+        let mut known = replicas.doubts.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known != doubts {
+            known.clone_from(&doubts);
+            // The push fails only if the node has stopped.
+            let _ = self.shared.inbox.push(Request::Doubts(doubts));
+        }
         let mut shown = replicas.differing.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *shown);
         for Difference { machine, differing, equal } in comparison.differences() {

@@ -1,7 +1,8 @@
 //! `slimcluster compare`: compares the in-memory state machines of all nodes now, whatever their size.
 //!
 //! This node chooses a log time, and asks each peer to take a *sample* (the digests of its states) at that time. The
-//! samples arrive through `exchange.rs`, and this file waits for the result of each peer.
+//! samples arrive through `exchange.rs`, and this file waits for the result of each peer. If digests differ for the
+//! first time, a second round follows, in which the nodes try to reproduce them.
 
 use std::time::Duration;
 
@@ -30,12 +31,26 @@ pub(crate) struct Compared {
     other_build: Vec<String>,
     /// They are down, run an earlier release, or have not answered in time.
     not_compared: Vec<String>,
+    /// The encoding of the state varies, or its checks are switched off.
+    cannot_be_compared: Vec<String>,
+    #[serde(skip)]
+    is_untested: bool,
 }
 
 impl Cluster {
     /// Returns `None` if this node has no consensus, or has taken no sample in time.
     pub(crate) async fn compare_states(&self) -> Option<Vec<Compared>> {
         let deadline = Instant::now() + COMPARE_TIMEOUT;
+        let mut compared = self.compare_once(deadline, false).await?;
+        while compared.iter().any(|state| state.is_untested) && Instant::now() < deadline {
+            let Some(again) = self.compare_once(deadline, true).await else { break };
+            compared = again;
+        }
+        Some(compared)
+    }
+
+    async fn compare_once(&self, deadline: Instant, awaits_tests: bool) -> Option<Vec<Compared>> {
+        let began = Instant::now();
         let (shared, replicas) = (self.shared(), &self.services().replicas);
         let mut requested = replicas.requested.subscribe();
         let (answer, chosen) = oneshot::channel();
@@ -54,14 +69,20 @@ impl Cluster {
         // Wait until this node has reached that log time, and has taken its own sample.
         timeout_at(deadline, requested.changed()).await.ok()?.ok()?;
         // This is the node's own sample. `first` is the first log entry after which the states were like this.
-        let Sample { first, states, .. } = requested.borrow().clone();
+        let Sample { first, states, unchecked, .. } = requested.borrow().clone();
 
         // Count only the peers that have accepted the request. An earlier sample of a stopped peer may match this
         // state, but it may restart with another one.
         let verdict = |machine: &str, peer: NodeId| {
             if awaited.contains(&peer) { replicas.comparison().verdict(machine, peer, first) } else { None }
         };
-        let is_pending = |machine: &str| awaited.iter().any(|peer| verdict(machine, *peer).is_none());
+        // The peers need about as long for their tests as this node. Another round would only pause them again.
+        let tests_end = Instant::now() + began.elapsed();
+        let is_open = |verdict: Option<Verdict>| match verdict {
+            Some(Verdict::Untested) => awaits_tests && Instant::now() < tests_end,
+            verdict => verdict.is_none(),
+        };
+        let is_pending = |machine: &str| awaited.iter().any(|peer| is_open(verdict(machine, *peer)));
         while states.iter().any(|state| is_pending(&state.machine)) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
@@ -73,14 +94,20 @@ impl Cluster {
             for peer in &peers {
                 let names = match verdict(&compared.machine, peer.id) {
                     Some(Verdict::Equal) => &mut compared.equal,
-                    Some(Verdict::Differs { .. }) => &mut compared.differing,
+                    Some(Verdict::Differs) => &mut compared.differing,
                     Some(Verdict::OtherBuild) => &mut compared.other_build,
+                    Some(Verdict::Incomparable) => &mut compared.cannot_be_compared,
+                    Some(Verdict::Untested) => {
+                        compared.is_untested = true;
+                        &mut compared.not_compared
+                    }
+                    None if unchecked.contains(&compared.machine) => &mut compared.cannot_be_compared,
                     None => &mut compared.not_compared,
                 };
                 names.push(peer.name.clone());
             }
             compared
         };
-        Some(states.into_iter().map(|state| compared(state.machine)).collect())
+        Some(states.into_iter().map(|state| state.machine).chain(unchecked.clone()).map(compared).collect())
     }
 }
