@@ -41,7 +41,8 @@ pub struct Backups {
     /// The recovery window: how far back a point-in-time restore can go. `None` turns log shipping off.
     pub(crate) recovery_window: Option<Duration>,
     pub(crate) restore_after: Option<Duration>,
-    pub(crate) starts_empty: bool,
+    /// `Some(false)` makes empty nodes wait until the target answers. With `None`, they give up after some seconds.
+    pub(crate) starts_empty: Option<bool>,
     /// Whether the settings come from variables, and not from the program's code.
     pub(crate) is_from_variables: bool,
     /// The backup keys, at least one. The first one encrypts, and all of them decrypt.
@@ -184,7 +185,7 @@ impl Backups {
     /// Lets empty nodes found a new cluster, although the target has backups of a cluster with their cluster id. The
     /// new cluster refuses to use that target. `SLIMCLUSTER_BACKUP_START_EMPTY=true` does the same in any program.
     pub fn start_empty(self) -> Self {
-        Backups { starts_empty: true, ..self }
+        Backups { starts_empty: Some(true), ..self }
     }
 
     /// Gives S3 a value that replaces the environment variable of this name, such as `AWS_ENDPOINT_URL`.
@@ -206,7 +207,7 @@ impl Backups {
             keep: Keep::DEFAULT,
             recovery_window: None,
             restore_after: None,
-            starts_empty: false,
+            starts_empty: None,
             is_from_variables: false,
             keys,
         })
@@ -225,7 +226,7 @@ impl Backups {
         if let Some(reach) = self.recovery_window.filter(|reach| !RECOVERY_WINDOWS.contains(reach)) {
             return Err(wrong_recovery_window(format!("{reach:?}")));
         }
-        if self.starts_empty && self.restore_after.is_some() {
+        if self.starts_empty == Some(true) && self.restore_after.is_some() {
             return Err(refused(START_EMPTY, true, format!("{RESTORE_AFTER} is set too; set only one of them")));
         }
         match self.restore_after.filter(|time| !(RESTORE_AFTER_MIN..=RESTORE_AFTER_MAX).contains(time)) {
@@ -257,9 +258,9 @@ impl fmt::Debug for Backups {
 }
 
 /// Reads the value of [`START_EMPTY`].
-pub(crate) fn starts_empty(value: Option<String>) -> Result<bool, StartError> {
-    let Some(text) = value.filter(|text| !settings::clean(text).is_empty()) else { return Ok(false) };
-    settings::flag(&text).map_err(|remedy| refused(START_EMPTY, text, remedy))
+pub(crate) fn starts_empty(value: Option<String>) -> Result<Option<bool>, StartError> {
+    let Some(text) = value.filter(|text| !settings::clean(text).is_empty()) else { return Ok(None) };
+    settings::flag(&text).map(Some).map_err(|remedy| refused(START_EMPTY, text, remedy))
 }
 
 /// Reads hours, days and weeks, such as `30d,12w`. Each unit may stand once.

@@ -22,7 +22,7 @@ const DEV_STARTS_EMPTY: &str = "SLIM_DEV_STARTS_EMPTY";
 /// | `SLIMCLUSTER_BACKUP_KEEP` | [`Backups::keep`], such as `7`, or [`Backups::keep_by_age`], such as `24h,7d,4w` |
 /// | `SLIMCLUSTER_BACKUP_LOG` | [`Backups::ship_log`], such as `7d` |
 /// | `SLIMCLUSTER_BACKUP_RESTORE_AFTER` | [`Backups::restore_after`], such as `60s` |
-/// | `SLIMCLUSTER_BACKUP_START_EMPTY` | `true`: [`Backups::start_empty`] |
+/// | `SLIMCLUSTER_BACKUP_START_EMPTY` | `true`: [`Backups::start_empty`]. `false`: empty nodes wait for the target |
 ///
 /// # Errors
 /// A variable is wrong, or like [`Backups::start`].
@@ -38,7 +38,8 @@ impl Backups {
     ///
     /// With [`Backups::restore_after`] and an empty directory, the call waits until the node has joined its cluster or
     /// has restored it. Without that setting, an empty node bootstraps no cluster beside its own backups, and the call
-    /// waits at most 13 s for the target. Meanwhile, it answers health checks at `SLIMCLUSTER_HTTP`.
+    /// waits at most 13 s for the target. With `SLIMCLUSTER_BACKUP_START_EMPTY=false`, it waits until the target
+    /// answers or the node has joined a cluster. Meanwhile, it answers health checks at `SLIMCLUSTER_HTTP`.
     ///
     /// # Errors
     /// A setting is wrong, or the node cannot start. Nothing runs. A target that does not work is no error, but the
@@ -70,9 +71,9 @@ impl Extension for Backups {
                 bucket.ignored_variables().for_each(|name| log!(WARN, "{name} has no effect on backups"));
             }
             // The variable also applies to settings from code, so that an operator can start empty without a new build.
-            let variable_asks_for_empty_start =
-                !self.is_from_variables && starts_empty(settings::variable(START_EMPTY))?;
-            let backups = if variable_asks_for_empty_start { self.clone().start_empty() } else { self.clone() };
+            let by_variable =
+                if self.is_from_variables { None } else { starts_empty(settings::variable(START_EMPTY))? };
+            let backups = Backups { starts_empty: self.starts_empty.or(by_variable), ..self.clone() };
             backups.check()?;
             // Build the client once, only to report wrong S3 settings before the node starts.
             self.open().map_err(|error| refused(TARGET, &self.address, error))?;
@@ -80,11 +81,11 @@ impl Extension for Backups {
                 // The automatic restore: empty nodes restore the cluster after `silence` without a heartbeat in the
                 // target.
                 Some(silence) => restoring::start(self, silence, node).await,
-                None if backups.starts_empty => {
+                None if backups.starts_empty == Some(true) => {
                     log!(
                         WARN,
-                        "nodes that lose all disks will bootstrap an empty cluster: remove {START_EMPTY} after this \
-                         start"
+                        "nodes that lose all disks will bootstrap an empty cluster: set {START_EMPTY} to false after \
+                         this start"
                     );
                     Ok(node.start().await?)
                 }

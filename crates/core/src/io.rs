@@ -238,6 +238,8 @@ pub enum Output {
     /// The cluster no longer needs the damaged stores of this node, so set them aside; answer with
     /// [`Input::DamagedGivenUp`].
     GiveUpDamaged,
+    /// This restored node has found a leader of its original cluster. It must not start again by itself (rule 46).
+    RefuseRestore,
     /// Read a piece of a kept snapshot for a peer; answer with [`Input::PieceRead`].
     ReadPiece {
         to: NodeId,

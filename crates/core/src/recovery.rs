@@ -45,9 +45,12 @@ pub fn mark_of(original: ClusterUuid) -> NodeId {
     NodeId(original.0)
 }
 
+/// The file in the data directory of a restored node that has found a leader of its original cluster.
+pub const REFUSAL_FILE: &str = "restore.refused";
+
 /// The original cluster, if the stored vote is a [`mark_of`] it. A restored cluster `own` keeps 64 bits of the original
 /// uuid. The random id in a real vote does not have them, so it cannot pass for a mark.
-pub(crate) fn original_in(hard_state: HardState, own: ClusterUuid) -> Option<ClusterUuid> {
+pub fn original_in(hard_state: HardState, own: ClusterUuid) -> Option<ClusterUuid> {
     hard_state.vote.map(|vote| ClusterUuid(vote.0)).filter(|original| own.succeeds(*original))
 }
 

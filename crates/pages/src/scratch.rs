@@ -4,17 +4,21 @@
 //! to the data directory, because a container may have no other writable folder. On the volume of the data directory, a
 //! [`GrowthLimit`] lets them fail while the log and the databases still have space.
 //!
+//! Device numbers do not tell whether two folders share a volume: the overlay of a container, a subvolume of btrfs and a
+//! dataset of ZFS each have their own. So a file counts as being there while both folders have the same free space,
+//! and lose it together.
+//!
 //! A file that is later renamed into place does not belong here, because a rename cannot cross volumes.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use slimcluster_wal::file_system::available_bytes;
+use slimcluster_wal::file_system::{available_bytes, available_bytes_at};
 use tempfile::TempDir;
 
 /// The environment variables that name a folder, in the order in which SQLite tries them.
@@ -24,6 +28,11 @@ const VARIABLES: [&str; 2] = ["SQLITE_TMPDIR", "TMPDIR"];
 const RESERVE_BYTES: u64 = 128 << 20;
 /// A file asks for the free space again after it has grown by this much.
 const CHECK_EVERY_BYTES: u64 = 1 << 20;
+/// Two readings of one volume may differ by this much. It is less than half of a file's growth between two checks, so a
+/// separate disk cannot match twice in a row.
+const SAME_SPACE_WITHIN_BYTES: u64 = CHECK_EVERY_BYTES / 4;
+/// Another writer may change the free space between two readings, so they are repeated.
+const READINGS_MAX: usize = 4;
 const FOLDER_PREFIX: &str = "slimcluster-scratch-";
 
 /// Tells the folders of this process from those that a crash has left. A process id would repeat in a container.
@@ -46,14 +55,24 @@ pub(crate) fn create<T>(data: &Path, create: impl Fn(&Path) -> io::Result<T>) ->
 pub(crate) struct GrowthLimit {
     /// The file may have this length without another look at the volume.
     allowed_bytes: AtomicU64,
+    data: PathBuf,
+    /// The last check has found different amounts of free space.
+    was_elsewhere: AtomicBool,
 }
 
 impl GrowthLimit {
     /// A file on another volume than `data` has no limit.
-    pub fn new(file: &File, data: &Path) -> Self {
-        let is_elsewhere =
-            matches!((file.metadata(), data.metadata()), (Ok(file), Ok(data)) if file.dev() != data.dev());
-        GrowthLimit { allowed_bytes: AtomicU64::new(if is_elsewhere { u64::MAX } else { 0 }) }
+    pub fn new(data: &Path) -> Self {
+        GrowthLimit { allowed_bytes: AtomicU64::new(0), data: data.to_owned(), was_elsewhere: AtomicBool::new(false) }
+    }
+
+    /// The free space that the file shares with the data directory. `read` returns that of each, in this order.
+    fn shared_space(&self, read: impl Fn() -> [Option<u64>; 2]) -> Option<u64> {
+        let shared = (0..READINGS_MAX).find_map(|_| match read() {
+            [Some(own), Some(data)] if own.abs_diff(data) > SAME_SPACE_WITHIN_BYTES => None,
+            [own, _] => own,
+        });
+        if self.was_elsewhere.swap(shared.is_none(), Ordering::Relaxed) { None } else { shared }
     }
 
     /// Fails like a full disk, unless `file` may be written up to `end`.
@@ -62,7 +81,7 @@ impl GrowthLimit {
             return Ok(());
         }
         let growth = end.saturating_sub(file.metadata()?.len());
-        if let Some(available) = available_bytes(file)
+        if let Some(available) = self.shared_space(|| [available_bytes(file), available_bytes_at(&self.data)])
             && available.saturating_sub(growth) < free_bytes_min(end)
         {
             let reason = format!(
@@ -122,7 +141,7 @@ impl ScratchFolder {
     /// Creates a file in this folder.
     pub fn create(&self, name: impl AsRef<Path>) -> io::Result<ScratchWriter> {
         let file = File::create(self.path().join(name))?;
-        Ok(ScratchWriter { limit: GrowthLimit::new(&file, &self.data), file, length: 0 })
+        Ok(ScratchWriter { limit: GrowthLimit::new(&self.data), file, length: 0 })
     }
 }
 
@@ -178,5 +197,17 @@ mod tests {
         names.iter().for_each(|name| fs::create_dir_all(data.path().join(name).join("file")).unwrap());
         ScratchFolder::remove_leftovers(data.path());
         assert_eq!(names.map(|name| data.path().join(name).exists()), [true, false, true]);
+    }
+
+    #[test]
+    fn space_is_shared_only_while_both_folders_lose_it() {
+        // The file's volume goes from 9 down to 5 MiB.
+        let shared = |data_mib: fn(u64) -> u64| {
+            let limit = GrowthLimit::new(Path::new(""));
+            [9, 8, 7, 6, 5].map(|own| limit.shared_space(|| [own, data_mib(own)].map(|mib| Some(mib << 20))).is_some())
+        };
+        assert_eq!(shared(|own| own), [true; 5], "an overlay");
+        assert_eq!(shared(|_| 7), [false; 5], "another disk");
+        assert_eq!(shared(|own| own.min(7)), [false, false, false, true, true], "a quota on the data");
     }
 }

@@ -47,8 +47,9 @@ impl DatabaseFile {
     /// program. Use it for code that handles them on purpose, for example by a retry or a fallback.
     ///
     /// By default, both give an unknown outcome if the cluster has failed any statement of this database on this node
-    /// meanwhile: by a lost majority, a lost leadership, or an unknown outcome. A handler may have taken that error for
-    /// "no row" or "name taken". A handle from [`local`](DatabaseFile::local) never has this check.
+    /// meanwhile: by a lost majority, a lost leadership, an unknown outcome, or the stop of the node. A handler may
+    /// have taken that error for "no row" or "name taken". A handle from [`local`](DatabaseFile::local) never has this
+    /// check.
     #[must_use]
     pub fn without_failure_check(&self) -> Self {
         let mut handle = self.clone();

@@ -7,7 +7,15 @@ use std::path::Path;
 /// The bytes that a user without privileges can still write to the file system of this file. Some file systems, such as
 /// many of FUSE, report no size at all.
 pub fn available_bytes(file: &File) -> Option<u64> {
-    let counts = rustix::fs::fstatvfs(file).ok()?;
+    available_in(&rustix::fs::fstatvfs(file).ok()?)
+}
+
+/// Like [`available_bytes`], but needs no descriptor.
+pub fn available_bytes_at(path: &Path) -> Option<u64> {
+    available_in(&rustix::fs::statvfs(path).ok()?)
+}
+
+fn available_in(counts: &rustix::fs::StatVfs) -> Option<u64> {
     if counts.f_blocks == 0 { None } else { Some(counts.f_bavail.saturating_mul(counts.f_frsize)) }
 }
 

@@ -7,13 +7,17 @@
 //!
 //! An operator's restore also creates the file `restore.begun`, until the move is done. No node starts while that file
 //! exists, because it would serve an empty state, or the one that the operator wanted to replace.
+//!
+//! A restored node creates the empty file `restore.refused` if its original cluster still works (rule 46). The next
+//! restore removes it. Release 0.1.6 ignores the file, so it needs no format version.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use slimcluster_core::storage::Phase;
+use slimcluster_core::recovery::{REFUSAL_FILE, original_in};
+use slimcluster_core::storage::{Phase, Recovered};
 
 use crate::backup::BackupError;
 use crate::directory::Directory;
@@ -28,7 +32,7 @@ use crate::{Disk, StdDisk, snapshots};
 const INCOMING: &str = "restore.incoming";
 const BEGUN: &str = "restore.begun";
 const COMMITTED: &str = "restore.import";
-pub(crate) const NAMES: [&str; 3] = [INCOMING, BEGUN, COMMITTED];
+pub(crate) const NAMES: [&str; 4] = [INCOMING, BEGUN, COMMITTED, REFUSAL_FILE];
 
 /// Dropping this value deletes the unfinished store.
 #[derive(Debug)]
@@ -80,6 +84,21 @@ pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
     } else {
         None
     })
+}
+
+/// Keeps the restored store from starting again.
+pub fn refuse(directory: &Path) -> Result<(), BackupError> {
+    let path = directory.join(REFUSAL_FILE);
+    File::create(&path).and_then(|_| sync_all(&File::open(directory)?)).map_err(at(&path))
+}
+
+/// The file that keeps the `recovered` store from starting, if there is one. It counts only for a restored store that
+/// has never begun consensus: an older release may have put the store into service since.
+pub fn refusal(directory: &Path, recovered: &Recovered) -> Result<Option<PathBuf>, BackupError> {
+    let Phase::Formed { uuid, .. } = recovered.identity.phase else { return Ok(None) };
+    let path = directory.join(REFUSAL_FILE);
+    let is_refused = original_in(recovered.hard_state, uuid).is_some() && path.try_exists().map_err(at(&path))?;
+    Ok(if is_refused { Some(path) } else { None })
 }
 
 impl Staging {
@@ -177,6 +196,7 @@ fn move_up(directory: &Path) -> io::Result<()> {
     sync_all(&File::open(directory)?)?;
     names.iter().try_for_each(|name| fs::rename(committed.join(name), directory.join(name)))?;
     sync_all(&File::open(directory)?)?;
+    unless_missing(fs::remove_file(directory.join(REFUSAL_FILE)))?;
     unless_missing(fs::remove_file(directory.join(BEGUN)))?;
     sync_all(&File::open(directory)?)?;
     fs::remove_dir_all(committed)

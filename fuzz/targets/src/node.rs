@@ -581,6 +581,7 @@ impl Trial {
             Output::Discover
             | Output::Announce(_)
             | Output::GiveUpDamaged
+            | Output::RefuseRestore
             | Output::FreeLog(_)
             | Output::TakeSnapshot { .. }
             | Output::RememberPeers(_)

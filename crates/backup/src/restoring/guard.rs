@@ -4,6 +4,8 @@
 //! Such a cluster would be ready and accept writes, which a later restore would discard. Instead, the node starts in
 //! join-only mode, reports `backups_exist`, and waits for an operator. It still joins a running cluster.
 
+use std::cell::RefCell;
+use std::pin::pin;
 use std::time::Duration;
 
 use slimcluster::discovery::BoxFuture;
@@ -13,9 +15,11 @@ use tokio::time::{sleep, timeout};
 
 use super::startup::{FIRST_LIST_TIMEOUT, has_joined};
 use crate::repository::Repository;
+use crate::settings::START_EMPTY;
 use crate::{BackupError, Backups, thread};
 
-/// A first start waits this long for an unreachable target, and then bootstraps. Backups must not block a new cluster.
+/// A first start waits this long for an unreachable target, and then bootstraps. Backups must not block a new cluster,
+/// unless the operator has asked for that. The node then warns at this interval.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REMEDY: &str = "If the cluster is lost, stop the nodes and run `slimcluster restore`. To begin without that \
@@ -55,7 +59,8 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     let search = {
         // An unowned handle does not keep the node running.
         let cluster = cluster.unowned();
-        thread::run(async move || Ok(poll_own_backup(&cluster, &repository).await))
+        let needs_answer = backups.starts_empty == Some(false);
+        thread::run(async move || Ok(poll_own_backup(&cluster, &repository, needs_answer).await))
     };
     let may_bootstrap = async {
         let mut status = cluster.watch_status();
@@ -79,47 +84,57 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     Ok(node.start().await?)
 }
 
-/// Retries [`own_backup`] up to [`UNREACHABLE_MAX`]. A target that keeps failing counts as empty, unless it has listed
-/// a backup.
-async fn poll_own_backup(cluster: &Cluster, repository: &Repository) -> Option<String> {
+/// Retries [`own_backup`]. After [`UNREACHABLE_MAX`], a failing target counts as empty, unless it has listed a backup or
+/// the node `needs_answer`.
+async fn poll_own_backup(cluster: &Cluster, repository: &Repository, needs_answer: bool) -> Option<String> {
     let target = &repository.address;
-    let text = format!("this node has no data, and looks for its cluster, and for backups in {target}");
-    let _shown = cluster.show_problem(Problem::new(ProblemKind::Restoring, text));
-    let mut last_error = "it does not answer".to_owned();
-    let mut listed = None;
-    let retries = async {
+    let node = cluster.node_name();
+    let show = |text| cluster.show_problem(Problem::new(ProblemKind::Restoring, text));
+    let mut shown = show(format!("this node has no data, and looks for its cluster, and for backups in {target}"));
+    let last_error = RefCell::new("it does not answer".to_owned());
+    let listed = RefCell::new(None);
+    let mut retries = pin!(async {
         loop {
-            match own_backup(repository, cluster.cluster_id(), &mut listed).await {
+            match own_backup(repository, cluster.cluster_id(), &listed).await {
                 Ok(found) => return found,
-                Err(error) => last_error = error.to_string(),
-            }
+                Err(error) => last_error.replace(error.to_string()),
+            };
             sleep(POLL_INTERVAL).await;
         }
-    };
-    let found = timeout(UNREACHABLE_MAX, retries).await;
-    found.unwrap_or_else(|_| {
-        if let Some(newest) = listed {
+    });
+    loop {
+        if let Ok(found) = timeout(UNREACHABLE_MAX, &mut retries).await {
+            return found;
+        }
+        let last_error = last_error.borrow();
+        if let Some(newest) = listed.take() {
             return Some(format!("{newest}, which cannot be read ({last_error})"));
         }
-        let node = cluster.node_name();
-        log!(
-            WARN,
-            node,
-            "this node may bootstrap an empty cluster, although the backup target {target} cannot be read and may have \
-             backups: {last_error}. If this cluster had data, stop the nodes and run `slimcluster restore`"
-        );
-        None
-    })
+        let reason = format!("the backup target {target} cannot be read and may have backups: {last_error}");
+        if !needs_answer {
+            log!(
+                WARN,
+                node,
+                "this node may bootstrap an empty cluster, although {reason}. If this cluster had data, stop the nodes \
+                 and run `slimcluster restore`. With {START_EMPTY}=false, empty nodes wait for the target"
+            );
+            return None;
+        }
+        let text = format!("this node has no data, and waits, because {START_EMPTY} is false, and {reason}");
+        log!(WARN, node, "{text}");
+        drop(shown);
+        shown = show(text);
+    }
 }
 
 /// The name of the newest backup, unless another cluster has made it. `listed` gets the name before the backup is read.
 async fn own_backup(
     repository: &Repository,
     cluster_id: &str,
-    listed: &mut Option<String>,
+    listed: &RefCell<Option<String>>,
 ) -> Result<Option<String>, BackupError> {
     let Some(newest) = repository.backup_or_base_names().await?.pop() else { return Ok(None) };
-    *listed = Some(newest.to_string());
+    listed.replace(Some(newest.to_string()));
     // `None` selects the newest backup.
     match repository.find(None).await {
         Ok(manifest) => Ok((manifest.origin.cluster_id == cluster_id).then_some(manifest.name)),

@@ -3,7 +3,8 @@
 //! This module moves bytes only. Encryption and the meaning of the objects belong to `repository`.
 //!
 //! Reading order: `contract` (the trait and its guarantees), `address` (parses `SLIMCLUSTER_BACKUP`), `retry`,
-//! `folder`, `s3`, `s3_client` (builds the S3 client, with its credentials, from the AWS environment variables).
+//! `folder`, `s3`, `s3_client` (builds the S3 client, with its credentials, from the AWS environment variables),
+//! `s3_listing`.
 
 mod address;
 mod contract;
@@ -13,6 +14,8 @@ mod retry;
 mod s3;
 #[cfg(feature = "s3")]
 mod s3_client;
+#[cfg(feature = "s3")]
+mod s3_listing;
 
 pub(crate) use address::TargetAddress;
 pub(crate) use contract::{NameRange, Object, TEMPORARY_SUFFIX, TargetStore};

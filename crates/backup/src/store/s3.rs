@@ -320,4 +320,12 @@ mod tests {
             assert!(store(&[wrong]).err().unwrap().to_string().contains(wrong.0), "{wrong:?}");
         }
     }
+
+    #[tokio::test]
+    async fn an_error_with_the_status_200_is_no_empty_listing() {
+        let (url, _heads) = server("list-type", "log in first");
+        let store = store(&[("AWS_ENDPOINT_URL", &url)]).unwrap();
+        let error = store.scan("a", &NameRange::ALL, &drop).await.unwrap_err().to_string();
+        assert!(error.contains("no listing of a bucket; check AWS_ENDPOINT_URL"), "{error}");
+    }
 }

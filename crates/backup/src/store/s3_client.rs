@@ -14,6 +14,8 @@ use reqwest::{NoProxy, Proxy};
 use rustls::{ClientConfig, RootCertStore};
 use slimcluster::{BoxError, settings};
 
+use super::s3_listing::CheckedListings;
+
 const AMAZON_DOMAINS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"];
 const CREDENTIALS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 /// The metadata services that hand out IAM role credentials. They bypass the proxy, or a node would get the role of the
@@ -168,7 +170,7 @@ struct Connector(reqwest::Client);
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
+        Ok(HttpClient::new(CheckedListings(HttpClient::new(self.0.clone()))))
     }
 }
 

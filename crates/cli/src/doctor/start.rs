@@ -90,6 +90,9 @@ async fn rehearse(builder: ClusterBuilder, options: &Options, report: &mut Repor
     warnings.into_iter().for_each(|warning| report.note("warning", warning));
     let rehearsal = rehearsal?;
     report.add("settings", Ok("a node accepts these settings".to_owned()));
+    if let Some(warning) = rehearsal.proxy_warning {
+        report.note("token", warning.to_owned());
+    }
     // This fails if even an empty node would be near its memory limit.
     report.add("memory", rehearsal.memory);
     let protocols = if options.transport == "quic" { "UDP" } else { "TCP and UDP" };

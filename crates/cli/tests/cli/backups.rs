@@ -118,7 +118,18 @@ fn a_drill_from_a_file_leaves_the_original_cluster_alone() {
 
     assert_says(cli("restore file data"), "first asks its seeds");
     assert_says(spare.start(&[("SEEDS", &seeds)]).unwrap_err(), "the original cluster still works");
+    // Without seeds, the node cannot see the original any more.
+    assert_says(spare.start(&[]).unwrap_err(), "restore.refused, and start this node again");
+    let refusal = spare.data().join("restore.refused");
+    std::fs::remove_file(&refusal).unwrap();
+    spare.start(&[]).unwrap();
+    spare.kill();
+    // An older release leaves the file behind when it puts the node into service.
+    std::fs::write(&refusal, "").unwrap();
+    spare.start(&[]).unwrap();
+    spare.kill();
     assert_says(cli("restore file data --replace --as staging"), "Start a node of the cluster \"staging\"");
+    assert!(!refusal.exists());
     spare.start(&[("CLUSTER", "staging"), ("SEEDS", &seeds)]).unwrap();
     [&original, &spare].into_iter().for_each(|node| assert_eq!(node.ask("GET /v1/kv/colour", &[], "").body(), "red"));
 

@@ -46,6 +46,8 @@ fn a_proxy_on_the_same_host_needs_the_token() {
         assert_eq!([status(&[]), status(&[proxy]), status(&[proxy, &token])], [direct, 401, 200], "{required:?}");
         assert_eq!(agent.log().contains("SLIMCLUSTER_REQUIRE_TOKEN"), warns, "{}", agent.log());
     }
+    agent.start(&[("KEY", &key)]).unwrap();
+    assert!(agent.log().contains("SLIMCLUSTER_REQUIRE_TOKEN"), "a node on loopback warns too: {}", agent.log());
 }
 
 #[test]

@@ -192,6 +192,30 @@ async fn nothing_is_restored_beside_a_living_cluster_and_only_one_of_two_groups_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_an_explicit_setting_makes_an_empty_node_wait_for_its_target() {
+    let data = tempfile::tempdir().unwrap();
+    let target = data.path().join("not mounted");
+    let start = |network: &MemoryNetwork, number, starts_empty: &str| {
+        let backups = Backups::from_variables(|name| match name {
+            "SLIMCLUSTER_BACKUP" => Some(target.display().to_string()),
+            "SLIMCLUSTER_BACKUP_KEY" => Some(KEY.to_owned()),
+            "SLIMCLUSTER_BACKUP_START_EMPTY" => Some(starts_empty.to_owned()),
+            _ => None,
+        });
+        let node = shop::node(network, data.path(), number, Serialization::Protobuf).consensus(Raft::nodes(1));
+        tokio::spawn(timeout(2 * PATIENCE, backups.unwrap().unwrap().start(node)))
+    };
+    let network = MemoryNetwork::new();
+    let mut waiting = start(&MemoryNetwork::new(), 3, "false");
+    let _founder = start(&network, 1, "").await.unwrap().unwrap().unwrap();
+    let _joined = start(&network, 2, "false").await.unwrap().unwrap().unwrap();
+    assert!(timeout(SILENCE, &mut waiting).await.is_err());
+
+    std::fs::create_dir(&target).unwrap();
+    waiting.await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_empty_node_joins_beside_its_backups_but_founds_no_cluster() {
     let [place, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let backups = Backups::new(place.path().to_str().unwrap(), KEY).unwrap();

@@ -3,6 +3,7 @@
 //! encodes replies and states, and keeps the state behind one lock.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -269,20 +270,20 @@ impl<S: StateMachine> Typed<S> {
         mut enter: impl FnMut(&ApplyContext) -> G,
     ) -> Result<(), MachineError> {
         let mut locked = self.state.write();
-        let mut is_changing = false;
+        let is_changing = Cell::new(false);
         let apply = |cx: &ApplyContext, command: Command<'_>| {
             let _entered = enter(cx);
             let decoded = self.decode(cx, command)?;
             // This fails if an earlier panic has poisoned the lock.
             let state = locked.state()?;
-            is_changing = true;
+            is_changing.set(true);
             let reply = self.emitting(cx, || state.apply(cx, decoded));
-            is_changing = false;
+            is_changing.set(false);
             Ok((self.encode_reply(command.codec, &reply), state.deadline(cx)))
         };
         catch_unwind(AssertUnwindSafe(|| commands.apply_each(apply))).unwrap_or_else(|panic| {
             // Only a panic of `apply` may poison the lock. After a panic in a codec, the state is still whole.
-            if !is_changing {
+            if !is_changing.get() {
                 // A guard that is dropped before the unwinding resumes does not poison its lock.
                 drop(locked);
             }

@@ -64,6 +64,7 @@ impl Node {
         if let Some(reason) =
             self.restore_check.as_mut().and_then(|restore_check| restore_check.on_message(&self.cx, from, &message))
         {
+            self.cx.output(Output::RefuseRestore);
             return self.fail(reason);
         }
         let now = self.cx.now();

@@ -5,7 +5,7 @@
 //!
 //! During the check, the node greets without a uuid, and runs neither Raft nor the bootstrap. It pretends to be a new
 //! node that wants to join, because every release answers that: a member sends an invitation exactly if it knows a
-//! leader. The node never accepts the invitation, and writes nothing.
+//! leader. The node never accepts the invitation, and writes nothing to its store.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::io::Lane;
 use crate::options::ConsensusOptions;
 use crate::peers::message::{Hello, PeerMessage};
 use crate::raft::RecoveredLog;
+use crate::recovery::REFUSAL_FILE;
 use crate::sorted::VecMap;
 use crate::{ClusterUuid, Instant, NodeId, recovery};
 
@@ -135,7 +136,7 @@ impl RestoreCheck {
         Some(format!(
             "this node was restored from a backup, but the original cluster still works: {name} at {address} has a \
              leader. To try a backup, restore it with --as and another cluster name. To replace that cluster, stop its \
-             nodes, and start this node again"
+             nodes, delete the file {REFUSAL_FILE} in the data directory of this node, and start it again"
         ))
     }
 

@@ -95,7 +95,7 @@ impl Folder for StdFolder {
     fn scratch(&self) -> Result<Arc<dyn File>, DiskError> {
         let (file, folder) =
             in_folder(&self.path, scratch::create(&self.path, |folder| tempfile::tempfile_in(folder)))?;
-        let scratch_limit = Some(GrowthLimit::new(&file, &self.path));
+        let scratch_limit = Some(GrowthLimit::new(&self.path));
         Ok(Arc::new(StdFile { path: folder.join("(temporary file)"), file, scratch_limit }))
     }
 

@@ -66,7 +66,7 @@ impl Cluster {
         self.warn_if_attached_late(&name, true);
         // The buffer of the machine's recent events, for its subscribers.
         let journal = Arc::default();
-        let thread = DiskThread::start(shared, &name, |thread| {
+        let thread = DiskThread::start(shared, &name, files.folder().to_owned(), |thread| {
             // `Erased` hides the types of the machine from the core. The nonce is a random number that tells this
             // process's copies of the state from those of others.
             let machine = Box::new(Erased::new(machine, files.clone(), Arc::clone(&thread.is_stopping)));

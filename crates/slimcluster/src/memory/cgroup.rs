@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 /// A group with a limit.
 pub(super) struct Cgroup {
     /// The file `memory.stat` of the group, which has its usage.
-    stat: PathBuf,
+    pub stat: PathBuf,
     pub limit: u64,
 }
 
@@ -29,7 +29,7 @@ impl Cgroup {
         let stat = folder.join("memory.stat");
         let limit = match number("memory.limit_in_bytes") {
             // Version 1 also tells the limit of parents that a container does not see.
-            Some(own) => field(&read_to_string(&stat).ok()?, "hierarchical_memory_limit").unwrap_or(own),
+            Some(own) => field(&read_to_string(&stat).unwrap_or_default(), "hierarchical_memory_limit").unwrap_or(own),
             // Above `memory.high`, the kernel slows a process down until it nearly stands still.
             None => ["memory.max", "memory.high"].into_iter().filter_map(number).min()?,
         };
@@ -132,5 +132,10 @@ mod tests {
         }
         assert_eq!(found("0::/", "/", V2, &[("memory.max", "-1")]), []);
         assert_eq!(found("0::/", "/", V2, &files), [(1000, None)]);
+    }
+
+    #[test]
+    fn a_limit_of_version_1_needs_no_statistics() {
+        assert_eq!(found("4:memory:/", "/", V1, &[("memory.limit_in_bytes", "1000")]), [(1000, None)]);
     }
 }

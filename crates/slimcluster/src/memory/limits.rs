@@ -81,10 +81,12 @@ impl Limits {
             |origin, limit| Usage { origin, limit, unusable: 0, used, retained, snapshot_reserve, is_setting: false };
         let usages = self.0.iter().filter_map(|limit| match *limit {
             Limit::Setting(bytes) => Some(Usage { is_setting: true, ..own("its setting", bytes) }),
-            // The limit of a cgroup is for all its processes together, so its own count replaces `used`.
-            Limit::Cgroup(ref group) => {
-                Some(Usage { used: group.used()?.saturating_sub(retained), ..own("its cgroup", group.limit) })
-            }
+            // The limit of a cgroup is for all its processes together, so its own count replaces `used`. A sandbox
+            // such as gVisor has no such count.
+            Limit::Cgroup(ref group) => Some(Usage {
+                used: group.used().unwrap_or(resident).saturating_sub(retained),
+                ..own("its cgroup", group.limit)
+            }),
             Limit::Addresses { origin, counter, bytes } => {
                 // Mapped addresses without data are unusable, except half of the free heap. Each thread has a heap of
                 // its own, and cannot use the free blocks of another one.
@@ -127,5 +129,12 @@ mod tests {
         let addresses = Limit::Addresses { origin: "ulimit -v", counter: "VmSize:", bytes: 1000 << 20 };
         let usage = Limits(vec![Limit::Setting(500 << 20), addresses]).nearest(STATUS, Heap::default(), 0).unwrap();
         assert_eq!((usage.origin, usage.room() >> 20), ("ulimit -v", 84));
+    }
+
+    #[test]
+    fn a_cgroup_without_a_usage_gets_that_of_the_process() {
+        let limits = Limits(vec![Limit::Cgroup(Cgroup { stat: "/no/memory.stat".into(), limit: 512 << 20 })]);
+        let usage = limits.nearest(STATUS, Heap::default(), 0).unwrap();
+        assert_eq!([usage.limit >> 20, usage.used >> 20], [512, 300]);
     }
 }

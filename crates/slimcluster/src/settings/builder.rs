@@ -223,7 +223,7 @@ impl ClusterBuilder {
     /// the node cannot always tell it from a local client.
     ///
     /// Default: the environment variable `SLIMCLUSTER_REQUIRE_TOKEN`. Without either, local clients need no API token,
-    /// and a node with a key that other hosts can reach logs a warning.
+    /// and a node with a key logs a warning if it serves `/v1`, or if other hosts can reach it.
     pub fn require_token(mut self, required: bool) -> Self {
         self.settings.requires_token = Some(required);
         self

@@ -109,6 +109,13 @@ impl Settings {
         self.ring.keys().next().is_some()
     }
 
+    /// The warning for a node that serves `/v1`. Either explicit value of `require_token` ends it.
+    pub fn proxy_warning(&self) -> Option<&'static str> {
+        let warning = "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
+                       SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy";
+        if self.has_key() && self.requires_token.is_none() { Some(warning) } else { None }
+    }
+
     /// The name of the key with which this node encrypts.
     pub fn key_name(&self) -> Option<String> {
         self.ring.sealing().map(|key| key.name().to_string())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use slimcluster_core::Durability;
 use slimcluster_wal::file_system::{Caveat, caveat};
-use slimcluster_wal::staging::unfinished;
+use slimcluster_wal::staging::{refusal, unfinished};
 use slimcluster_wal::{Disk, FreshIds, Options, StdDisk};
 
 use super::{OpenOptions, Opened, Storage, StorageError};
@@ -57,7 +57,16 @@ impl Storage for Wal {
             Some(caveat) => log!(INFO, "the data directory {path}: {caveat}"),
             None => {}
         }
-        open_log_on(Arc::new(disk), Options::default(), options)
+        let opened = open_log_on(Arc::new(disk), Options::default(), options)?;
+        match refusal(&self.directory, &opened.recovered).map_err(|error| StorageError::Failed(error.to_string()))? {
+            None => Ok(opened),
+            Some(file) => Err(StorageError::Failed(format!(
+                "this node was restored from a backup, and an earlier start has found that the original cluster still \
+                 works. To try a backup, restore it with --replace, --as and another cluster name. To replace that \
+                 cluster, stop its nodes, delete {}, and start this node again",
+                file.display()
+            ))),
+        }
     }
 
     fn durability(&self) -> Durability {

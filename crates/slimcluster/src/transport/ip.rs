@@ -217,7 +217,7 @@ fn cannot_bind(address: SocketAddr, error: &io::Error) -> StartError {
         io::ErrorKind::AddrInUse => "the port is in use; stop what uses it or choose another port",
         io::ErrorKind::AddrNotAvailable => "this host has no such address; bind one that it has, or 0.0.0.0 for all",
         io::ErrorKind::PermissionDenied => "the system forbids it; choose a port above 1023",
-        _ => crate::descriptors::remedy(error).unwrap_or("choose another address or port"),
+        _ => descriptors::remedy(error).unwrap_or("choose another address or port"),
     };
     StartError::address(address, format!("{remedy} ({error})"))
 }

@@ -8,6 +8,8 @@ mod changing_nodes;
 mod common;
 #[cfg(feature = "contract")]
 mod contract;
+#[cfg(feature = "http")]
+mod cut_uploads;
 mod encodings;
 mod events;
 mod exports;

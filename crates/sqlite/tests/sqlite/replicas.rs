@@ -73,8 +73,11 @@ async fn a_single_node_whose_folder_has_returned_needs_only_a_restart() {
     std::fs::rename(&folder, &away).unwrap();
     wait_for_problem(cluster.node(0), ProblemKind::StateOnDisk, true).await;
     assert!(ProblemKind::StateOnDisk.remedy().contains("put the files back and restart this node, or else restore"));
+    assert_eq!(cluster.node(0).why_not_alive(), None);
 
     std::fs::rename(&away, &folder).unwrap();
+    wait_for_problem(cluster.node(0), ProblemKind::NeedsRestart, true).await;
+    assert!(cluster.node(0).why_not_alive().unwrap().contains("is back"));
     cluster.restart(0).await.unwrap();
     assert_repaired(&cluster, 0, expected).await;
 }

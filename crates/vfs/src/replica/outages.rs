@@ -4,11 +4,12 @@
 //! counter before and after a request, and report an unknown outcome if it has changed.
 //!
 //! The VFS cannot tell to which request a statement belongs, so one failure counts against all requests that run on the
-//! node. So only failures count that hit those requests too: a lost majority, a lost leadership, and an unknown
-//! outcome. A busy database, a limit, a slow node and a migration do not.
+//! node. So only failures count that hit those requests too: a lost majority, a lost leadership, an unknown outcome,
+//! and the stop of the node. A busy database, a limit, a slow node and a migration do not.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::FutureExt as _;
 use slimcluster::Stage;
 use slimcluster_pages::PageError;
 
@@ -33,10 +34,13 @@ impl Replica {
     pub fn record_statement_failure(&self, failure: &Failure) {
         let is_outage = match failure.cause() {
             Cause::Unknown => true,
+            Cause::Unavailable if self.cluster().stopping().now_or_never().is_some() => true,
+            Cause::Interrupted if self.cluster().is_stopped() => true,
             // A cluster with a leader has refused the statement for a reason of its own.
             Cause::Unavailable => {
                 let status = self.cluster().status();
-                status.leader.is_none() || matches!(status.stage, Stage::WaitingForLeader { .. })
+                status.leader.is_none()
+                    || matches!(status.stage, Stage::WaitingForLeader { .. } | Stage::Stopped { .. })
             }
             // Of these, only `Displaced` counts: the node has lost the write token, or an earlier commit has failed.
             Cause::Interrupted => *failure == Failure::of(PageError::Displaced),

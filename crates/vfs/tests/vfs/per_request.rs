@@ -168,3 +168,23 @@ async fn a_query_beside_a_request_sees_the_commits_before_a_command_that_its_nod
         assert_eq!(db.confirm(job).await.unwrap(), 800 * round);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_counts_only_if_it_has_failed_a_statement() {
+    for (after_the_stop, expected) in
+        [("nothing", None), ("insert", Some(Cause::Unknown)), ("connect", Some(Cause::Unknown))]
+    {
+        let (copies, _, follower) = with_table().await;
+        let db = &copies[follower];
+        let connection = connect(db);
+        let careless = db.confirm(async {
+            copies.node(follower).shutdown().await;
+            match after_the_stop {
+                "insert" => assert!(connection.execute_batch(INSERT).is_err()),
+                "connect" => assert!(try_count(&connect(db)).is_err()),
+                _ => {}
+            }
+        });
+        assert_eq!(careless.await.err().map(|failure| failure.cause()), expected, "{after_the_stop}");
+    }
+}

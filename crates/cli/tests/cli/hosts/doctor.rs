@@ -83,6 +83,7 @@ fn the_doctor_says_what_a_node_would_advertise_miss_and_log() {
         ("MULTICAST=ff05::6d", "multicast", "on lo does not work"),
         ("MEMORY_LIMIT=1GiB", "", "limit of 1024 MiB"),
         ("MEMORY_LIMIT=2MiB", "memory", "raise the limit"),
+        ("REQUIRE_TOKEN=", "", "a proxy on this host may pass"),
         ("SEED=localhost:1", "", "check its spelling"),
         ("BACKUP_KEY=1", "", "with a target in SLIMCLUSTER_BACKUP"),
         ("NAME= DATA=", "", "also needs --name, --data"),

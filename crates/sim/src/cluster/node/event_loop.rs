@@ -255,7 +255,7 @@ impl<S: Scenario> Cluster<S> {
             }
             // These concern only the scenario.
             Output::Discover | Output::Announce(_) | Output::Message(_) | Output::Durable(_) => {}
-            Output::Submitted { .. } | Output::ReadReady { .. } => {}
+            Output::Submitted { .. } | Output::ReadReady { .. } | Output::RefuseRestore => {}
             Output::Lock(_) | Output::LockRefused { .. } | Output::Tenure(_) => {}
         }
         Ok(())

@@ -8,6 +8,7 @@
 //! `disk/transfer.rs` fetches it. A `Bookmark` names the last command that a state includes.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -20,6 +21,7 @@ use tokio::sync::{Notify, watch};
 
 use super::disk_answers::DiskAnswers;
 use super::disks::DiskHealth;
+use super::returned_folder::FolderWatch;
 use super::wakers::Wakers;
 use crate::driver::shared::Shared;
 use crate::driver::threads::ends_within;
@@ -74,6 +76,7 @@ impl DiskThread {
     pub fn start(
         shared: &Arc<Shared>,
         name: &str,
+        folder: PathBuf,
         replica: impl FnOnce(&DiskThread) -> Replica,
     ) -> io::Result<Arc<Self>> {
         // One pending wake-up is enough, because the thread then checks for all kinds of work.
@@ -100,15 +103,16 @@ impl DiskThread {
         let on_thread = Arc::clone(&disk);
         let shared = Arc::clone(shared);
         let builder = std::thread::Builder::new().name(format!("disk-{name}")).stack_size(STACK_BYTES);
-        let thread = builder.spawn(move || on_thread.run(replica, &woken, &shared))?;
+        let thread = builder.spawn(move || on_thread.run(replica, &folder, &woken, &shared))?;
         *disk.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
         Ok(disk)
     }
 
-    fn run(&self, mut replica: Replica, woken: &Receiver<()>, shared: &Shared) {
+    fn run(&self, mut replica: Replica, folder: &Path, woken: &Receiver<()>, shared: &Shared) {
         let clock = shared.clock();
         // The bookmark at which the thread last ran out of work. A different one shows that it has applied a batch.
         let mut last_batch = None;
+        let mut folder_watch: Option<FolderWatch> = None;
         while !self.is_stopping.load(Ordering::Relaxed) && !matches!(replica.trouble(), Some(Trouble::Failed(_))) {
             // Fix the floor before the next step. If it were fixed later, it could include a slow command, and local
             // reads would wait for that command.
@@ -116,6 +120,12 @@ impl DiskThread {
             self.health().busy_since = Some(Instant::now());
             let step = replica.step(clock.now());
             self.health().busy_since = None;
+            if let Some(Trouble::Unusable(_)) = replica.trouble() {
+                let has_returned = folder_watch.get_or_insert_default().has_returned(clock.now(), folder);
+                self.health().has_folder_returned = has_returned;
+            } else if folder_watch.take().is_some() {
+                self.health().has_folder_returned = false;
+            }
             let Some(step) = step else {
                 self.notify_if_image_needed();
                 let applied = replica.readable();
@@ -205,8 +215,18 @@ impl DiskThread {
         };
         let problem =
             text.map(|text| Problem::new(ProblemKind::StateOnDisk, text)).or_else(|| self.slow_apply_problem(&health));
+        // A copy from a peer that is under way repairs the state, too.
+        let restart = (health.has_folder_returned && health.receiving.is_none()).then(|| {
+            Problem::new(
+                ProblemKind::NeedsRestart,
+                format!("the folder of {name:?} is back, and only a restart opens it"),
+            )
+        });
         // `difference` is set if a peer's replica differs, and `reported` has the machine's own problems.
-        (problem.iter().chain(&health.difference).chain(&health.reported).cloned().collect(), health.receiving)
+        (
+            restart.iter().chain(&problem).chain(&health.difference).chain(&health.reported).cloned().collect(),
+            health.receiving,
+        )
     }
 
     /// Reports a step that blocks waiting commands, unless the machine has reported the cause itself, with a better

@@ -47,6 +47,8 @@ struct Threads {
 /// The part of the status that the tasks of one machine know.
 #[derive(Default)]
 pub(crate) struct DiskHealth {
+    /// The state is unusable, although its vanished folder is back.
+    pub has_folder_returned: bool,
     /// The progress of fetching an image from a peer.
     pub receiving: Option<Receiving>,
     /// Why that transfer makes no progress.

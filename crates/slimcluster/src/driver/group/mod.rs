@@ -4,7 +4,8 @@
 //! * `apply_thread` runs the state machines, and writes their snapshots. `snapshot_jobs` verifies those, while
 //!   `check_memory` finds room for that.
 //! * `disks` is the registry of on-disk state machines. Each runs in a `disk_thread`, and its callers wait in
-//!   `disk_answers`. `batching` lets its commands accumulate while no caller waits.
+//!   `disk_answers`. `batching` lets its commands accumulate while no caller waits. `returned_folder` asks for a
+//!   restart when its vanished files are back.
 //! * `traced` gives each command a tracing span. After each change, it uses `wakers` to wake the waiting callers.
 
 mod apply_thread;
@@ -13,6 +14,7 @@ mod check_memory;
 mod disk_answers;
 mod disk_thread;
 mod disks;
+mod returned_folder;
 mod snapshot_jobs;
 mod traced;
 mod wakers;

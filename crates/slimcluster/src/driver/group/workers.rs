@@ -69,6 +69,7 @@ impl<O: ApplyObserver> Workers<O> {
             Output::KeepSnapshot(baseline) => self.wal.send(write_queue::Job::KeepSnapshot(baseline)),
             // The node has its data again from its peers, so the damaged files can be moved aside.
             Output::GiveUpDamaged => self.wal.send(write_queue::Job::GiveUpDamaged),
+            Output::RefuseRestore => self.refuse_restore(),
             Output::FreeLog(baseline) => self.wal.send(write_queue::Job::FreeLog(baseline)),
             // Read these entries back from the log.
             Output::Fetch { group, first, last, bytes_max } => self.read.fetch(group, first, last, bytes_max),
@@ -86,6 +87,14 @@ impl<O: ApplyObserver> Workers<O> {
             output => return Some(output),
         }
         None
+    }
+
+    /// As an exception, the event loop waits for the disk here. The program may exit as soon as it sees the failure, and
+    /// this node has no heartbeats to send.
+    fn refuse_restore(&self) {
+        if let Some(Err(error)) = self.shared.settings.data_directory.as_deref().map(slimcluster_wal::staging::refuse) {
+            crate::log!(ERROR, "do not restart this restored node, because it could not store its refusal: {error}");
+        }
     }
 
     pub fn register(&self, name: String, machine: Box<dyn Machine>) {

@@ -58,19 +58,18 @@ impl Cluster {
         routes.route_layer(layer_fn(move |route| AuthorizedRoute { cluster: cluster.clone(), access, route }))
     }
 
-    /// Warns once if a proxy in front of this node could let strangers in. `listens` is one of its addresses.
-    pub(crate) fn warn_of_proxies(&self, listens: IpAddr) {
+    /// Warns once if a proxy in front of this node could let strangers in.
+    pub(super) fn warn_of_proxies(&self) {
         let settings = &self.shared().settings;
-        // `None` means that the operator has not set `require_token`. Either explicit value ends the warning.
-        if settings.has_key() && settings.requires_token.is_none() && !listens.to_canonical().is_loopback() {
-            self.tokens().warning_about_proxies.call_once(|| {
-                log!(
-                    WARN,
-                    node = settings.node_name,
-                    "HTTP clients on this host need no token, and a proxy on this host may pass for one: set \
-                     SLIMCLUSTER_REQUIRE_TOKEN to true, or to false if there is no proxy"
-                );
-            });
+        if let Some(warning) = settings.proxy_warning() {
+            self.tokens().warning_about_proxies.call_once(|| log!(WARN, node = settings.node_name, "{warning}"));
+        }
+    }
+
+    /// Without `/v1`, only the dashboard trusts local clients, and it only reads. So loopback needs no warning.
+    pub(crate) fn warn_of_proxies_at(&self, listens: IpAddr) {
+        if !listens.to_canonical().is_loopback() {
+            self.warn_of_proxies();
         }
     }
 }
@@ -146,7 +145,7 @@ fn is_from_this_host(request: &Request) -> bool {
 /// * The request has no typical proxy header, such as `Via`, `Forwarded`, `X-Real-IP` or any `X-Forwarded-*` header.
 /// * The request has no `Origin` header of another site.
 ///
-/// By default, nginx speaks HTTP/1.0, and Istio's sidecars connect from 127.0.0.6.
+/// These conditions only keep some proxies out. A bare `proxy_pass` of nginx 1.29.7 or later meets them all.
 fn is_direct(request: &Request) -> bool {
     let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
     let is_proxy_header = |name: &HeaderName| PROXY_HEADER_PREFIXES.iter().any(|mark| name.as_str().starts_with(mark));

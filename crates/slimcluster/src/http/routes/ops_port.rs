@@ -55,7 +55,7 @@ impl Cluster {
     fn spawn_ops_server(&self, listener: TcpListener, more: Router) -> Result<SocketAddr> {
         let bound = listener.local_addr()?;
         // Warn if remote clients could come through a local proxy, and so without the API token.
-        self.warn_of_proxies(bound.ip());
+        self.warn_of_proxies_at(bound.ip());
         let node = self.node_name();
         match reachable(bound, self.self_node().address) {
             Some(advertised) => {

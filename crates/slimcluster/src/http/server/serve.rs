@@ -105,8 +105,8 @@ impl Cluster {
         let bound = listener.local_addr()?;
         let own = self.self_node();
         // Warn if remote clients could come through a local proxy, and so without the API token.
-        self.warn_of_proxies(bound.ip());
-        self.warn_of_proxies(own.address.ip());
+        self.warn_of_proxies_at(bound.ip());
+        self.warn_of_proxies_at(own.address.ip());
         let as_bound = || {
             let ip = if bound.ip().is_unspecified() { own.address.ip() } else { bound.ip() };
             if bound.is_ipv4() && ip.is_ipv6() {

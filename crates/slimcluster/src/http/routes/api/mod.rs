@@ -46,7 +46,7 @@ impl Cluster {
 
     fn api_routes(&self, more: Router, openapi: Bytes) -> Router {
         // Warn if remote clients could reach these routes through a local proxy, and so without the API token.
-        self.warn_of_proxies(self.self_node().address.ip());
+        self.warn_of_proxies();
         let [members, leader] = [(); 2].map(|()| self.clone());
         let list =
             |_: NoParameters| async move { Json(members.members().iter().map(MemberView::of).collect::<Vec<_>>()) };
