@@ -70,7 +70,7 @@ impl MachineFiles {
     }
 
     pub fn incoming(&self) -> IncomingFile {
-        IncomingFile { path: self.part(), file: None, unsynced: 0 }
+        IncomingFile { path: self.part(), file: None, unsynced: 0, similar: None }
     }
 
     /// Makes the finished incoming file the one to import. A second call does nothing.
@@ -140,9 +140,16 @@ pub struct IncomingFile {
     path: PathBuf,
     file: Option<File>,
     unsynced: u64,
+    similar: Option<File>,
 }
 
 impl IncomingFile {
+    /// Opens the file from which equal pieces are copied. If that fails, a peer sends them.
+    #[must_use]
+    pub fn with_similar(self, path: Option<PathBuf>) -> Self {
+        IncomingFile { similar: path.and_then(|path| File::open(path).ok()), ..self }
+    }
+
     /// Deletes the part that has arrived.
     pub fn discard(&mut self) {
         self.file = None;
@@ -166,10 +173,11 @@ impl IncomingFile {
 
 impl Incoming for IncomingFile {
     fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
-        self.with(|file| {
-            let mut bytes = vec![0; file.metadata()?.len().saturating_sub(offset).min(length as u64) as usize];
-            file.read_exact_at(&mut bytes, offset).map(|()| bytes)
-        })
+        self.with(|file| read_up_to(file, offset, length))
+    }
+
+    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8> {
+        self.similar.as_ref().and_then(|file| read_up_to(file, offset, length).ok()).unwrap_or_default()
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
@@ -185,8 +193,14 @@ impl Incoming for IncomingFile {
     fn finish(&mut self, bytes: u64) -> Result<(), DiskError> {
         self.with(|file| file.set_len(bytes).and_then(|()| sync_all(file)))?;
         self.file = None;
+        self.similar = None;
         Ok(())
     }
+}
+
+fn read_up_to(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; file.metadata()?.len().saturating_sub(offset).min(length as u64) as usize];
+    file.read_exact_at(&mut bytes, offset).map(|()| bytes)
 }
 
 pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {

@@ -137,7 +137,7 @@ impl<M: DiskStateMachine> Trial<M> {
         let mut fetch = Fetch::new(Arc::clone(&self.process().backlog), Box::new(self.files().incoming()), 10_007);
         let mut meanwhile = Some(meanwhile);
         while let Some(request) = fetch.request().expect("the temporary folder works") {
-            let fetched = fetch.on_response(&source.serve(&request)).expect("the temporary folder works");
+            let fetched = fetch.on_response(|| Instant::ZERO, &source.serve(&request)).expect("the temporary folder works");
             assert_ne!(fetched, Fetched::Nothing, "the machine gives no image, or cannot read it");
             meanwhile.take().into_iter().for_each(|meanwhile| meanwhile(source));
         }
@@ -148,9 +148,9 @@ impl<M: DiskStateMachine> Trial<M> {
 
     fn serve(&mut self, request: &PieceRequest) -> PieceResponse {
         // The first request only makes the replica create an image. The second one gets a piece of it.
-        self.process().backlog.serve(Instant::ZERO, request);
+        self.process().backlog.serve(|| Instant::ZERO, request);
         self.run_until_idle();
-        self.process().backlog.serve(Instant::ZERO, request)
+        self.process().backlog.serve(|| Instant::ZERO, request)
     }
 
     /// Passes the new commands to the machine, and runs it until it has no more work. Returns an item for each new

@@ -3,7 +3,7 @@
 //! A *bookmark* names the last command that the state includes. An *image* is a copy of the whole state as one sequence
 //! of bytes, for another node or a backup.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -95,6 +95,16 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     /// # Errors
     /// See [`DiskError`].
     fn import(&mut self, folder: &Path, file: &Path) -> Result<(), DiskError>;
+
+    /// Names a file in `folder` that mostly has the same bytes as an image, at the same offsets. A node whose state is
+    /// outdated or damaged then copies the equal pieces from that file, and fetches only the others.
+    ///
+    /// The node calls this before each fetch, on another thread, and only reads the file. The file may be missing,
+    /// damaged or changing, because each piece must have the hash that the sender names. Do not name a file on which
+    /// this process holds `fcntl` locks, as SQLite does: closing it would release them.
+    fn similar_file(_folder: &Path) -> Option<PathBuf> {
+        None
+    }
 
     /// Does a little work in the background, such as verifying a part of the files. Called about once a second.
     ///

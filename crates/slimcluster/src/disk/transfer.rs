@@ -8,6 +8,7 @@
 //! commands, and imports a received image.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -64,6 +65,7 @@ pub(super) fn start(
     name: &str,
     thread: &Arc<DiskThread>,
     files: MachineFiles,
+    similar_file: fn(&Path) -> Option<PathBuf>,
 ) -> Result<(), MessageError> {
     let topic = format!("slimcluster/image/{name}");
     let clock = cluster.shared().clock();
@@ -77,7 +79,7 @@ pub(super) fn start(
         let throttle = Arc::clone(&throttle);
         // The throttle slows the transfer down only while the commit index moves.
         let commit = Index(shared.upgrade().map_or(0, |shared| shared.commit_index.load(Ordering::Relaxed)));
-        let serve = move || Some(backlog.serve(clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
+        let serve = move || Some(backlog.serve(|| clock.now(), &PieceRequest::decode(bytes).ok()?).encode_to_vec());
         let unserved_requests = Arc::clone(&unserved_requests);
         async move {
             let response = spawn_blocking(serve).await.ok().flatten().unwrap_or_default();
@@ -94,7 +96,7 @@ pub(super) fn start(
         }
     })?;
     let fetcher =
-        ImageFetcher { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files };
+        ImageFetcher { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files, similar_file };
     tokio::spawn(boxed(async move {
         tokio::select! {
             () = fetcher.run() => {}
@@ -111,6 +113,7 @@ struct ImageFetcher {
     topic: String,
     thread: Arc<DiskThread>,
     files: MachineFiles,
+    similar_file: fn(&Path) -> Option<PathBuf>,
 }
 
 impl ImageFetcher {
@@ -136,7 +139,12 @@ impl ImageFetcher {
 
     /// Returns when this node needs no image any more.
     async fn fetch(&self) -> Result<(), String> {
-        let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(self.files.incoming()), PIECE_BYTES);
+        let (files, similar_file) = (self.files.clone(), self.similar_file);
+        let incoming = spawn_blocking(move || files.incoming().with_similar(similar_file(files.folder())));
+        // A panic in the machine's code only loses the similar file.
+        let incoming = incoming.await.unwrap_or_else(|_| self.files.incoming());
+        let mut fetch = Fetch::new(Arc::clone(&self.thread.backlog), Box::new(incoming), PIECE_BYTES);
+        let clock = self.cluster.shared().clock();
         // An empty response means "no image". The first step ignores it, and only makes the first request.
         let mut response = PieceResponse::default();
         let mut rotation = PeerRotation::new();
@@ -147,7 +155,7 @@ impl ImageFetcher {
         loop {
             // Store the last response, and get the next request. That writes to disk, so it runs on a blocking thread.
             let step = move || {
-                let fetched = fetch.on_response(&response);
+                let fetched = fetch.on_response(|| clock.now(), &response);
                 let next = fetched.and_then(|fetched| Ok((fetched, fetch.request()?)));
                 next.map(|(fetched, request)| (fetch, fetched, request)).map_err(|error| error.to_string())
             };

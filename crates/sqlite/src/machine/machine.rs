@@ -5,7 +5,7 @@
 //! replicates SQL instead (the *statement engine*). `OldEngine` serves such a database until its conversion has reached
 //! the stage `Pages`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -111,6 +111,11 @@ impl DiskStateMachine for Machine {
         }
         // The store unpacks the rest of the image, and then calls the closure to move the file into place.
         self.pages.store.import(&*StdFolder::open(path)?, &image, || folder::rename_to_main_file(path, file))
+    }
+
+    /// The engine of release 0.1.2 has a WAL, and SQLite holds locks on its file.
+    fn similar_file(folder: &Path) -> Option<PathBuf> {
+        Some(folder.join(MAIN_FILE)).filter(|_| !folder.join(format!("{MAIN_FILE}-wal")).exists())
     }
 
     fn upkeep(&mut self) -> Result<(), DiskError> {

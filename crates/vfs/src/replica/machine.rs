@@ -2,7 +2,7 @@
 //! of `slimcluster-pages`.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -66,6 +66,10 @@ impl DiskStateMachine for Machine {
     fn import(&mut self, folder: &Path, file: &Path) -> Result<(), DiskError> {
         let move_in = || fs::rename(file, folder.join(MAIN_FILE)).map_err(|error| disk_error(file, &error));
         self.store.import(&*StdFolder::open(folder)?, &StdFile::open(file)?, move_in)
+    }
+
+    fn similar_file(folder: &Path) -> Option<PathBuf> {
+        Some(folder.join(MAIN_FILE))
     }
 
     /// The node's call for background work, about once per second.

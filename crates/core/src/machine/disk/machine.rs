@@ -74,6 +74,9 @@ pub trait Incoming: Send {
     /// Reads up to `length` bytes. Returns fewer at the end of the file.
     fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError>;
 
+    /// Like `read`, from the node's old state. That only saves traffic, so any failure gives no bytes.
+    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8>;
+
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
     /// Cuts the file to this size, and syncs it.

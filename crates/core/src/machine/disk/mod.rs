@@ -28,7 +28,7 @@
 //! Deliberately absent: deadlines, and replies to commands that an image includes.
 //!
 //! Reading order: `machine` (the traits), `bookmark`, `batch`, `backlog`, `deferred` (the machine as the host sees it),
-//! `replica`, `transfer`, `comparison`.
+//! `replica`, `transfer`, `fetch`, `comparison`.
 //!
 //! # The path of a command
 //!
@@ -47,6 +47,7 @@ mod batch;
 mod bookmark;
 mod comparison;
 mod deferred;
+mod fetch;
 mod machine;
 mod replica;
 mod transfer;
@@ -62,4 +63,5 @@ pub use deferred::{CODEC_DISK, Deferred, is_deferred};
 pub(super) use deferred::{DiskBacklogs, RequiredCommands};
 pub use machine::{DiskError, DiskMachine, Image, Incoming};
 pub use replica::{Answer, Replica, Step, Trouble};
-pub use transfer::{Fetch, Fetched, ImageWish, PieceRequest, PieceResponse};
+pub use fetch::{Fetch, Fetched};
+pub use transfer::{ImageWish, PieceRequest, PieceResponse};

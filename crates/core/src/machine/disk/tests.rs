@@ -1,6 +1,7 @@
 //! Tests of the cases that the simulator does not reach: other builds, backups, differences, events and panics.
 
 mod rig;
+mod transfers;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -97,6 +97,12 @@ impl Incoming for IncomingFile {
         read
     }
 
+    /// Only the page store has such a file.
+    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8> {
+        let file = self.is_cut.then(|| self.disk.open_file(slimcluster_pages::MAIN_FILE).ok()).flatten();
+        file.and_then(|file| File(file).read(offset, length).ok()).unwrap_or_default()
+    }
+
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         File::open(&self.disk, INCOMING)?.write(offset, bytes)
     }

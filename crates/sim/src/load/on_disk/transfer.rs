@@ -1,6 +1,8 @@
 //! Images and bookmarks between nodes. A message is a call after a delay. It is lost if the two nodes are cut off.
 
-use slimcluster_core::Index;
+use std::time::Duration;
+
+use slimcluster_core::{Index, Instant};
 use slimcluster_core::machine::disk::{Fetched, PieceRequest, PieceResponse};
 
 use crate::checkers::{Verdict, Violation};
@@ -13,6 +15,17 @@ const TIMEOUT: u64 = 300 * MILLISECOND;
 /// The pause after a peer has had no image. A node asks it this often before it asks the next one.
 const PAUSE: u64 = 30 * MILLISECOND;
 const ASKS_MAX: u32 = 3;
+
+/// A clock that moves with each reading, at another pace on each node. So some compare many pieces at a time, and
+/// others only one.
+fn slow_clock(mut next: Instant, node: Endpoint) -> impl FnMut() -> Instant {
+    let step = Duration::from_millis([10, 100, 300][node.place % 3]);
+    move || {
+        let now = next;
+        next = now + step;
+        now
+    }
+}
 
 impl World {
     pub(super) fn maybe_fetch(&mut self, endpoint: Endpoint) {
@@ -42,7 +55,7 @@ impl World {
     fn serve_piece(&mut self, from: Endpoint, peer: usize, request: &PieceRequest) -> Option<PieceResponse> {
         let peer = self.reached(from, peer)?;
         let time = self.time_on_disk(peer);
-        Some(self.copy(peer)?.backlog.serve(time, request))
+        Some(self.copy(peer)?.backlog.serve(slow_clock(time, peer), request))
     }
 
     fn on_piece(
@@ -57,7 +70,7 @@ impl World {
         let next = (peer + 1) % self.parameters.nodes;
         let is_awake = self.process(endpoint).is_some_and(|process| process.frozen_until <= now);
         let Some(copy) = self.copy(endpoint) else { return };
-        let fetched = response.filter(|_| is_awake).map(|response| copy.fetch.on_response(&response));
+        let fetched = response.filter(|_| is_awake).map(|response| copy.fetch.on_response(slow_clock(Instant::ZERO, endpoint), &response));
         // An image that has begun again may end with its first piece, which names no index.
         let begun = match fetched {
             Some(Ok(Fetched::Piece { index, bytes, .. })) => (bytes > 0).then_some(index),
