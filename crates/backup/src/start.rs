@@ -73,7 +73,8 @@ impl Extension for Backups {
             // The variable also applies to settings from code, so that an operator can start empty without a new build.
             let by_variable =
                 if self.is_from_variables { None } else { starts_empty(settings::variable(START_EMPTY))? };
-            let backups = Backups { starts_empty: self.starts_empty.or(by_variable), ..self.clone() };
+            let mut backups = self.clone();
+            backups.starts_empty = self.starts_empty.or(by_variable);
             backups.check()?;
             // Build the client once, only to report wrong S3 settings before the node starts.
             self.open().map_err(|error| refused(TARGET, &self.address, error))?;

@@ -156,7 +156,7 @@ async fn a_node_that_loads_its_state_is_not_stuck() {
     test.cut(2).unwrap();
     test.ready().await.unwrap();
     test[0].submit((1, String::new())).await.unwrap();
-    let missed = test.node(0).status().applied;
+    let missed = test.node(0).status().applied_index;
     eventually(LONG, "compacted logs", async || {
         test[0].submit((0, "x".repeat(500_000))).await.unwrap();
         test.nodes().take(2).all(|node| node.status().log.first > missed)

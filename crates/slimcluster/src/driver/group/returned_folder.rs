@@ -68,7 +68,7 @@ mod tests {
         let mut now = Instant::ZERO;
         let mut look_twice = |watch: &mut FolderWatch| {
             [(); 2].map(|()| {
-                now = now + LOOK_EVERY;
+                now += LOOK_EVERY;
                 watch.has_returned(now, &folder)
             })
         };
