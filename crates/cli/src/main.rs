@@ -21,6 +21,7 @@ mod keys;
 mod kubernetes;
 mod log;
 mod node;
+mod progress;
 mod queues;
 mod recover;
 mod sql;

@@ -1,8 +1,8 @@
 //! The CLI's HTTP client for one node. It turns each failure into a sentence with a remedy, and tracks whether a failed
 //! change may still have been applied (exit code 3).
 
-use std::io::{BufRead as _, BufReader, ErrorKind, Read as _};
-use std::sync::mpsc::{RecvTimeoutError, channel, sync_channel};
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::thread::{scope, spawn};
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ use ureq::{Agent, AsSendBody, Body, Timeout};
 use crate::text::printable;
 use crate::values;
 
+/// The most bytes of a download that are read at once.
+const PIECE_BYTES: usize = 128 << 10;
 /// The timeout of `GET /cluster`, which a node answers from memory.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of other requests. It is longer than a node waits for a quorum (5 s by default) or for a drain (25 s),
@@ -216,21 +218,8 @@ impl Node {
         silence: Duration,
         mut on_id: impl FnMut(&str),
     ) -> Result<impl Iterator<Item = Result<(String, String), Failure>>, Failure> {
-        // ureq has no limit for a single read, so a thread reads. It ends at the first line that nobody takes.
-        let (begin_sender, begin) = channel();
-        let (line_sender, lines) = sync_channel(1);
-        let node = self.clone();
-        let path = path.to_owned();
-        // `None`: the stream is endless, so it has no overall timeout.
-        spawn(move || match node.stream(&path, "text/event-stream", None) {
-            Err(failure) => drop(begin_sender.send(Err(failure))),
-            Ok(body) => {
-                let _ = begin_sender.send(Ok(()));
-                let _ = BufReader::new(body.into_reader()).lines().try_for_each(|line| line_sender.send(line));
-            }
-        });
-        // The first `?` is for the timeout, and the second for the node's refusal.
-        begin.recv_timeout(STREAM_START_TIMEOUT).map_err(|_| self.timeout_text())??;
+        let split = |body: Body| BufReader::new(body.into_reader()).lines();
+        let (_, lines) = self.stream(path, "text/event-stream", STREAM_START_TIMEOUT, split)?;
         let mut name = String::new();
         Ok(std::iter::from_fn(move || {
             loop {
@@ -253,10 +242,52 @@ impl Node {
         }))
     }
 
-    /// Opens a long answer of this media type.
-    pub fn stream(&self, path: &str, kind: &str, within: Option<Duration>) -> Result<Body, Failure> {
-        // `false`: a GET is no change, so its outcome is never unknown.
-        self.body_of(self.open("GET", path, b"", within)?, path, kind, false)
+    /// Opens a file of any size, and returns that size with its pieces. It fails after `silence` without a byte.
+    pub fn download(
+        &self,
+        path: &str,
+        silence: Duration,
+    ) -> Result<(u64, impl Iterator<Item = io::Result<Vec<u8>>>), Failure> {
+        let (bytes, pieces) = self.stream(path, "application/octet-stream", silence, |body| {
+            let mut reader = body.into_reader();
+            let mut buffer = vec![0; PIECE_BYTES];
+            std::iter::from_fn(move || match reader.read(&mut buffer) {
+                Ok(0) => None,
+                Err(error) if error.kind() == ErrorKind::Interrupted => Some(Ok(Vec::new())),
+                read => Some(read.map(|length| buffer[..length].to_vec())),
+            })
+        })?;
+        let next = move || match pieces.recv_timeout(silence) {
+            Err(RecvTimeoutError::Timeout) => Some(Err(io::Error::other(self.timeout_text()))),
+            piece => piece.ok(),
+        };
+        Ok((bytes, std::iter::from_fn(next)))
+    }
+
+    /// Opens a long answer of this media type. Returns its size or 0, and the parts into which `split` cuts it.
+    ///
+    /// ureq has no limit for a single read, so a thread reads. It ends at the first part that nobody takes.
+    fn stream<P: Iterator<Item: Send + 'static>>(
+        &self,
+        path: &str,
+        kind: &'static str,
+        begins_within: Duration,
+        split: impl FnOnce(Body) -> P + Send + 'static,
+    ) -> Result<(u64, Receiver<P::Item>), Failure> {
+        let (begin_sender, begin) = channel();
+        let (part_sender, parts) = sync_channel(1);
+        let node = self.clone();
+        let path = path.to_owned();
+        // `None`: there is no overall timeout. `false`: a GET is no change, so its outcome is never unknown.
+        spawn(move || match node.open("GET", &path, b"", None).and_then(|it| node.body_of(it, &path, kind, false)) {
+            Err(failure) => drop(begin_sender.send(Err(failure))),
+            Ok(body) => {
+                let _ = begin_sender.send(Ok(body.content_length().unwrap_or(0)));
+                let _ = split(body).try_for_each(|part| part_sender.send(part));
+            }
+        });
+        // The first `?` is for the timeout, and the second for the node's refusal.
+        Ok((begin.recv_timeout(begins_within).map_err(|_| self.timeout_text())??, parts))
     }
 
     fn body_of(&self, answer: Response<Body>, path: &str, kind: &str, is_change: bool) -> Result<Body, Failure> {
@@ -307,4 +338,33 @@ pub fn ask_all<N: Sync, T: Send>(nodes: &[N], ask: impl Fn(&N) -> T + Sync) -> V
         let asked: Vec<_> = nodes.iter().map(|node| scope.spawn(move || ask(node))).collect();
         asked.into_iter().filter_map(|thread| thread.join().ok()).collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_download_fails_after_silence() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let node = Node::new(&listener.local_addr().unwrap().to_string());
+        let server = spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            BufReader::new(&socket).lines().find(|line| line.as_ref().unwrap().is_empty());
+            socket
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/octet-stream\r\ncontent-length: 9\r\n\r\n1")
+                .unwrap();
+            socket
+        });
+        // On a stalled machine, the silence may already come before the head.
+        let reason = match node.download("/admin/backup", Duration::from_millis(200)) {
+            Ok((_, mut pieces)) => pieces.find_map(Result::err).unwrap().to_string(),
+            Err(failure) => failure.reason,
+        };
+        assert_eq!(reason, node.timeout_text());
+        server.join().unwrap();
+    }
 }

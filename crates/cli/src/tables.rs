@@ -5,6 +5,13 @@ use serde::Deserialize;
 
 use crate::text::{age, mebibytes, printable};
 
+/// The table and the column that have the progress of a kind of work, and the words for it.
+const LONG_WORK: [(&str, &str, &str); 3] = [
+    ("database", "import_percent", "import into"),
+    ("database", "vacuum_percent", "VACUUM of"),
+    ("backup", "running_percent", "backup to"),
+];
+
 #[derive(Debug, Default, Deserialize)]
 pub struct Tables(Vec<Table>);
 
@@ -21,6 +28,12 @@ struct Row {
     values: Vec<u64>,
 }
 
+impl Table {
+    fn value(&self, row: &Row, column: &str) -> Option<u64> {
+        row.values.get(self.columns.iter().position(|it| it == column)?).copied()
+    }
+}
+
 impl Tables {
     pub fn databases(&self) -> Vec<String> {
         self.rows("database").map(|(_, row)| row.name.clone()).collect()
@@ -31,10 +44,21 @@ impl Tables {
         self.rows("backup").next().map(|(_, row)| row.name.as_str())
     }
 
+    /// A line for each import, `VACUUM` and backup that runs on the node with this name.
+    pub fn long_work(&self, node: &str) -> String {
+        let lines = LONG_WORK.iter().flat_map(|(table, column, work)| {
+            self.rows(table).filter_map(move |(table, row)| {
+                let percent = table.value(row, column).filter(|percent| *percent > 0)?;
+                Some(printable(&format!("{node}: {work} {}: {percent} %", row.name)) + "\n")
+            })
+        });
+        lines.collect()
+    }
+
     /// A line for `status`, if the node makes backups.
     pub fn backups(&self) -> String {
         let line = |(table, row): (&Table, &Row)| {
-            let value = |name: &str| row.values.get(table.columns.iter().position(|it| it == name)?).copied();
+            let value = |name: &str| table.value(row, name);
             // `kept` is the number of backups in the target. The age and the size are those of the newest one.
             let last = match value("kept")? {
                 0 => "none yet".to_owned(),
@@ -54,5 +78,21 @@ impl Tables {
     fn rows(&self, name: &str) -> impl Iterator<Item = (&Table, &Row)> {
         let tables = self.0.iter().filter(move |table| table.name == name);
         tables.flat_map(|table| table.rows.iter().map(move |row| (table, row)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_running_work_has_a_line() {
+        let rows = json!([{ "name": "idle", "values": [0, 0] }, { "name": "main", "values": [0, 42] }]);
+        let databases = json!({ "name": "database", "columns": ["import_percent", "vacuum_percent"], "rows": rows });
+        let of_old_node = json!({ "name": "backup", "columns": ["kept", "bytes"], "rows": rows });
+        let tables: Tables = serde_json::from_value(json!([databases, of_old_node])).unwrap();
+        assert_eq!(tables.long_work("n1"), "n1: VACUUM of main: 42 %\n");
     }
 }

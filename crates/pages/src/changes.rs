@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::block::{Block, ZEROS, count_of};
 use crate::mutants::mutant;
@@ -72,7 +73,10 @@ impl Changes {
                 Some(written) => *written = *block,
                 None => drop(blocks.insert(number, Arc::new(*block))),
             },
-            Blocks::Large(spill) => spill.write(number, block)?,
+            Blocks::Large(spill) => {
+                spill.write(number, block)?;
+                pages.spilled_blocks.fetch_add(1, Ordering::Relaxed);
+            }
         }
         if (self.count() * BLOCK_BYTES) as u64 > pages.transaction_bytes_max() {
             return Err(PageError::TooLarge(pages.transaction_bytes_max()));

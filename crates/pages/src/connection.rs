@@ -261,7 +261,10 @@ impl Connection {
     pub async fn commit_and(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), PageError> {
         // The ledger refuses a commit that lacks any block by which the file grows. So `fill_holes` writes zeros into
         // the new blocks that the transaction has skipped. The 0 says that this does not extend the file.
-        self.change(0, |pages, _, changes| changes.fill_holes(pages))?;
+        self.change(0, |pages, view, changes| {
+            changes.fill_holes(pages)?;
+            changes.check_room(pages, view.tip.bytes)
+        })?;
         let changes = Arc::new(self.enter(TransactionState::Reading).ok_or(PageError::Displaced)?);
         let lock = self.lock.ok_or(PageError::Displaced)?;
         if !keeps_lock {

@@ -32,7 +32,7 @@
 //! the behaviour of a normal build.
 //!
 //! Reading order: `command`, `ledger` (the rules of the log), `block`, `patch`, `connection`, `changes`, `writers`,
-//! `pages` (joins them), `store`, `scratch`.
+//! `pages` (joins them), `store`, `scratch`, `room`.
 
 mod answer;
 mod block;
@@ -45,6 +45,7 @@ mod limits;
 mod mutants;
 mod pages;
 mod patch;
+mod room;
 mod scratch;
 mod store;
 mod writers;

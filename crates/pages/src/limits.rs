@@ -19,6 +19,8 @@ pub struct Limits {
     /// The overwritten blocks that are kept for readers of old versions, unless the file itself has more blocks. Beyond
     /// that, the oldest readers fail.
     pub old_blocks_max: usize,
+    /// The part of a large commit that the log holds at one time: three snapshot intervals, and the next segment.
+    pub log_bytes: u64,
 }
 
 impl Default for Limits {
@@ -30,6 +32,7 @@ impl Default for Limits {
             checkpoint_journal_bytes: 64 << 20,
             step_blocks: 512,
             old_blocks_max: 262_144,
+            log_bytes: 256 << 20,
         }
     }
 }

@@ -49,6 +49,7 @@ pub struct Pages {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) limits: Limits,
     transaction_bytes_max: AtomicU64,
+    pub(crate) spilled_blocks: AtomicU64,
     pub(crate) versions: Versions,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) cache_counts: Arc<CacheCounts>,
@@ -72,6 +73,8 @@ pub struct Figures {
     pub waiting_writers: u64,
     pub commits: u64,
     pub failed_commits: u64,
+    /// The blocks of this process's large commit that the log has taken so far, and all its blocks.
+    pub staging: Option<(u64, u64)>,
 }
 
 impl Pages {
@@ -81,6 +84,7 @@ impl Pages {
             host,
             limits,
             transaction_bytes_max: limits.transaction_bytes_max.into(),
+            spilled_blocks: AtomicU64::new(0),
             versions: Versions::default(),
             checkpoints: Checkpoints::default(),
             cache_counts: Arc::default(),
@@ -177,6 +181,11 @@ impl Pages {
     /// A file without a name. `scratch.rs` has the rule for its place.
     pub fn scratch_file(&self) -> Result<Arc<dyn File>, PageError> {
         Ok(self.versions.current()?.main.folder.scratch()?)
+    }
+
+    /// Counts the blocks that the large transactions of this process have written.
+    pub fn spilled_blocks(&self) -> u64 {
+        self.spilled_blocks.load(Ordering::Relaxed)
     }
 
     pub fn transaction_bytes_max(&self) -> u64 {

@@ -66,7 +66,12 @@ impl GrowthLimit {
         GrowthLimit { allowed_bytes: AtomicU64::new(0), data: data.to_owned(), was_elsewhere: AtomicBool::new(false) }
     }
 
-    /// The free space that the file shares with the data directory. `read` returns that of each, in this order.
+    /// The free space that the file shares with the data directory.
+    pub fn space_shared_by(&self, file: &File) -> Option<u64> {
+        self.shared_space(|| [available_bytes(file), available_bytes_at(&self.data)])
+    }
+
+    /// `read` returns the free space of the file and that of the data directory.
     fn shared_space(&self, read: impl Fn() -> [Option<u64>; 2]) -> Option<u64> {
         let shared = (0..READINGS_MAX).find_map(|_| match read() {
             [Some(own), Some(data)] if own.abs_diff(data) > SAME_SPACE_WITHIN_BYTES => None,
@@ -81,7 +86,7 @@ impl GrowthLimit {
             return Ok(());
         }
         let growth = end.saturating_sub(file.metadata()?.len());
-        if let Some(available) = self.shared_space(|| [available_bytes(file), available_bytes_at(&self.data)])
+        if let Some(available) = self.space_shared_by(file)
             && available.saturating_sub(growth) < free_bytes_min(end)
         {
             let reason = format!(

@@ -229,7 +229,7 @@ pub enum Refused {
         reason: String,
     },
     /// An internal queue, the log or the disk is full (backpressure). Try again later.
-    #[error("overloaded: a queue, the log or the disk is full; try again later")]
+    #[error("overloaded: earlier work is not done yet; try again later, and see `slimcluster status` if it lasts")]
     Overloaded,
     /// The command is too large. It will never be accepted. Split it into smaller commands.
     #[error("a command of {bytes} bytes is larger than the limit of {bytes_max}")]

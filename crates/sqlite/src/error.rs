@@ -52,8 +52,8 @@ pub enum Error {
     },
     /// This node cannot use its database now. Nothing changed, and it is safe to try again.
     ///
-    /// Migrations are still running, the database file is corrupt or being replaced, or the node has cancelled a long
-    /// query.
+    /// Migrations are still running, the database file is corrupt or being replaced, the disk has no room for a large
+    /// write, or the node has cancelled a long query.
     #[error("the database is not available on this node: {0}")]
     Unavailable(String),
     /// The file passed to `Database::backup` or `Database::import` cannot be used.

@@ -36,10 +36,16 @@ pub(crate) async fn watch_catch_up(engine: Arc<Engine>) {
 fn slow_call(engine: &Engine) -> Option<String> {
     // The backlog's age is the time for which writes have waited without any commit.
     let backlog = engine.writes.backlog().filter(|backlog| backlog.age >= SLOW_AFTER)?;
+    if let Some(work) = engine.attached.rewrite() {
+        let name = engine.machine.name();
+        return Some(format!(
+            "{work} rewrites {name:?}, and other writes wait: `slimcluster status` shows its progress"
+        ));
+    }
     let cause = if backlog.is_running {
         "one of them is still running on this node; look for a slow statement, or for a command whose code hangs"
     } else if engine.machine.cluster().leader().is_some() {
-        "they wait for another transaction, or for a large commit"
+        "they wait for another transaction, or for a large commit; `slimcluster status` shows an import or VACUUM"
     } else {
         // A missing leader is a health problem of its own.
         return None;

@@ -22,7 +22,7 @@ use slimcluster_pages::{Command, Connection, Intent, Kind, LockTimes, Mark, Page
 use tokio::runtime::Handle;
 
 pub use crate::ffi::{RawConnection, count_memory, memory_used, set_room};
-use crate::replica::{Replica, block_on, lock};
+use crate::replica::{Replica, RewriteKind, block_on, lock};
 use crate::session::{Journal, PageFile};
 pub use crate::transfer::checked_source;
 use crate::{Cause, DatabaseFile, Error, Failure, Options};
@@ -106,6 +106,12 @@ impl Attached {
         self.0.report_refusal(nodes);
     }
 
+    /// The name of the import or `VACUUM` that runs on this node.
+    pub fn rewrite(&self) -> Option<&'static str> {
+        let kinds = [("an import", RewriteKind::Import), ("VACUUM", RewriteKind::Vacuum)];
+        kinds.into_iter().find_map(|(name, kind)| self.0.percent_of(kind).map(|_| name))
+    }
+
     pub fn set_wrapper(&self, wrapper: Weak<dyn Wrapper>) {
         self.0.wrapper.get_or_init(|| wrapper);
     }
@@ -160,6 +166,21 @@ impl DirectFile {
         // For the metric of the oldest open transaction.
         file.start.set(Some(since));
         Ok(is_unchanged)
+    }
+
+    /// Shows the transaction as an import of about this size.
+    pub fn show_import(&self, bytes: u64) {
+        self.lock().rewrite = Some(self.0.replica.begin_import(bytes));
+    }
+
+    /// Fails if the SQLite file at `path` is too large for a transaction, or for the disk.
+    pub fn check_import(&self, path: &Path) -> Result<(), Failure> {
+        self.0.replica.check_import(crate::transfer::known_bytes(path), false)
+    }
+
+    /// Shows the transaction as a `VACUUM`, and warns if that may not fit.
+    pub fn show_vacuum(&self) {
+        self.lock().rewrite = Some(self.0.replica.begin_vacuum());
     }
 
     /// Sets or lifts the limits for the growth of the file from now on, and for temporary files.
@@ -220,6 +241,7 @@ impl DirectFile {
     pub fn end(&self) {
         let mut file = self.lock();
         file.start.set(None);
+        file.rewrite = None;
         block_on(file.connection.end());
     }
 

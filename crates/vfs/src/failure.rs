@@ -48,7 +48,7 @@ pub enum Cause {
     /// [`Options::transaction_bytes_max`](crate::Options::transaction_bytes_max) allows. Split the transaction, or
     /// raise that setting.
     TooLarge = 204,
-    /// The disk of this node is full, or the process has no free file descriptor.
+    /// The disk of this node is full or has no room for a large commit, or the process has no free file descriptor.
     DiskFull = 205,
     /// The connection URL does not name an attached database, or the program uses an SQLite feature that cannot work in
     /// a cluster. `docs/reference/sqlite-differences.md` lists those features.
@@ -138,7 +138,7 @@ impl Failure {
             PageError::TooSlow(_) => Cause::TooSlow,
             PageError::Displaced | PageError::Expired(_) => Cause::Interrupted,
             PageError::TooLarge(_) => Cause::TooLarge,
-            PageError::Disk(DiskError::Full(_)) => Cause::DiskFull,
+            PageError::Disk(DiskError::Full(_)) | PageError::NoRoom { .. } => Cause::DiskFull,
             PageError::Unavailable(_) | PageError::Disk(_) => Cause::Unavailable,
             PageError::Unknown(_) => Cause::Unknown,
         };

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use slimcluster::Cluster;
+use slimcluster::{Cluster, settings};
 use slimcluster_pages::Limits;
 
 use crate::{DatabaseFile, Error, stored};
 
 const HOLD_MIN: Duration = Duration::from_millis(100);
 const TRANSACTION_BYTES_MIN: u64 = 64 << 10;
+const TRANSACTION_BYTES_VARIABLE: &str = "SLIMCLUSTER_SQL_TRANSACTION_BYTES";
 
 /// The settings of a database. They concern only the transactions of this node, so the nodes may differ.
 #[derive(Clone, Debug)]
@@ -17,8 +18,7 @@ pub struct Options {
     pub(crate) hold_max: Duration,
     pub(crate) is_pipelined: bool,
     pub(crate) has_stable_plans: bool,
-    /// Only `transaction_bytes_max` can be set. The other limits keep their defaults.
-    pub(crate) limits: Limits,
+    transaction_bytes_max: Option<u64>,
 }
 
 impl Default for Options {
@@ -27,7 +27,7 @@ impl Default for Options {
             hold_max: Duration::from_secs(10),
             is_pipelined: true,
             has_stable_plans: false,
-            limits: Limits::default(),
+            transaction_bytes_max: None,
         }
     }
 }
@@ -42,11 +42,12 @@ impl Options {
         self
     }
 
-    /// The size of the pages that one transaction may change: 16 GiB by default, and at least 64 KiB. `VACUUM` and an
-    /// import change all pages.
+    /// The size of the pages that one transaction may change, at least 64 KiB. `VACUUM` and an import change all pages.
+    ///
+    /// Default: the environment variable `SLIMCLUSTER_SQL_TRANSACTION_BYTES`, or 16 GiB.
     #[must_use]
     pub fn transaction_bytes_max(mut self, bytes: u64) -> Self {
-        self.limits.transaction_bytes_max = bytes;
+        self.transaction_bytes_max = Some(bytes);
         self
     }
 
@@ -78,15 +79,26 @@ impl Options {
     /// # Errors
     /// Like [`attach`](crate::attach), or a setting is out of its range.
     pub async fn attach(self, cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error> {
-        let Options { hold_max, limits: Limits { transaction_bytes_max: bytes, .. }, .. } = self;
+        let hold_max = self.hold_max;
         if hold_max < HOLD_MIN {
             return Err(Error::Setting(format!("hold_max is {hold_max:?}: give it at least {HOLD_MIN:?}")));
         }
-        if bytes < TRANSACTION_BYTES_MIN {
-            return Err(Error::Setting(format!(
-                "transaction_bytes_max is {bytes}: give it at least {TRANSACTION_BYTES_MIN}"
-            )));
-        }
         Ok(DatabaseFile::new(cluster, stored::attach_or_find(cluster, name, self).await?))
+    }
+
+    /// Only `transaction_bytes_max` can be set. The other limits keep their defaults.
+    pub(crate) fn limits(&self) -> Result<Limits, Error> {
+        let (name, bytes) = match (self.transaction_bytes_max, settings::variable(TRANSACTION_BYTES_VARIABLE)) {
+            (Some(bytes), _) => ("transaction_bytes_max", bytes),
+            (None, Some(text)) => {
+                let invalid = |reason| Error::Setting(format!("{TRANSACTION_BYTES_VARIABLE} is {text:?}: {reason}"));
+                (TRANSACTION_BYTES_VARIABLE, settings::bytes(&text).map_err(invalid)?)
+            }
+            (None, None) => return Ok(Limits::default()),
+        };
+        if bytes < TRANSACTION_BYTES_MIN {
+            return Err(Error::Setting(format!("{name} is {bytes}: give it at least {TRANSACTION_BYTES_MIN}")));
+        }
+        Ok(Limits { transaction_bytes_max: bytes, ..Limits::default() })
     }
 }

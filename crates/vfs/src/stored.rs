@@ -74,7 +74,7 @@ pub(crate) fn attach_or_find<'a>(
             let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
                 return start(&cluster, &name, options).await;
             };
-            replica.set_options(options);
+            replica.set_options(options)?;
             Ok(replica)
         };
         Background::start().await?.run(attached).await?

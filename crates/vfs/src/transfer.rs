@@ -93,6 +93,9 @@ fn needs_import(replica: &Replica) -> Result<bool, Error> {
 
 /// Copies the file into the database, and stores its digest, by which `source.rs` notices later changes of the file.
 fn copy_in(replica: &Replica, path: &Path) -> Result<(), Error> {
+    let bytes = known_bytes(path);
+    replica.check_import(bytes, false)?;
+    let _shown = replica.begin_import(bytes);
     let file = open_source(replica.cluster(), path, open_checked)?;
     let source = &file.connection;
     let digest = source::digest(source);
@@ -107,6 +110,14 @@ fn copy_in(replica: &Replica, path: &Path) -> Result<(), Error> {
     // This import has won. Its digest replaces that of any earlier attempt with another file.
     source::remember(replica, &digest, true);
     Ok(())
+}
+
+/// The size of the database at `path`, by SQLite's count, because a WAL may grow or shrink it. If SQLite cannot tell
+/// yet, this is 0, and only the transaction checks its size.
+pub(crate) fn known_bytes(path: &Path) -> u64 {
+    let query = c"SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
+    let source = fs::canonicalize(path).ok().and_then(|real| open_version(&real, SQLITE_OPEN_READONLY).ok());
+    source.and_then(|source| source.run(query).ok()?.parse().ok()).unwrap_or(0)
 }
 
 pub(crate) fn digest_of(cluster: &Cluster, path: &Path) -> Result<String, Error> {

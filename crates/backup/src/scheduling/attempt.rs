@@ -5,9 +5,11 @@
 //! fails once this node has lost the lock.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use slimcluster::storage::PIECE_BYTES;
 use slimcluster::{Cluster, Kv, MachineVersions, log};
 use tokio::time::{Instant, sleep};
@@ -43,6 +45,12 @@ struct Attempt<'a> {
     request: u64,
     /// The size of the databases and keys. It is recorded, because a further backup is due when it has doubled.
     data_bytes: u64,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.context.running_percent.store(0, Ordering::Relaxed);
+    }
 }
 
 /// Makes a backup. If none is due, this only repeats the deletion of expired backups.
@@ -122,7 +130,14 @@ impl BackupSource for Attempt<'_> {
         // A node with a full disk compacts that entry at once. The current time then replaces its date.
         let date = last.and_then(|log| log.runs.first().map(Date::of)).unwrap_or(Date(cluster.wall_time().0));
         let (index, chain) = (export.index.0, export.chain);
-        let sections = export.into_sections().into_iter().map(|it| throttled(in_chunks(it), cluster)).collect();
+        let (done, all) = (Arc::new(AtomicU64::new(0)), export.bytes.max(1));
+        let percent = Arc::clone(&self.context.running_percent);
+        let count = move |chunk: &Vec<u8>| {
+            let before = done.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            percent.store((100 * before / all).clamp(1, 99), Ordering::Relaxed);
+        };
+        let section = |pieces| throttled(in_chunks(pieces), cluster).inspect_ok(count.clone()).boxed_local();
+        let sections = export.into_sections().into_iter().map(section).collect();
         Ok(Exported { index, date, chain, sections })
     }
 

@@ -5,6 +5,7 @@
 //! series keeps its state in the key-value store: the *request* for its next backup, and the *record* of its last one.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use slimcluster::{Cluster, Kv, WriteError};
 use tokio::sync::watch;
@@ -25,6 +26,8 @@ pub(crate) struct Context {
     pub cluster: Cluster,
     pub settings: Backups,
     pub access: Arc<watch::Sender<Access>>,
+    /// The progress of the backup that this node is making, or 0.
+    pub running_percent: Arc<AtomicU64>,
 }
 
 /// The right of this node to write to the target, as `ownership_monitor.rs` has last determined it.

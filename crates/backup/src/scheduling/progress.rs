@@ -167,15 +167,16 @@ impl Progress {
             .gauge("kept", "The whole backups in the target, after the last one.")
             .gauge("bytes", "The size of the state in the last backup.")
             .gauge("sent_bytes", "The part of it that no earlier backup had.")
+            .gauge("running_percent", "The progress of the backup that this node is making, or 0.")
     }
 
     /// The values for [`Progress::table`], in the order of its columns.
-    pub fn row(&self) -> Vec<u64> {
+    pub fn row(&self, running_percent: u64) -> Vec<u64> {
         let age = |time| unix_seconds().saturating_sub(time);
         let due = self.due_since().map_or(0, age);
         match &self.record.last {
-            Some(last) => vec![age(last.time), due, last.kept, last.bytes, last.sent_bytes],
-            None => vec![due, due, 0, 0, 0],
+            Some(last) => vec![age(last.time), due, last.kept, last.bytes, last.sent_bytes, running_percent],
+            None => vec![due, due, 0, 0, 0, running_percent],
         }
     }
 }

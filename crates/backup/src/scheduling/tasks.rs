@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slimcluster::{Cluster, ProblemKind, log};
@@ -44,8 +45,12 @@ struct Failures {
 
 pub(crate) fn start(settings: Backups, cluster: &Cluster) -> slimcluster::Result<Context> {
     let repository = settings.open()?;
-    let context =
-        Context { cluster: cluster.unowned(), settings, access: Arc::new(watch::Sender::new(Access::Denied)) };
+    let context = Context {
+        cluster: cluster.unowned(),
+        settings,
+        access: Arc::new(watch::Sender::new(Access::Denied)),
+        running_percent: Arc::default(),
+    };
     let of_schedule = context.clone();
     cluster.schedule(NAME, &context.settings.schedule, move |tick| {
         let context = of_schedule.clone();
@@ -65,8 +70,10 @@ impl Tasks {
         let Context { cluster, settings, .. } = &self.context;
         let (keys, kv, target) =
             (self.context.progress_keys(Series::Backups), cluster.kv(), self.repository.address.clone());
+        let percent = Arc::clone(&self.context.running_percent);
+        let rows = move || vec![(target.clone(), keys.read_local(&kv).row(percent.load(Ordering::Relaxed)))];
         // Publish the metrics, and serve `slimcluster backup --now`, as long as the guard lives.
-        let shown = cluster.show_table(Progress::table(), move || vec![(target.clone(), keys.read_local(&kv).row())]);
+        let shown = cluster.show_table(Progress::table(), rows);
         let context = self.context.clone();
         let _shown = shown.with_actions(move |action| requests::answer(context.clone(), action));
         let bases = async {

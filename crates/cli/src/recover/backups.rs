@@ -4,7 +4,7 @@
 //! A running cluster writes a *heartbeat* to its backup target now and then. A restore waits for one, because two
 //! clusters must not continue the same data. A *copy* (`--as`) is a cloned cluster, which may run beside the original.
 
-use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,18 +15,16 @@ use slimcluster_backup::Restore;
 use slimcluster_wal::backup::{Backup, BackupError};
 
 use super::ownership::keeping_owners;
-use super::progress::ProgressReader;
 use super::targets::RestorePoint;
 use super::{FORMER_CLUSTER_NOTICE, NEXT_STEPS, cannot, error_text, listing, persist, progress, scratch, targets};
 use crate::node::{Failure, Node, encode};
+use crate::progress::{ProgressReader, follow};
 use crate::text::printable;
 use crate::values;
 use crate::view::ClusterView;
 
-/// A download that a cron job has started must not hang forever.
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// The progress of a download is updated after this many bytes.
-const STEP_BYTES: u64 = 4 << 20;
+/// A download that a cron job has started must not hang forever. A node may take half of this to save its state.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
 const SEEDS_NOTE: &str = "The node first asks its seeds. If the original cluster has a leader, the restored node \
                           exits. The exception is a cluster that was itself restored at most ten minutes earlier: the \
                           restored node replaces that one.\n";
@@ -162,6 +160,8 @@ fn backup_now(node: &Node) -> Result<String, Failure> {
     let target = tables.backup_target().ok_or_else(|| {
         format!("{} makes no backups: set SLIMCLUSTER_BACKUP, and use slimcluster_backup::start", node.url())
     })?;
+    let asked = node.clone();
+    let _shown = follow(move || ClusterView::fetch_long_work(&asked));
     // The response has empty lines until the backup is done, and then one line of JSON.
     // `false`: a backup changes no data, so a failure must not be reported as an unknown outcome.
     let answer = node.upload(&format!("/admin/slimcluster/backup/now?name={}", encode(target)), "", false)?;
@@ -193,17 +193,12 @@ fn download(node: &Node, file: &Path) -> Result<String, Failure> {
         return Err(format!("cannot write {}: {remedy}", file.display()).into());
     }
     let mut new = scratch::file_beside(file).map_err(|error| cannot("write", file, error))?;
-    let body = node.stream("/admin/backup", "application/octet-stream", Some(DOWNLOAD_TIMEOUT))?;
-    let total = body.content_length().unwrap_or(0);
+    let (total, pieces) = node.download("/admin/backup", SILENCE_MAX)?;
     let show = progress("received");
-    let mut body = body.into_reader();
     let mut bytes = 0;
-    loop {
-        let copied = io::copy(&mut body.by_ref().take(STEP_BYTES), &mut new);
-        match copied.map_err(|error| cannot("complete", file, error))? {
-            0 => break,
-            more => bytes += more,
-        }
+    for piece in pieces {
+        let written = piece.and_then(|piece| new.write_all(&piece).map(|()| piece.len() as u64));
+        bytes += written.map_err(|error| cannot("complete", file, error))?;
         show(bytes, total);
     }
     let head = Backup::open_with(new.path(), progress("verified")).map_err(error_text)?.head;

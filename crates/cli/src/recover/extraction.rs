@@ -142,7 +142,8 @@ fn from_directory(directory: &Path, source: &Path, machine: &str, new: &Path) ->
     };
     // Make a plain SQLite file in the scratch folder, on which the log's later commands can be applied.
     let mut copy =
-        PlainCopy::new(StdFolder::open(scratch.path()).map_err(error_text)?, store.as_ref()).map_err(error_text)?;
+        PlainCopy::new(StdFolder::open(scratch.path()).map_err(error_text)?, store.as_ref(), progress("copied"))
+            .map_err(error_text)?;
     // The last entry that the files contain. The replay begins after it.
     let stored = store.map_or(Index(0), |store| store.last.index);
     if !is_ahead {
@@ -203,7 +204,7 @@ fn open(directory: &Path) -> Result<History, String> {
 /// Without files, the replay begins with an empty database, because the log has all its commands.
 fn replay_base(mut state: StateOnDisk, end: Index, scratch: &Path) -> Result<(Option<StoppedStore>, bool), String> {
     let name = state.name.clone();
-    let found = match StoppedStore::open(&state.files, scratch) {
+    let found = match StoppedStore::open(&state.files, scratch, progress("verified")) {
         Ok(Some(store)) => Ok(store),
         Err(DiskError::Damaged(reason)) => Err(reason),
         Err(error) => return Err(error_text(error)),

@@ -6,13 +6,12 @@
 //! * `extraction` turns an on-disk state into an ordinary file. For that, `replay` finds the state machine's commands
 //!   in the log of a stopped node.
 //! * `ownership` lets a service open the files that root has written.
-//! * `times` parses `--at`, `progress` shows progress, and `scratch` removes temporary files after a signal.
+//! * `times` parses `--at`, and `scratch` removes temporary files after a signal.
 
 mod backups;
 mod extraction;
 mod listing;
 mod ownership;
-mod progress;
 mod replay;
 mod scratch;
 mod survivors;
@@ -30,9 +29,9 @@ use slimcluster_wal::FreshIds;
 use slimcluster_wal::fsync::sync_all;
 use tempfile::NamedTempFile;
 
+use crate::progress::progress;
 pub use backups::{BackupOptions, RestoreOptions, backup, restore};
 pub use extraction::{ExtractOptions, extract};
-use progress::progress;
 pub use survivors::{recover, verify_database};
 
 /// Follows a line that names the recovered or restored data directory.

@@ -180,7 +180,7 @@ fn examine(directory: &Path, is_dry_run: bool) -> Result<(Option<Survivor>, Stri
 /// Verifies the files of a replicated SQLite database, and returns their last command or their damage. Returns `None`
 /// for other state machines, whose files only the application can read.
 pub fn verify_database(state: &mut StateOnDisk, scratch: &Path) -> Result<Option<Result<LogId, String>>, String> {
-    let found = match StoppedStore::open(&state.files, scratch) {
+    let found = match StoppedStore::open(&state.files, scratch, |_, _| ()) {
         Ok(None) => return Ok(None),
         Ok(Some(store)) => Ok(store.last),
         Err(DiskError::Damaged(reason)) => Err(reason),

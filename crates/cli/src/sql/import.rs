@@ -103,8 +103,7 @@ impl Source {
             Content::Database { table: None } => {
                 let hint =
                     |it: Failure| Failure { reason: it.reason + ". To import one table instead, add --table", ..it };
-                // The action `fill` loads the whole file into an empty database.
-                remote.send("fill", file()?, &mut |_| Ok(()))?.check().map_err(hint)?;
+                remote.fill(file()?)?.check().map_err(hint)?;
                 return Ok("the database has the content of the file".to_owned());
             }
             Content::Csv { .. } => csv_file::add(&mut request, remote, self, &[])?,

@@ -4,8 +4,9 @@
 //! header and the rows of each result, and then the outcome. The node can keep the SQLite connection between requests,
 //! so that temporary tables survive.
 
+use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader, Seek as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,7 +17,8 @@ use ureq::AsSendBody;
 use super::request::Request;
 use super::script::Sql;
 use crate::node::{Failure, Node, encode};
-use crate::text::{line, printable};
+use crate::progress::follow;
+use crate::text::{line, mebibytes, printable};
 use crate::view::ClusterView;
 
 /// How often a request is repeated to find the node that has the shell's connection. Behind a load balancer, only some
@@ -188,6 +190,13 @@ impl Remote {
         }
         self.settings.iter().for_each(|sql| body.add(sql));
         body.steps.extend(&request.steps);
+        let _shown = (request.has_vacuum && self.may_write && !request.is_trial).then(|| {
+            if let Some(warning) = self.obstacle("check-vacuum", "") {
+                eprintln!("{warning}");
+            }
+            let node = self.node.clone();
+            follow(move || ClusterView::fetch_long_work(&node))
+        });
         for _ in 0..TRIES_MAX {
             let outcome = self.send(action, &body.steps[..], take)?;
             // `lost` means that another node than the one with the connection has responded, and that nothing has run.
@@ -198,6 +207,27 @@ impl Remote {
         }
         self.connection = None;
         Err(CONNECTION_LOST.to_owned().into())
+    }
+
+    /// Loads a SQLite file into the empty database, and shows the progress.
+    pub fn fill(&self, file: File) -> Result<Outcome, Failure> {
+        let bytes = file.metadata().map_err(|error| error.to_string())?.len();
+        if let Some(reason) = self.obstacle("check-import", &bytes.to_string()) {
+            return Err(format!("the file has {bytes} bytes, and is not imported: {reason}").into());
+        }
+        let file = Arc::new(file);
+        let (node, uploaded) = (self.node.clone(), Arc::clone(&file));
+        let _shown = follow(move || match (&*uploaded).stream_position() {
+            Ok(sent) if sent < bytes => format!("uploaded {} of {}\n", mebibytes(sent), mebibytes(bytes)),
+            _ => ClusterView::fetch_long_work(&node),
+        });
+        self.send("fill", &*file, &mut |_| Ok(()))
+    }
+
+    /// Asks why some work would not fit. That only saves time, because the commit checks again. So the work goes ahead
+    /// without an answer, as from a node before release 0.1.7.
+    fn obstacle(&self, check: &str, body: &str) -> Option<String> {
+        self.send(check, body, &mut |_| Ok(())).ok()?.error.as_deref().map(printable)
     }
 
     /// Lets the node close the connection.

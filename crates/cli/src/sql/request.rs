@@ -26,6 +26,7 @@ pub struct Request {
     pub is_atomic: bool,
     /// That transaction is rolled back, as a trial run.
     pub is_trial: bool,
+    pub has_vacuum: bool,
     /// The length of `steps` after each item.
     pub ends: Vec<usize>,
     /// The dot commands for the printer: one entry for each result whose column is [`DOT_COMMAND_COLUMN`].
@@ -62,6 +63,7 @@ impl Request {
     }
 
     pub fn add(&mut self, sql: &Sql) {
+        self.has_vacuum |= sql.kind == Kind::Vacuum;
         add_step(&mut self.steps, &json!({ "sql": sql.text, "line": sql.line, "file": sql.file.as_deref() }));
     }
 }

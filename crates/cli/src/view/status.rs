@@ -5,9 +5,19 @@
 use super::tasks::task_counts;
 use super::{ClusterView, Health, ReceivingView};
 use crate::deployment::{self, MachineView};
+use crate::node::Node;
 use crate::text::{age, mebibytes, number, printable};
 
+fn long_work(all: &[ClusterView]) -> String {
+    all.iter().map(|view| view.tables.long_work(&view.node.name)).collect()
+}
+
 impl ClusterView {
+    /// A line for each import, `VACUUM` and backup that runs in the cluster of `node`, as far as the nodes answer.
+    pub fn fetch_long_work(node: &Node) -> String {
+        long_work(&ClusterView::fetch(node).map(ClusterView::fetch_others).unwrap_or_default())
+    }
+
     /// For each state machine, the view that is strictest about a downgrade.
     fn machines<'a>(&'a self, all: &'a [ClusterView]) -> Vec<&'a MachineView> {
         self.machines.iter().map(|own| own.strictest(all.iter().flat_map(|view| &view.machines))).collect()
@@ -68,6 +78,7 @@ impl ClusterView {
         text += &deployment::downgrade_lines(&self.machines(all));
         text += &task_counts(all);
         text += &self.tables.backups();
+        text += &long_work(all);
         let own = self.problem_lines();
         text.extend(own.iter().map(|line| printable(line) + "\n"));
         // If no node reports a problem, the only other cause of a risk is a missing voter.

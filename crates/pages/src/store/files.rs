@@ -34,6 +34,11 @@ pub trait Folder: Send + Sync {
     /// Creates a file that disappears when it is dropped.
     fn scratch(&self) -> Result<Arc<dyn File>, DiskError>;
 
+    /// The free space of the volume, if it is known.
+    fn available_bytes(&self) -> Option<u64> {
+        None
+    }
+
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// An open file can still be used.
@@ -56,6 +61,11 @@ pub trait File: Send + Sync {
 
     /// A hint that the next read of these bytes should come from the disk.
     fn drop_cached(&self, _bytes: Range<u64>) {}
+
+    /// Whether this is a temporary file that takes its space from the volume of its [`Folder`].
+    fn borrows_space(&self) -> bool {
+        false
+    }
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError>;
 

@@ -22,12 +22,17 @@ pub struct PlainCopy {
 
 impl PlainCopy {
     /// Writes [`MAIN_FILE`] into an empty folder. Without a `source`, it begins before the first command.
-    pub fn new(folder: Arc<dyn Folder>, source: Option<&StoppedStore>) -> Result<Self, DiskError> {
+    /// `progress` gets the bytes that are done, and the total.
+    pub fn new(
+        folder: Arc<dyn Folder>,
+        source: Option<&StoppedStore>,
+        progress: impl Fn(u64, u64),
+    ) -> Result<Self, DiskError> {
         let source = source.map(|source| &source.version);
         let file = folder.create(MAIN_FILE)?;
         let main =
             Arc::new(MainFile { folder, file, checksums: Mutex::default(), cache: None, damage: OnceLock::new() });
-        source.map(|source| copy_blocks(source, 0..source.count(), &main)).transpose()?;
+        source.map(|source| copy_blocks(source, source.numbers(progress), &main)).transpose()?;
         // Staged blocks are the chunks of a large commit, which a later command may still complete.
         let staged = source.and_then(|source| source.staged.as_ref());
         let staged = staged.map(|staged| copy_staged(&staged.complete(), &*main.folder)).transpose()?;

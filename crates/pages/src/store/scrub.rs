@@ -16,6 +16,13 @@ use crate::block::{ZEROS, offset_of};
 /// databases. So a pass goes past the cache only after this many upkeeps, which take about an hour.
 const CACHED_UPKEEPS: u32 = 3_600;
 
+/// The file with the progress of the pass: the next block (4 bytes), and 1 if it goes past the cache. A pass over a
+/// large database takes days, so it must outlast restarts. The file is only a hint: it is not synced, and may have any
+/// content.
+const NOTE: &str = "scrub.note";
+/// The note is written after this many steps. A database whose pass is shorter has none.
+const NOTE_EVERY_STEPS: u32 = 16;
+
 /// The progress of the pass over all blocks.
 #[derive(Default)]
 pub(super) struct BlockScrub {
@@ -25,12 +32,25 @@ pub(super) struct BlockScrub {
     is_uncached: bool,
     /// The upkeeps since the last such pass.
     cached_upkeeps: u32,
+    /// The next block, as the note has it.
+    noted: u32,
 }
 
 impl BlockScrub {
+    /// Continues the pass of an earlier process. `names` lists the folder.
+    pub fn resume(folder: &dyn Folder, names: &[String]) -> Self {
+        let mut bytes = [0; 5];
+        if names.iter().any(|name| name == NOTE) {
+            let _ = folder.open(NOTE).and_then(|note| note.read(0, &mut bytes));
+        }
+        let [next @ .., is_uncached] = bytes;
+        let next = u32::from_le_bytes(next);
+        BlockScrub { next, is_uncached: is_uncached == 1, cached_upkeeps: 0, noted: next }
+    }
+
     /// Verifies the next `blocks` blocks. After the last one, a new pass begins.
     pub fn step(&mut self, version: &Version, blocks: usize) -> Result<(), DiskError> {
-        let first = self.next;
+        let first = self.next.min(version.count());
         let end = version.count().min(first.saturating_add(blocks as u32));
         self.next = if end < version.count() { end } else { 0 };
         if first == 0 {
@@ -43,7 +63,18 @@ impl BlockScrub {
         }
         self.cached_upkeeps += 1;
         let mut block = ZEROS;
-        (first..end).try_for_each(|number| version.read(number, &mut block))
+        (first..end).try_for_each(|number| version.read(number, &mut block))?;
+        if self.next.checked_sub(self.noted).is_none_or(|ahead| ahead >= NOTE_EVERY_STEPS * blocks as u32) {
+            self.noted = self.next;
+            // A failure only makes the next process repeat some steps.
+            let _ = self.write_note(&*version.main.folder);
+        }
+        Ok(())
+    }
+
+    fn write_note(&self, folder: &dyn Folder) -> Result<(), DiskError> {
+        let note = folder.open(NOTE).or_else(|_| folder.create(NOTE))?;
+        note.write(0, &[&self.next.to_le_bytes()[..], &[self.is_uncached.into()]].concat())
     }
 }
 

@@ -30,6 +30,10 @@ impl SpillFile {
         SpillFile { file, index: BTreeMap::new(), places: 0 }
     }
 
+    pub fn borrows_space(&self) -> bool {
+        self.file.borrows_space()
+    }
+
     pub fn count(&self) -> usize {
         self.index.len()
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use slimcluster_core::machine::disk::DiskError;
+use slimcluster_wal::file_system::available_bytes;
 use slimcluster_wal::fsync::{sync_all, sync_data};
 use slimcluster_wal::{disk_error, drop_cached};
 
@@ -99,6 +100,10 @@ impl Folder for StdFolder {
         Ok(Arc::new(StdFile { path: folder.join("(temporary file)"), file, scratch_limit }))
     }
 
+    fn available_bytes(&self) -> Option<u64> {
+        available_bytes(&self.directory)
+    }
+
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let from = self.path.join(from);
         in_folder(&from, fs::rename(&from, self.path.join(to)))
@@ -154,6 +159,10 @@ impl File for StdFile {
     fn drop_cached(&self, bytes: Range<u64>) {
         // After a failure, the background check for damage reads the kernel's page cache instead of the disk.
         let _ = drop_cached(&self.file, bytes);
+    }
+
+    fn borrows_space(&self) -> bool {
+        self.scratch_limit.as_ref().is_some_and(|limit| limit.space_shared_by(&self.file).is_some())
     }
 
     fn resize(&self, bytes: u64) -> Result<(), DiskError> {

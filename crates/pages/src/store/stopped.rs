@@ -27,7 +27,8 @@ pub struct StoppedStore {
 impl StoppedStore {
     /// Returns `None` for the files of another kind of state machine. An image that waits for its import needs
     /// temporary files. They go to the folder `scratch`, unless `SQLITE_TMPDIR` or `TMPDIR` names another one.
-    pub fn open(files: &MachineFiles, scratch: &Path) -> Result<Option<Self>, DiskError> {
+    /// `progress` gets the bytes that are verified, and the total.
+    pub fn open(files: &MachineFiles, scratch: &Path, progress: impl Fn(u64, u64)) -> Result<Option<Self>, DiskError> {
         let folder = files.folder();
         let image = files.image();
         let version = if image.exists() {
@@ -42,7 +43,7 @@ impl StoppedStore {
         } else {
             return Ok(None);
         };
-        verify(&version)?;
+        verify(&version, progress)?;
         Ok(Some(StoppedStore { last: Bookmark::from_bytes(&version.position.bookmark)?.last(), version }))
     }
 }
@@ -79,9 +80,9 @@ fn load(folder: &Path, main: PathBuf) -> Result<Version, DiskError> {
 }
 
 /// Reads each block, which checks its checksum. Staged blocks are those of a large commit that was still arriving.
-fn verify(version: &Version) -> Result<(), DiskError> {
+fn verify(version: &Version, progress: impl Fn(u64, u64)) -> Result<(), DiskError> {
     let mut block = ZEROS;
-    (0..version.count()).try_for_each(|number| version.read(number, &mut block))?;
+    version.numbers(progress).try_for_each(|number| version.read(number, &mut block))?;
     let Some(staged) = version.staged.as_ref().map(|staged| staged.complete()) else { return Ok(()) };
     (0..staged.listing.entries.len()).try_for_each(|place| staged.read(place, &mut block))
 }

@@ -265,7 +265,7 @@ impl OpenStore {
             last_file,
             running,
             quiet_upkeeps: 0,
-            scrub: BlockScrub::default(),
+            scrub: BlockScrub::resume(&**folder, &names),
             has_garbage: false,
         })
     }

@@ -98,6 +98,11 @@ pub(super) enum Layer {
 }
 
 impl Version {
+    /// The numbers of all blocks. With each, `progress` gets the bytes so far, and the total.
+    pub(super) fn numbers(&self, progress: impl Fn(u64, u64)) -> impl Iterator<Item = u32> {
+        (0..self.count()).inspect(move |number| progress(offset_of(number + 1), offset_of(self.count())))
+    }
+
     /// The size of the file, in blocks.
     pub fn count(&self) -> u32 {
         count_of(self.position.ledger.bytes)

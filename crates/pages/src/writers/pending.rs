@@ -105,6 +105,12 @@ impl PendingCommits {
         self.transactions.len()
     }
 
+    /// The staged blocks and all blocks of the first transaction, if that is a large one.
+    pub fn staging(&self) -> Option<(u64, u64)> {
+        let first = self.transactions.front().filter(|first| matches!(first.changes.blocks, Blocks::Large(_)))?;
+        Some((self.staged.count.into(), first.changes.count() as u64))
+    }
+
     /// When the first unsent transaction was queued. The first `sent` ones are in flight. `None` if there is none, or
     /// if it is hidden and must wait for those.
     pub fn next_queued_at(&self, sent: usize) -> Option<Instant> {

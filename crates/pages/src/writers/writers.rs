@@ -339,6 +339,7 @@ impl Writers {
             waiting_writers: self.lock.waiting() as u64,
             commits: self.pending.commits,
             failed_commits: self.pending.failures,
+            staging: self.pending.staging(),
         }
     }
 }

@@ -36,12 +36,13 @@ impl Directory {
     }
 
     fn open(&self) -> Result<Option<StoppedStore>, DiskError> {
-        StoppedStore::open(&self.files, self.root.path())
+        StoppedStore::open(&self.files, self.root.path(), |_, _| ())
     }
 
     fn copy_with(&self, commands: &[Command]) -> Vec<u8> {
         let out = TempDir::new().unwrap();
-        let mut copy = PlainCopy::new(StdFolder::open(out.path()).unwrap(), self.open().unwrap().as_ref()).unwrap();
+        let mut copy =
+            PlainCopy::new(StdFolder::open(out.path()).unwrap(), self.open().unwrap().as_ref(), |_, _| ()).unwrap();
         commands.iter().for_each(|command| copy.apply(command.clone()).unwrap());
         copy.finish().unwrap();
         fs::read(out.path().join(MAIN_FILE)).unwrap()

@@ -10,6 +10,7 @@ pub struct Trace {
     pub calls: Vec<String>,
     /// All calls that begin with this text fail.
     pub failure: Option<(String, DiskError)>,
+    pub available: Option<u64>,
 }
 
 pub struct Traced<T: ?Sized> {
@@ -51,6 +52,10 @@ impl Folder for Traced<StdFolder> {
 
     fn scratch(&self) -> Result<Arc<dyn File>, DiskError> {
         Ok(self.file("scratch", self.inner.scratch()?))
+    }
+
+    fn available_bytes(&self) -> Option<u64> {
+        self.trace.lock().unwrap().available
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {

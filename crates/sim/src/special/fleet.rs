@@ -177,7 +177,8 @@ impl Fleet {
         let (true, Some(sender), Some(copy)) = (is_reached, sender, copy) else { return };
         while let Ok(Some(request)) = copy.fetch.request()
             && let Ok(Fetched::Piece { .. }) = copy.fetch.on_response(|| time, &sender.serve(|| time, &request))
-        {}
+        {
+        }
     }
 
     /// The machine on disk takes no time.

@@ -137,7 +137,8 @@ impl<M: DiskStateMachine> Trial<M> {
         let mut fetch = Fetch::new(Arc::clone(&self.process().backlog), Box::new(self.files().incoming()), 10_007);
         let mut meanwhile = Some(meanwhile);
         while let Some(request) = fetch.request().expect("the temporary folder works") {
-            let fetched = fetch.on_response(|| Instant::ZERO, &source.serve(&request)).expect("the temporary folder works");
+            let fetched =
+                fetch.on_response(|| Instant::ZERO, &source.serve(&request)).expect("the temporary folder works");
             assert_ne!(fetched, Fetched::Nothing, "the machine gives no image, or cannot read it");
             meanwhile.take().into_iter().for_each(|meanwhile| meanwhile(source));
         }

@@ -83,8 +83,8 @@ impl Cluster {
         drop(attached);
 
         // `transfer` serves and fetches copies of the whole state, and `comparison` exchanges the digests.
-        let started =
-            transfer::start(self, &name, &thread, files, M::similar_file).and_then(|()| comparison::start(self, &name, &thread));
+        let started = transfer::start(self, &name, &thread, files, M::similar_file)
+            .and_then(|()| comparison::start(self, &name, &thread));
         started.map_err(|error| refused(error.to_string()))?;
         // The untyped part of the handle, which it shares with the handles of machines in memory.
         let attachment = Attachment::new(self.clone(), &name, Arc::clone(&thread.wakers), journal);

@@ -95,8 +95,14 @@ pub(super) fn start(
             response
         }
     })?;
-    let fetcher =
-        ImageFetcher { cluster: cluster.unowned(), name: name.to_owned(), topic, thread: Arc::clone(thread), files, similar_file };
+    let fetcher = ImageFetcher {
+        cluster: cluster.unowned(),
+        name: name.to_owned(),
+        topic,
+        thread: Arc::clone(thread),
+        files,
+        similar_file,
+    };
     tokio::spawn(boxed(async move {
         tokio::select! {
             () = fetcher.run() => {}

@@ -8,9 +8,9 @@ use crate::log;
 pub(super) const PREFIX: &str = "SLIMCLUSTER_";
 /// If nothing reads this variable, the node also reports a health problem, because the data is then at risk.
 pub(super) const BACKUP: &str = "SLIMCLUSTER_BACKUP";
-/// These never cause a warning. Every node reads the first seven, and a database reads `SQL_SKIP` after the start. The
-/// others belong to the command `slimcluster`, which may share the environment.
-const ALWAYS_KNOWN: [&str; 11] = [
+/// These never cause a warning. Every node reads the first seven, and a database reads the next two after the start.
+/// The others belong to the command `slimcluster`, which may share the environment.
+const ALWAYS_KNOWN: [&str; 12] = [
     "BUILD",
     "KEY",
     "KEY_FILE",
@@ -19,6 +19,7 @@ const ALWAYS_KNOWN: [&str; 11] = [
     "ZONE",
     "SQL_CACHE",
     "SQL_SKIP",
+    "SQL_TRANSACTION_BYTES",
     "ETCD_FROM_USER",
     "TOKEN",
     "URL",

@@ -41,11 +41,15 @@ impl Fault {
     /// Like [`take_file_error`], which serves the VFS for databases of release 0.1.2, and also asks `slimcluster-vfs`.
     /// Takes the failure of a file that has happened on this thread since the last call.
     pub fn take_file_failure() -> Option<Self> {
-        let of_pages = slimcluster_vfs::Failure::take_from_thread().map(|failure| match failure.cause() {
+        let of_pages = slimcluster_vfs::Failure::take_from_thread();
+        take_file_error().map(Fault::Node).or(of_pages.as_ref().map(Fault::of_pages))
+    }
+
+    pub fn of_pages(failure: &slimcluster_vfs::Failure) -> Self {
+        match failure.cause() {
             Cause::TooLarge => SqlError::new(SqlErrorKind::Limit, failure.to_string()).into(),
             _ => Fault::transient(failure),
-        });
-        take_file_error().map(Fault::Node).or(of_pages)
+        }
     }
 
     /// A temporary failure of this node, which needs no repair. `DiskError::Full` stands for all such failures.

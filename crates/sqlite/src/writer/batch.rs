@@ -12,9 +12,9 @@ use super::call::Call;
 use super::commit;
 use super::queue::{Worker, refused};
 use super::session::{BatchAborted, Session};
-use crate::Result;
 use crate::events::{EVENTS_BYTES_MAX, Events};
 use crate::machine::{Done, Machine, Note};
+use crate::{Error, Result};
 
 /// A batch takes no further call after this time, because its first callers and the other nodes are waiting.
 const TIME_MAX: Duration = Duration::from_millis(10);
@@ -95,6 +95,11 @@ fn run_batch(worker: &Worker, session: &mut Session, file: &DirectFile) -> bool 
         }
         // The commit may still be applied, so these calls must not run again.
         Err(PageError::Unknown(_)) => commit::answer_unknown_outcome(&worker.queue.machine, &calls),
+        // A batch ends with the call that makes it large. Running that one again would not help.
+        Err(error @ PageError::NoRoom { .. }) => {
+            calls.last().inspect(|culprit| culprit.answer(Err(Error::Unavailable(error.to_string()))));
+            worker.put_back(calls, None);
+        }
         // Any other error proves that the commit was not applied, so the calls run again.
         Err(error) => worker.put_back(calls, Some(error)),
     }

@@ -44,6 +44,7 @@ impl Import {
         // SQLite's schema version, by which connections notice a changed schema. It is raised at the end.
         let version = script::schema_version(&before)?;
         drop(before);
+        session.pages.file.show_import(self.path.metadata().map_or(0, |file| file.len()));
         // Empty the file. That changes only private pages until the commit.
         session.pages.file.resize(0).map_err(Fault::transient)?;
         // From here on, an SQL error is a fault of the imported file.
@@ -55,6 +56,7 @@ impl Import {
             // `Author::Dump` also lets the script create this crate's own tables.
             Some(dump) => script::run(&session.connect()?, Author::Dump, &dump).map_err(of_file)?,
             None => {
+                session.pages.file.check_import(&self.path).map_err(|failure| of_file(Fault::of_pages(&failure)))?;
                 // This checks the file, and may copy it into a temporary folder, which lives as long as `_folder`.
                 let (path, _folder) =
                     checked_source(session.pages.file.cluster(), &self.path).map_err(|error| match error {

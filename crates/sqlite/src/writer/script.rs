@@ -17,12 +17,16 @@ use crate::{Executed, SqlError, SqlErrorKind, Statement, Value};
 pub(super) fn is_script(statements: &[Statement]) -> bool {
     let Some(first) = statements.first().map(|first| first.sql.as_str()) else { return false };
     let mut all = statements.iter().flat_map(|statement| split(&statement.sql));
-    if is_any_of(text::first_word(first), &["vacuum"]) {
+    if is_vacuum(statements) {
         return all.next().is_some_and(|it| Kind::of(it.sql) == Kind::Vacuum) && all.next().is_none();
     }
     // The output of `sqlite3 .dump` begins with this pragma.
     // `nth(1)` requires a second statement, so that the pragma alone is no script.
     text::begins_with(text::without_comments(first), "PRAGMA foreign_keys") && all.nth(1).is_some()
+}
+
+pub(super) fn is_vacuum(statements: &[Statement]) -> bool {
+    statements.first().is_some_and(|first| is_any_of(text::first_word(&first.sql), &["vacuum"]))
 }
 
 pub(super) fn run(connection: &GuardedConnection, author: Author, sql: &str) -> Result<(), Fault> {

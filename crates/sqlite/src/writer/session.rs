@@ -123,7 +123,12 @@ impl Session {
     /// A large call may have several transactions of SQLite. After an error, its batch undoes them all.
     fn run_large(&self, connection: GuardedConnection, task: &Task) -> Result<Done> {
         match task {
-            Task::Write(Body::Statements(all)) => return Ok(Done::Statements(script::run_all(&connection, all)?)),
+            Task::Write(Body::Statements(all)) => {
+                if script::is_vacuum(all) {
+                    self.pages.file.show_vacuum();
+                }
+                return Ok(Done::Statements(script::run_all(&connection, all)?));
+            }
             Task::Write(Body::Migrate { number, sql }) => {
                 // First record the migrations that another tool has already applied.
                 history::adopt(&connection, &self.local.build.migrations, Origin::InPlace)?;

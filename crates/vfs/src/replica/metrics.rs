@@ -11,7 +11,7 @@ use slimcluster::metrics::Table;
 use slimcluster_pages::{Connection, Instant, Intent};
 use tokio::time::sleep;
 
-use super::{Replica, lock};
+use super::{Replica, RewriteKind, lock};
 use crate::Failure;
 use crate::direct::{DirectFile, VFS};
 use crate::ffi::Handle;
@@ -73,6 +73,8 @@ pub(super) fn table() -> Table {
         .gauge("oldest_transaction_seconds", "The age of the oldest open transaction of this node, or 0.")
         .counter("cache_hits", "The reads of 4 KiB that the SQL cache has answered.")
         .counter("cache_misses", "The reads of 4 KiB that went to the file, because the SQL cache lacked them.")
+        .gauge("import_percent", "The progress of the import that runs on this node, or 0.")
+        .gauge("vacuum_percent", "The progress of the VACUUM that runs on this node, or 0.")
 }
 
 /// The values, in the order of the columns of `table`.
@@ -88,6 +90,8 @@ pub(super) fn row(replica: &Replica) -> Vec<u64> {
         replica.gauges.oldest_transaction(replica.now()).as_secs(),
         replica.pages.cache_hits(),
         replica.pages.cache_misses(),
+        replica.percent_of(RewriteKind::Import).unwrap_or(0),
+        replica.percent_of(RewriteKind::Vacuum).unwrap_or(0),
     ]
 }
 

@@ -11,7 +11,7 @@
 //!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
 //! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `outages` (the failures that a request
-//! must not hide), `folder`, `metrics`.
+//! must not hide), `folder`, `rewrite`, `metrics`.
 
 mod background;
 mod folder;
@@ -22,6 +22,7 @@ mod outages;
 #[allow(clippy::module_inception)]
 mod replica;
 mod requests;
+mod rewrite;
 mod sender;
 mod signals;
 mod tasks;
@@ -30,3 +31,4 @@ pub(crate) use background::{Background, block_on};
 pub(crate) use machine::Machine;
 pub(crate) use metrics::TransactionStart;
 pub(crate) use replica::{Replica, lock};
+pub(crate) use rewrite::{Rewrite, RewriteKind};

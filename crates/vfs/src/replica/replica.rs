@@ -74,6 +74,8 @@ pub(crate) struct Replica {
     /// The commits that a `Database` submits itself, to add data or a fencing token.
     pub marked: MarkedCommits,
     pub gauges: Gauges,
+    /// The import or `VACUUM` that runs on this node.
+    pub(super) rewrite: Mutex<Weak<super::Rewrite>>,
     /// The `Database` around this replica, if there is one.
     pub wrapper: OnceLock<Weak<dyn Wrapper>>,
     /// The handle for submitting commands and for reads. It does not keep the node running.
@@ -105,12 +107,13 @@ impl Replica {
         options: Options,
         machine: impl FnOnce(Arc<Pages>, Arc<AtomicBool>) -> M,
     ) -> Result<(Arc<Self>, OnDisk<M>), Error> {
+        let limits = options.limits()?;
         crate::ffi::register()?;
         let background = Background::start().await?;
         let signals = Signals::new(cluster);
         // `RandomState` makes the id random, so a restarted node is a new writer.
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
-        let pages = Pages::new(Arc::clone(&signals) as _, own, options.limits);
+        let pages = Pages::new(Arc::clone(&signals) as _, own, limits);
         let has_found_state = Arc::default();
         let machine = machine(Arc::clone(&pages), Arc::clone(&has_found_state));
         let attached = {
@@ -134,6 +137,7 @@ impl Replica {
             predictor: Default::default(),
             marked: MarkedCommits::default(),
             gauges: Gauges::default(),
+            rewrite: Mutex::default(),
             wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
             signals,
@@ -166,9 +170,10 @@ impl Replica {
         lock(&self.options).clone()
     }
 
-    pub fn set_options(&self, options: Options) {
-        self.pages.set_transaction_bytes_max(options.limits.transaction_bytes_max);
+    pub fn set_options(&self, options: Options) -> Result<(), Error> {
+        self.pages.set_transaction_bytes_max(options.limits()?.transaction_bytes_max);
         *lock(&self.options) = options;
+        Ok(())
     }
 
     /// Watches the id of the last commit that this node has applied.

@@ -74,7 +74,7 @@ mod zero_copy;
 pub(crate) use busy_handler::defer_sleep;
 pub(crate) use journal::Journal;
 pub(crate) use migrations::{ExplicitLockGuard, Migrations};
-pub(crate) use page_file::PageFile;
+pub(crate) use page_file::{Header, PageFile};
 pub(crate) use same_schema::Schemas;
 pub use schema_watch::schema_may_have_changed;
 pub(crate) use session::{Purpose, Session, WAIT_MIN};

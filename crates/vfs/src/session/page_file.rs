@@ -10,7 +10,7 @@ use std::sync::Arc;
 use slimcluster_pages::{CachedBlock, CommitId, Connection, Pages};
 
 use super::zero_copy::ZeroCopyPolicy;
-use crate::replica::{Replica, TransactionStart};
+use crate::replica::{Replica, Rewrite, TransactionStart};
 use crate::{Cause, Failure};
 
 // Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
@@ -36,6 +36,8 @@ pub(crate) struct PageFile {
     pub is_cache_outdated: bool,
     /// For the metric of the oldest open transaction.
     pub start: TransactionStart,
+    /// Set while the transaction is an import or a `VACUUM`.
+    pub rewrite: Option<Arc<Rewrite>>,
     /// Decides which blocks SQLite borrows from the shared cache, instead of copying them.
     zero_copy: ZeroCopyPolicy,
     /// The header that SQLite has last read or written.
@@ -49,6 +51,7 @@ impl PageFile {
             connection,
             is_cache_outdated: false,
             start: replica.gauges.add_connection(),
+            rewrite: None,
             zero_copy: ZeroCopyPolicy::NONE,
             header: None,
         }
@@ -130,7 +133,7 @@ impl PageFile {
 }
 
 /// The header as a transaction sees it.
-pub(super) struct Header([u8; HEADER_BYTES]);
+pub(crate) struct Header([u8; HEADER_BYTES]);
 
 impl Header {
     pub fn of(connection: &Connection) -> Result<Self, Failure> {
@@ -157,6 +160,11 @@ impl Header {
     pub fn will_vacuum(&self) -> bool {
         // That is so with `auto_vacuum = FULL`, if the file has free pages.
         self.number(LAST_ROOT_PAGE) > 0 && self.number(IS_VACUUM_INCREMENTAL) == 0 && self.number(FREE_PAGES) > 0
+    }
+
+    /// The size of the pages that are not free.
+    pub fn used_bytes(&self) -> u64 {
+        u64::from(self.number(PAGE_COUNT).saturating_sub(self.number(FREE_PAGES))) * self.page_bytes()
     }
 
     /// The page size. It is stored big-endian, and the value 1 stands for 65,536. The shifts decode both forms.

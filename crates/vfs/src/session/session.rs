@@ -153,6 +153,7 @@ impl Session {
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
         let times = self.times(attempt);
         block_on(self.file.connection.reserve(times)).map_err(|error| self.on_lock_error(attempt, error))?;
+        self.file.rewrite = statement.is_vacuum.then(|| self.replica.begin_vacuum());
         self.write_state =
             WriteState::Writing(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
         Ok(())
@@ -215,6 +216,7 @@ impl Session {
         // The next transaction with the same first statement is predicted by whether this one has written.
         self.replica.predictor.learn(transaction.first.statement, transaction.writer);
         self.file.start.set(None);
+        self.file.rewrite = None;
         self.migration = None;
         stopped.and(check_reads(block_on(self.file.connection.end())))
     }

@@ -22,6 +22,7 @@ pub(crate) struct Statement {
     pub is_of_transaction: bool,
     /// Its text has a `*`, so the schema may decide which columns it returns.
     pub has_star: bool,
+    pub is_vacuum: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +63,7 @@ impl Statement {
             is_about_migrations,
             is_of_transaction: is_in_transaction || begins(&"begin"),
             has_star: text.contains(&b'*'),
+            is_vacuum: kind == StatementKind::Other && begins(&"vacuum"),
         }
     }
 

@@ -7,6 +7,8 @@
 //! | `import` | the same. A line without `sql` repeats the last statement | no rows |
 //! | `fill` | a SQLite file | no rows |
 //! | `table` | a line of `{"table": .., "into": ..}`, and a SQLite file | the number of rows that differ |
+//! | `check-import` | the size of a SQLite file | an error if `fill` cannot fit |
+//! | `check-vacuum` | nothing | an error if `VACUUM` may not fit |
 //!
 //! The statements may follow a line `{"shell": ..}`, with the fields of `steps::RequestOptions`. The last line of an
 //! answer has those of `tally::Tally`, and perhaps `"error"` and `"unknown"`. A node of release 0.1.3 names no

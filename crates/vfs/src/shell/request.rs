@@ -10,7 +10,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use slimcluster::metrics::{Action, ActionAnswer};
 use slimcluster::{BoxError, ExtensionError, log};
-use slimcluster_pages::{ScratchFolder, ScratchWriter};
+use slimcluster_pages::{PageError, ScratchFolder, ScratchWriter};
 use tokio::sync::{mpsc, oneshot};
 
 use super::connections::{self, RUNNING_MAX, Shells};
@@ -31,6 +31,8 @@ const VERSION: u32 = 2;
 const STACK_BYTES: usize = 256 << 20;
 /// The limit for the first line of a `table` request.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
+/// The limit for the body of `check-import`.
+const SIZE_BYTES_MAX: usize = 32;
 const UPLOAD: &str = "upload";
 
 /// An uploaded SQLite file. It has a folder of its own, because SQLite puts further files beside one in WAL mode.
@@ -77,6 +79,7 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
             let other = || refused(409, format!("{:?} is no database of slimcluster-sqlite", replica.name()));
             return replica.wrapper().ok_or_else(other)?.convert().await;
         }
+        "check-import" | "check-vacuum" => return check(replica, action).await,
         other => {
             return Err(refused(400, format!("{other:?} is unknown: give read, write, import, fill or table")).into());
         }
@@ -113,6 +116,24 @@ pub(crate) async fn answer(shells: Arc<Shells>, mut action: Action) -> slimclust
     let received = received.await.map_err(io::Error::other)?;
     received.map_err(|error| refused(400, format!("the upload is refused, and nothing has run: {error}")))?;
     Ok(ActionAnswer::Streamed(answer))
+}
+
+/// Says whether a `VACUUM` would fit, or the import of a SQLite file whose size is the body. Nothing changes.
+async fn check(replica: Arc<Replica>, mut action: Action) -> slimcluster::Result<ActionAnswer> {
+    let obstacle = move || {
+        if action.name == "check-vacuum" {
+            return replica.vacuum_warning();
+        }
+        let body = std::iter::from_fn(|| action.body.blocking_recv()?.ok()).flatten();
+        let size: String = body.take(SIZE_BYTES_MAX).map(char::from).collect();
+        match size.trim().parse() {
+            Ok(bytes) => replica.check_import(bytes, true).err().map(|failure| failure.to_string()),
+            Err(_) => Some(format!("{size:?} is no size: send the number of bytes")),
+        }
+    };
+    let obstacle = tokio::task::spawn_blocking(obstacle).await.map_err(io::Error::other)?;
+    let outcome = obstacle.map_or(Ok(true), |reason| Err(ShellError::new(reason)));
+    Ok(ActionAnswer::Whole(format!("{}\n", last_line(outcome, &Tally::default())).into_bytes()))
 }
 
 /// Runs a complete upload. Returns false if the shell wants to resume a connection that this node does not have.
@@ -177,11 +198,11 @@ fn receive(replica: &Arc<Replica>, mode: Option<Mode>, action: &mut Action) -> R
     };
     // The file of a `table` request is an earlier version of the whole database, so it may be larger by that size.
     let extra_bytes = if let Upload::Table(..) = upload { replica.snapshot(Reads::Local)?.bytes() } else { 0 };
-    let bytes_max = replica.pages.transaction_bytes_max() + extra_bytes;
+    let bytes_max = replica.pages.transaction_bytes_max().saturating_add(extra_bytes);
     let mut bytes = 0;
     while let Some(piece) = action.body.blocking_recv().transpose()? {
         match &mut upload {
-            _ if bytes > bytes_max => return Err(format!("it has more than {bytes_max} bytes; split it").into()),
+            _ if bytes > bytes_max => return Err(PageError::TooLarge(bytes_max).into()),
             Upload::Script(_, script) => script.write(bytes, &piece)?,
             Upload::File(file) => file.append(&piece)?,
             Upload::Table(head, file) => {

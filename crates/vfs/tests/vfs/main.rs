@@ -20,6 +20,7 @@ mod random;
 mod random_returning;
 mod replicas;
 mod returning;
+mod rewrites;
 mod starting;
 mod transactions;
 mod tuning;

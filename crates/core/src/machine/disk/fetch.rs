@@ -65,7 +65,11 @@ impl Fetch {
     }
 
     /// Takes the response to the last request.
-    pub fn on_response(&mut self, clock: impl FnMut() -> Instant, response: &PieceResponse) -> Result<Fetched, DiskError> {
+    pub fn on_response(
+        &mut self,
+        clock: impl FnMut() -> Instant,
+        response: &PieceResponse,
+    ) -> Result<Fetched, DiskError> {
         let Some(image) = response.image else { return Ok(Fetched::Nothing) };
         // The sender has another image now. Start again, or the file would mix two states. Equal pieces are not sent
         // again.
@@ -78,7 +82,12 @@ impl Fetch {
     }
 
     /// Stores the requested piece, and the following ones that this node has. Finishes the file after the last piece.
-    fn store(&mut self, mut clock: impl FnMut() -> Instant, image: ImageRecord, response: &PieceResponse) -> Result<Fetched, DiskError> {
+    fn store(
+        &mut self,
+        mut clock: impl FnMut() -> Instant,
+        image: ImageRecord,
+        response: &PieceResponse,
+    ) -> Result<Fetched, DiskError> {
         let began = clock();
         let length = piece_length(image.bytes, self.offset, self.piece_bytes);
         if response.piece.len() == length && xxh3_64(&response.piece) == response.hash {

@@ -61,7 +61,7 @@ pub use bookmark::{Bookmark, Digest};
 pub use comparison::Comparison;
 pub use deferred::{CODEC_DISK, Deferred, is_deferred};
 pub(super) use deferred::{DiskBacklogs, RequiredCommands};
+pub use fetch::{Fetch, Fetched};
 pub use machine::{DiskError, DiskMachine, Image, Incoming};
 pub use replica::{Answer, Replica, Step, Trouble};
-pub use fetch::{Fetch, Fetched};
 pub use transfer::{ImageWish, PieceRequest, PieceResponse};

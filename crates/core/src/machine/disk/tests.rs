@@ -237,7 +237,7 @@ fn a_peer_gets_an_image_that_took_long_to_make() {
     let mut rig = Rig::new();
     rig.add(&[1]);
     rig.work();
-    let is_served = |rig: &Rig| rig.backlog.serve(rig.now, &PieceRequest::default()) != PieceResponse::default();
+    let is_served = |rig: &Rig| rig.backlog.serve(|| rig.now, &PieceRequest::default()) != PieceResponse::default();
     assert!(!is_served(&rig));
     rig.replica.step(rig.now).unwrap();
     rig.now += 60 * SECOND;
@@ -340,7 +340,7 @@ fn a_restore_during_a_step_leaves_no_gap_in_the_state() {
     // The replica drops an unused image after it has looked at the backlog, and before it takes commands.
     let backlog = Arc::downgrade(&rig.backlog);
     rig.files().on_drop = Some(Box::new(move || backlog.upgrade().unwrap().lock().covered = id(3)));
-    rig.backlog.serve(rig.now, &PieceRequest::default());
+    rig.backlog.serve(|| rig.now, &PieceRequest::default());
     rig.work();
     rig.now += Duration::from_millis(2_500);
     rig.work();

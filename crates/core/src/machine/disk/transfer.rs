@@ -137,7 +137,11 @@ impl Backlog {
         let Some(piece) = read(request.offset) else { return PieceResponse::default() };
         let mut offset = request.offset + piece.len() as u64;
         let mut next_hashes = Vec::new();
-        while request.wants_hashes && offset < bytes && next_hashes.len() < HASHES_MAX && clock().since(now) < COMPARE_FOR {
+        while request.wants_hashes
+            && offset < bytes
+            && next_hashes.len() < HASHES_MAX
+            && clock().since(now) < COMPARE_FOR
+        {
             let Some(next) = read(offset) else { return PieceResponse::default() };
             offset += next.len() as u64;
             next_hashes.push(xxh3_64(&next));

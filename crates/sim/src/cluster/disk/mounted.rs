@@ -37,6 +37,11 @@ impl Mounted {
         Ok(self.file(id))
     }
 
+    /// The free space, while a fault limits it.
+    pub fn space(&self) -> Option<u64> {
+        lock(&self.state).space
+    }
+
     pub fn create_unnamed(&self) -> io::Result<Arc<OpenFile>> {
         Ok(self.file(self.call(|state| state.take_descriptor().map(|()| state.create()))?))
     }

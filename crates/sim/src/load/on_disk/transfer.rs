@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use slimcluster_core::{Index, Instant};
 use slimcluster_core::machine::disk::{Fetched, PieceRequest, PieceResponse};
+use slimcluster_core::{Index, Instant};
 
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::MILLISECOND;
@@ -70,7 +70,9 @@ impl World {
         let next = (peer + 1) % self.parameters.nodes;
         let is_awake = self.process(endpoint).is_some_and(|process| process.frozen_until <= now);
         let Some(copy) = self.copy(endpoint) else { return };
-        let fetched = response.filter(|_| is_awake).map(|response| copy.fetch.on_response(slow_clock(Instant::ZERO, endpoint), &response));
+        let fetched = response
+            .filter(|_| is_awake)
+            .map(|response| copy.fetch.on_response(slow_clock(Instant::ZERO, endpoint), &response));
         // An image that has begun again may end with its first piece, which names no index.
         let begun = match fetched {
             Some(Ok(Fetched::Piece { index, bytes, .. })) => (bytes > 0).then_some(index),

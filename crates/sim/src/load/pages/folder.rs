@@ -60,6 +60,10 @@ impl Folder for SimFolder {
         Ok(Arc::new(SimFile { name: "a temporary file".to_owned(), file, scratch: Some(Arc::clone(&self.scratch)) }))
     }
 
+    fn available_bytes(&self) -> Option<u64> {
+        self.disk.space()
+    }
+
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.disk.rename(from, to).map_err(full_or_failed)
     }

@@ -52,6 +52,7 @@ impl PageParameters {
             checkpoint_journal_bytes: log_uniform(rng, 2 << 10, 64 << 10),
             step_blocks: 1 + rng.below(6) as usize,
             old_blocks_max: rng.below(30) as usize,
+            log_bytes: 4 * BLOCK_BYTES as u64,
         }
     }
 }

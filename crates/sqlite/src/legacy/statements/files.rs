@@ -5,6 +5,7 @@
 //! damaged pages.
 
 use std::fs::File;
+use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,6 +51,13 @@ pub(super) struct Files {
     next_pass: Instant,
 }
 
+/// Where the first scrubbing pass of a process begins. A long pass begins anywhere, or regular restarts would keep it
+/// from the end of the file.
+fn first_offset(bytes: u64) -> u64 {
+    let steps = bytes / VERIFIED_BYTES;
+    if steps > PASS_EVERY.as_secs() { RandomState::new().hash_one(0) % steps * VERIFIED_BYTES } else { 0 }
+}
+
 struct MainFile {
     file: File,
     path: PathBuf,
@@ -65,9 +73,10 @@ struct MainFileImage {
 impl Files {
     pub(super) fn open(path: &Path, pool: Pool) -> Result<Self, DiskError> {
         let file = File::open(path).map_err(|error| disk_error(path, &error))?;
+        let verified = first_offset(file.metadata().map_or(0, |file| file.len()));
         let main = Arc::new(MainFile { file, path: path.to_owned() });
         let next_pass = Instant::now();
-        Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, export_blocked: None, verified: 0, next_pass })
+        Ok(Files { main, pool, image: Weak::new(), checkpointed_at: 0, export_blocked: None, verified, next_pass })
     }
 
     /// Detects a WAL that was cut short by damage. `shown` is the bookmark (the last applied entry) that SQLite reads.

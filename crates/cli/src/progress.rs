@@ -1,8 +1,9 @@
-//! Shows the progress of a long backup or restore on standard error: as a bar in a terminal, and otherwise as lines.
+//! Shows the progress of long work on standard error: as a bar in a terminal, and otherwise as lines.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read, stderr};
 use std::path::Path;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ struct Meter {
 }
 
 /// Returns a callback that takes the bytes that are done, and the total. `verb` begins each line.
-pub(super) fn progress(verb: &'static str) -> Box<dyn Fn(u64, u64) + Send + Sync> {
+pub fn progress(verb: &'static str) -> Box<dyn Fn(u64, u64) + Send + Sync> {
     let meter = Mutex::new(Meter { shown: Instant::now(), has_bar: false });
     let is_terminal = stderr().is_terminal();
     Box::new(move |bytes, total| {
@@ -41,8 +42,26 @@ pub(super) fn progress(verb: &'static str) -> Box<dyn Fn(u64, u64) + Send + Sync
     })
 }
 
+/// Prints the lines that `look` returns now and then, until the result is dropped. It is for work that a node does.
+#[must_use]
+pub fn follow(look: impl Fn() -> String + Send + 'static) -> Sender<()> {
+    let (running, end) = channel();
+    std::thread::spawn(move || {
+        let runs_after = |wait| end.recv_timeout(wait) == Err(RecvTimeoutError::Timeout);
+        let mut shown = String::new();
+        while runs_after(LINE_EVERY) {
+            let lines = look();
+            if lines != shown && runs_after(Duration::ZERO) {
+                eprint!("{lines}");
+                shown = lines;
+            }
+        }
+    });
+    running
+}
+
 /// A file that shows how far it is read.
-pub(super) struct ProgressReader {
+pub struct ProgressReader {
     file: File,
     done: u64,
     bytes: u64,
