@@ -4,8 +4,9 @@ FROM rust:1-slim AS build
 WORKDIR /source
 COPY . .
 RUN rustup target add $(uname -m)-unknown-linux-musl
-# QUIC needs ring, which has some C. Plain gcc can compile it for musl, if it adds no calls that only glibc has.
-RUN TARGET_CC=gcc TARGET_CFLAGS=-U_FORTIFY_SOURCE cargo build --release --locked -p counter --target $(uname -m)-unknown-linux-musl
+# QUIC and the allocator have some C.
+RUN apt-get update && apt-get install -y --no-install-recommends musl-tools
+RUN TARGET_CC=musl-gcc cargo build --release --locked -p counter --target $(uname -m)-unknown-linux-musl
 FROM scratch
 # `counter` makes no backups, but a program that sends them to S3 needs these certificates.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -19,6 +19,11 @@ use serde::{Deserialize, Serialize};
 use slimcluster::prelude::*;
 use slimcluster_options::Options;
 
+// The allocator of musl, which the Dockerfile uses, has one lock for all threads.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 // 1. The state and its commands: serde types and one method. Every node applies the same commands in the same order.
 #[derive(Default, Serialize, Deserialize)]
 struct Counter {
