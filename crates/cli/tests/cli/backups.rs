@@ -121,11 +121,11 @@ fn a_drill_from_a_file_leaves_the_original_cluster_alone() {
     // Without seeds, the node cannot see the original any more.
     assert_says(spare.start(&[]).unwrap_err(), "restore.refused, and start this node again");
     let refusal = spare.data().join("restore.refused");
-    std::fs::remove_file(&refusal).unwrap();
+    fs::remove_file(&refusal).unwrap();
     spare.start(&[]).unwrap();
     spare.kill();
     // An older release leaves the file behind when it puts the node into service.
-    std::fs::write(&refusal, "").unwrap();
+    fs::write(&refusal, "").unwrap();
     spare.start(&[]).unwrap();
     spare.kill();
     assert_says(cli("restore file data --replace --as staging"), "Start a node of the cluster \"staging\"");

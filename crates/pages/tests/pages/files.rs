@@ -147,7 +147,7 @@ fn a_start_on_a_full_disk_takes_no_more_space_with_each_attempt() {
     let specimen = Specimen::new();
     let (folder, mut node) = (save(&specimen.steps[0]), Node::new(2));
     let failure = Some(("create manifest".to_owned(), DiskError::Full("no space".to_owned())));
-    let trace = Arc::new(Mutex::new(Trace { failure, calls: Vec::new() }));
+    let trace = Arc::new(Mutex::new(Trace { failure, ..Trace::default() }));
     let inner = StdFolder::open(folder.path()).unwrap();
     let full: Arc<dyn Folder> = Arc::new(Traced { inner, name: "folder".to_owned(), trace: Arc::clone(&trace) });
     let mut attempt = || {

@@ -27,7 +27,7 @@ async fn the_vacuum_of_a_driver_shows_while_it_runs() {
     let node = copies.node(0).clone();
     let is_shown =
         move || !node.metrics().to_string().contains("slimcluster_database_vacuum_percent{database=\"shop\"} 0");
-    let db = connect(&copies[0]);
+    let mut db = connect(&copies[0]);
     run(&db, &fill(10));
     let (report, seen) = std::sync::mpsc::channel();
     let look = is_shown.clone();
