@@ -63,6 +63,11 @@ pub(crate) fn remedy(error: &std::io::Error) -> Option<&'static str> {
     }
 }
 
+/// The same as the end of a message, or nothing.
+pub(crate) fn remedy_suffix(error: &std::io::Error) -> String {
+    remedy(error).map(|remedy| format!("; {remedy}")).unwrap_or_default()
+}
+
 /// The size of the reserve.
 fn reserved() -> u64 {
     (limit() / 4).min(RESERVED_MAX)

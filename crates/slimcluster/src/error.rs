@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use slimcluster_core::{CommandId, io, swim::TagError};
 
+use crate::descriptors::remedy_suffix;
 use crate::storage::StorageError;
 
 /// Any error of a task.
@@ -75,7 +76,7 @@ pub enum StartError {
     #[error("the node cannot start: {0}")]
     State(String),
     /// The operating system could not start a thread or an event loop, or install the signal handlers.
-    #[error("the operating system refused a thread or signals: {0}")]
+    #[error("the operating system refused a thread or signals: {0}{remedy}", remedy = remedy_suffix(.0))]
     Thread(std::io::Error),
     /// An [`Extension`](crate::Extension), such as backups, has failed to start with this error.
     #[error("an extension has failed at the start: {0}")]
