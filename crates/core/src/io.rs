@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::coordination::{self, LockRequest, OwnLocks};
-use crate::health::Condition;
+use crate::health::{Causes, Condition};
 pub use crate::health::{Problem, ProblemKind};
 use crate::machine::{Applied, Unblocked};
 pub use crate::peers::message::Change;
@@ -146,6 +146,8 @@ pub enum Input {
     OwnLocks(OwnLocks),
     /// For tests: a leader moves the log time forward to this value, unless it is there already. Locks can end early.
     SkipTo(LogTime),
+    /// The present trouble of this node that only the host sees, such as full memory. The leader learns of it.
+    HostCauses(Causes),
     /// The application has tasks that the leader must run. From now on, a leader has a [`Tenure`].
     LeaderTasks,
     /// All leader tasks have ended, after a [`Tenure`] that is ending.

@@ -112,6 +112,17 @@ pub enum SqlWrites {
     All,
 }
 
+/// A set of causes, with one bit for each row of the table. Nodes send these bits to each other, so a new row must come
+/// last. The set of a later release may have bits without a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Causes(pub(crate) u32);
+
+impl FromIterator<Cause> for Causes {
+    fn from_iter<I: IntoIterator<Item = Cause>>(causes: I) -> Self {
+        Causes(causes.into_iter().fold(0, |bits, cause| bits | 1 << cause as u32))
+    }
+}
+
 /// The causes that hold for a node now. In each column of the table, the worst of their values counts. The default is a
 /// sound follower.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

@@ -62,7 +62,7 @@ mod texts;
 mod voters;
 
 pub(crate) use condition::Leads;
-pub use condition::{Cause, Condition, SqlWrites};
+pub use condition::{Cause, Causes, Condition, SqlWrites};
 pub(crate) use dates::ClockOffset;
 pub(crate) use gauge::Gauge;
 pub(crate) use monitor::{Health, Observation};

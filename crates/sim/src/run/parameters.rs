@@ -241,6 +241,8 @@ knobs! {
         passing: Vec<usize> = Vec::new(),
         /// The operator's machines are in this many zones, in turn: with three, `n4` is beside `n1`.
         zones: usize = 0,
+        /// The machines that do not run at the beginning are all in one further zone.
+        has_new_zone: bool = false,
         /// The steps of the random operator.
         steps: Vec<Step> = Vec::new(),
     }
@@ -509,13 +511,16 @@ impl Parameters {
         let nodes = founders + joiners;
         // No disk passes, or those of some later nodes, or any.
         let first_passing = [NODES_MAX, NODES_MAX, founders, founders, 0][rng.below(5) as usize];
+        let zones = [0, 0, 2, 2, 2, 3, 3, 4][rng.below(8) as usize];
+        let has_new_zone = zones == 2 && rng.chance(3, 4);
         Parameters {
             nodes,
             joiners,
             mishap: Some(Mishap::Operator),
             passing: (first_passing + 1..=NODES_MAX).filter(|_| rng.chance(2, 3)).collect(),
-            steps: draw_steps(rng, nodes),
-            zones: [0, 0, 2, 3, 3, 4][rng.below(6) as usize],
+            steps: draw_steps(rng, nodes, has_new_zone),
+            zones,
+            has_new_zone,
             snapshot_after: 64 << 10,
             ..Parameters::draw_mishap(rng)
         }

@@ -12,12 +12,13 @@ use slimcluster_core::{ClusterUuid, Durability, Index, MachineId};
 
 use super::dns::Dns;
 use super::numbers::Numbers;
+use super::operator::{Faults, SwapCheck};
 use super::recorder::Recorder;
 use crate::checkers::Verdict;
 use crate::cluster::clock::{MILLISECOND, SECOND};
 use crate::cluster::network::Endpoint;
 use crate::cluster::{Cluster, Discovery, Moment, Place, Scenario, Settings};
-use crate::faults::sabotage::Sabotaged;
+use crate::faults::sabotage::{Orders, Sabotaged};
 use crate::load::on_disk::DiskCopy;
 use crate::load::register_machine::{Append, Appended, Change, MACHINE, Registers};
 use crate::load::workload::machine_id;
@@ -45,6 +46,9 @@ pub(crate) struct Script {
     /// The latest answer to a request of the operator.
     pub(super) answer: Option<Result<(), Unchanged>>,
     pub(super) recorder: Option<Recorder>,
+    /// The cuts and the trouble that the random operator has caused.
+    pub(super) faults: Faults,
+    pub(super) swaps: Option<SwapCheck>,
     /// On a platform, this answers the pods that have no seeds.
     pub(super) dns: Option<Dns>,
     /// Each datagram counts as one packet, and each frame as two, because TCP acknowledges it.
@@ -66,6 +70,7 @@ pub(crate) struct Pod {
 pub(crate) struct App {
     state: Typed<Registers>,
     machine: Option<MachineId>,
+    pub orders: Arc<Orders>,
     /// The number that state machines add to their ids and tokens.
     recovery_base: u64,
     pub on_disk: Option<DiskCopy>,
@@ -232,7 +237,8 @@ impl Scenario for Script {
         let Place { notes, address, state_disk, rng, .. } = &mut fleet.places[at.place];
         fleet.scenario.dns.iter_mut().for_each(|dns| dns.on_start(fleet.now, *address));
         let state = Typed::new();
-        let machine = Sabotaged::new(Box::new(state.clone()), Arc::default(), fleet.checkers.effects(at));
+        let orders = Arc::default();
+        let machine = Sabotaged::new(Box::new(state.clone()), Arc::clone(&orders), fleet.checkers.effects(at));
         let name = if notes.runs_another_program { "another program" } else { MACHINE };
         host.register(name, Box::new(machine)).map_err(|error| error.to_string())?;
         if notes.runs_another_program {
@@ -240,7 +246,7 @@ impl Scenario for Script {
         }
         let on_disk =
             fleet.parameters.has_disk_machine.then(|| DiskCopy::new(host, state_disk, &fleet.parameters, rng.fork(1)));
-        Ok(App { state, machine: None, recovery_base: 0, on_disk: on_disk.transpose()?, served: 0, read: None })
+        Ok(App { state, machine: None, orders, recovery_base: 0, on_disk: on_disk.transpose()?, served: 0, read: None })
     }
 
     fn on_output(fleet: &mut Fleet, at: Endpoint, output: &Output) -> Verdict {
@@ -297,6 +303,7 @@ impl Scenario for Script {
             Moment::Stepped => {
                 fleet.step_replica(at);
                 Recorder::on_step(fleet, at.place);
+                SwapCheck::on_step(fleet, at.place)?;
             }
             Moment::Applied(applied) => {
                 let app = &mut process.app;

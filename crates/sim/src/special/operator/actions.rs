@@ -6,7 +6,9 @@ use slimcluster_core::io::{Change, Input, RequestId, Unchanged};
 use slimcluster_core::raft::Configuration;
 use slimcluster_core::{Durability, NodeId};
 
+use super::faults::Ailment;
 use super::step::{Step, Verb};
+use super::swaps::SwapCheck;
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::Place;
 use crate::cluster::clock::{MILLISECOND, SECOND};
@@ -17,6 +19,8 @@ use crate::special::fleet::{Fleet, Pod};
 const ANSWERS_WITHIN: u64 = 60 * SECOND;
 /// A leader knows by then that a node has ended, and gives it no vote.
 const END_KNOWN_WITHIN: u64 = SECOND;
+/// The longest pause between two nodes of a zone that fails or returns.
+const ZONE_PAUSE_MAX: u64 = 15 * SECOND;
 
 pub(super) struct Operator<'a> {
     pub fleet: &'a mut Fleet,
@@ -44,9 +48,12 @@ impl<'a> Operator<'a> {
             let Place { name, settings, .. } = &mut fleet.places[place];
             *name = format!("n{}", place + 1);
             settings.returns = !parameters.passing.contains(&(place + 1));
-            settings.zone = place.checked_rem(parameters.zones).map(|zone| format!("z{}", zone + 1));
+            let is_in_new_zone = parameters.has_new_zone && place >= parameters.nodes;
+            let zone = if is_in_new_zone { Some(parameters.zones) } else { place.checked_rem(parameters.zones) };
+            settings.zone = zone.map(|zone| format!("z{}", zone + 1));
             settings.timeout_factor = timeout_factor;
         }
+        fleet.scenario.swaps = Some(SwapCheck::default());
         let members: Vec<usize> = (0..parameters.nodes).collect();
         for nodes in [parameters.founders(), parameters.nodes] {
             fleet.start(&members[..nodes], SECOND);
@@ -65,8 +72,8 @@ impl<'a> Operator<'a> {
         let number = numbers.first().copied().unwrap_or_default();
         let members: Vec<usize> = numbers.iter().copied().filter(|place| self.members.contains(place)).collect();
         match step.verb {
-            Verb::Stop => fleet.stop(&members)?,
-            Verb::StopInTurn => members.iter().try_for_each(|&place| fleet.stop(&[place]))?,
+            Verb::Stop => self.stop(&members)?,
+            Verb::StopInTurn => members.iter().try_for_each(|&place| self.stop(&[place]))?,
             Verb::Kill => members.iter().try_for_each(|&place| fleet.crash(place, false))?,
             Verb::PowerOff => members.iter().try_for_each(|&place| fleet.crash(place, true))?,
             Verb::Start => self.start(numbers)?,
@@ -76,7 +83,7 @@ impl<'a> Operator<'a> {
                 }
             }
             Verb::ScaleDown => {
-                fleet.stop(&members)?;
+                self.stop(&members)?;
                 for place in members {
                     if self.empty_if_spare(place)? {
                         self.give_up(place);
@@ -99,6 +106,23 @@ impl<'a> Operator<'a> {
             Verb::Voters => self.set_voters(Change::KeepVoters(number as u32), Vec::new())?,
             Verb::Wait => fleet.run_for(number as u64 * SECOND)?,
             Verb::Check => self.check_health(&members)?,
+            Verb::FailZone | Verb::StartZone => {
+                for place in self.members_in_zones_of(numbers) {
+                    if step.verb == Verb::FailZone {
+                        self.fleet.crash(place, true)?
+                    } else {
+                        self.start(&[place])?
+                    }
+                    self.fleet.pause(ZONE_PAUSE_MAX)?;
+                }
+            }
+            Verb::Cut => numbers.iter().filter(|other| **other != number).for_each(|&other| self.cut(number, other)),
+            Verb::Trouble => {
+                if let Some((&place, &ailment)) = numbers.first().zip(fleet.rng.pick(Ailment::ALL)) {
+                    self.afflict(place, ailment)?;
+                }
+            }
+            Verb::Heal => self.heal(numbers)?,
         }
         self.fleet.pause(100 * MILLISECOND)
     }
@@ -106,20 +130,40 @@ impl<'a> Operator<'a> {
     /// Starts the nodes that are down, within a second. A passing disk is gone, if the cluster can spare it.
     pub(super) fn start(&mut self, places: &[usize]) -> Verdict {
         for &place in places {
+            if self.fleet.node(place).is_none() {
+                self.suspend_trouble(place);
+            }
             if self.fleet.node(place).is_none() && self.is_passing(place) {
                 self.empty_if_spare(place)?;
             }
         }
         self.members.extend(places);
         self.fleet.start(places, SECOND);
-        self.fleet.run_for(SECOND)
+        self.fleet.run_for(SECOND)?;
+        self.renew_trouble();
+        Ok(())
+    }
+
+    /// A real host ends a stop that waits too long for the disk or for apply. The simulated one does not.
+    fn stop(&mut self, places: &[usize]) -> Verdict {
+        places.iter().for_each(|&place| self.suspend_trouble(place));
+        self.fleet.stop(places)
+    }
+
+    /// The order is random. A node without a zone stands alone.
+    fn members_in_zones_of(&mut self, places: &[usize]) -> Vec<usize> {
+        let zones: Vec<String> = places.iter().filter_map(|place| self.zone(*place)).collect();
+        let is_inside = |it: &usize| places.contains(it) || self.zone(*it).is_some_and(|zone| zones.contains(&zone));
+        let mut inside: Vec<usize> = self.members.iter().copied().filter(is_inside).collect();
+        self.fleet.rng.shuffle(&mut inside);
+        inside
     }
 
     fn remove(&mut self, place: usize) -> Verdict {
         let Some(id) = self.id(place) else { return Ok(()) };
         match self.change(Change::Remove(id))? {
             Some(Ok(())) => {
-                self.fleet.stop(&[place])?;
+                self.stop(&[place])?;
                 self.fleet.empty_disks(place);
                 self.give_up(place);
             }

@@ -20,19 +20,27 @@
 //! * **Red says why.** If it cannot work, each running node names nodes that it needs, and starting them heals it.
 //! * **A restart changes nothing for long.** Once all nodes are back, the chosen voters vote. No other vote rests
 //!   on a passing disk while a lasting one has none, or in a zone that has two votes more than another one could.
+//! * **A swap does no harm.** After a swap for zones, the cluster survives every loss of a node or a zone that it
+//!   survived before, and takes every write that it took.
 //!
-//! The step `check` tests the first two. After the last step, the operator starts all nodes, and tests the third.
+//! The step `check` tests the first two. After the last step, the operator starts all nodes, heals all faults, and
+//! tests the third. The fourth is tested whenever a leader begins a swap.
 //!
 //! Reading order: `step` (the steps, and their text), `draw` (the steps of a seed), `actions` (carries them out),
-//! `promises`.
+//! `faults` (cut links and troubled nodes), `promises` (the first three), `swaps` (the fourth).
 
 mod actions;
 pub(crate) mod draw;
+mod faults;
 mod promises;
 pub(crate) mod step;
+mod swaps;
 #[cfg(test)]
 mod tests;
 
 pub(super) use actions::operate;
+pub(super) use faults::Faults;
 pub use promises::{CHOSEN_VOTERS_VOTE, GREEN_IS_TRUE, RED_SAYS_WHY, VOTES_LAST, VOTES_SPREAD};
 pub use step::{Step, Verb};
+pub use swaps::SWAP_DOES_NO_HARM;
+pub(super) use swaps::SwapCheck;

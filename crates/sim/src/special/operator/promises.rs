@@ -1,5 +1,6 @@
-//! The three promises to an operator.
+//! The promises about health and about restarts.
 
+use slimcluster_core::health::Cause;
 use slimcluster_core::io::{Stage, Status};
 
 use super::actions::Operator;
@@ -21,6 +22,8 @@ pub const VOTES_SPREAD: &str = "votes spread over the zones";
 const WORKS_WITHIN: u64 = 30 * SECOND;
 /// A working cluster has settled after this time, in which the leader repeats its report about the voters.
 const SETTLES_WITHIN: u64 = 6 * SECOND;
+/// Health shows a cut link or a troubled node by then. A hung apply takes longest, with 10 s.
+const FAULTS_SHOW_WITHIN: u64 = 12 * SECOND;
 /// The votes are in their places by then. A voter that never returns keeps its vote for a minute.
 const VOTES_RETURN_WITHIN: u64 = 90 * SECOND;
 /// A leader that has a vote to move does so within this time.
@@ -29,6 +32,10 @@ const AT_REST_AFTER: u64 = 8 * SECOND;
 impl Operator<'_> {
     /// Tests the promise about green health or the one about red health, whichever applies.
     pub(super) fn check_health(&mut self, victims: &[usize]) -> Verdict {
+        let has_faults = !self.fleet.scenario.faults.is_empty();
+        if has_faults {
+            self.fleet.run_for(FAULTS_SHOW_WITHIN)?;
+        }
         let works = self.works()?;
         if works {
             self.fleet.run_for(SETTLES_WITHIN)?;
@@ -36,7 +43,11 @@ impl Operator<'_> {
         let running = self.running();
         let is_green = |place: &&usize| self.fleet.status(**place).is_some_and(|status| status.tolerates > Some(0));
         let Some(green) = running.iter().find(is_green) else {
-            return if works { Ok(()) } else { self.follow_advice() };
+            if works {
+                return Ok(());
+            }
+            self.heal_all()?;
+            return if has_faults && self.works()? { Ok(()) } else { self.follow_advice() };
         };
         let claim = format!("n{} has said that the cluster tolerates a failure", green + 1);
         if !works {
@@ -53,7 +64,11 @@ impl Operator<'_> {
             running.into_iter().filter(|place| self.fleet.status(*place).is_some_and(|it| it.ready)).collect();
         let before = self.fleet.stats.operations;
         self.fleet.wait(GREEN_IS_TRUE, WORKS_WITHIN, |fleet| {
-            let idle = ready.iter().find(|place| fleet.served(**place) <= before)?;
+            // A node with a fault may serve nothing, as long as another one does.
+            let is_idle = |place: &usize| fleet.served(*place) <= before;
+            let is_excused =
+                |place: usize| fleet.scenario.faults.touch(place) && !(0..NODES_MAX).all(|it| is_idle(&it));
+            let idle = ready.iter().find(|place| is_idle(place) && !is_excused(**place))?;
             let zone = if loses_zone { "the zone of " } else { "" };
             Some(format!("{claim}, but without {zone}n{}, n{} serves no write", victim + 1, idle + 1))
         })
@@ -125,6 +140,17 @@ impl Operator<'_> {
     pub(super) fn check_restart(&mut self) -> Verdict {
         let members: Vec<usize> = self.members.iter().copied().collect();
         self.start(&members)?;
+        if !self.fleet.scenario.faults.is_empty() {
+            // The leader gets the chance to move votes beside the faults.
+            self.fleet.run_for(AT_REST_AFTER)?;
+            self.heal_all()?;
+        }
+        for &place in &members {
+            // Only a restart ends a drain.
+            if self.fleet.status(place).is_some_and(|status| status.condition.has(Cause::Withdrawn)) {
+                self.restart(place)?;
+            }
+        }
         let before = self.fleet.stats.operations;
         self.fleet.wait("a way back", VOTES_RETURN_WITHIN, |fleet| {
             let idle = members.iter().find(|place| fleet.served(**place) <= before)?;

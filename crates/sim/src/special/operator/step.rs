@@ -42,6 +42,16 @@ pub enum Verb {
     Wait,
     /// The operator believes the health of the cluster. If it is green, the first of these nodes that runs is killed.
     Check,
+    /// The zones of these nodes lose power, node by node, with pauses of up to 15 s.
+    FailZone,
+    /// The members in the zones of these nodes start in the same way.
+    StartZone,
+    /// The first node and each of the others no longer reach each other.
+    Cut,
+    /// The first node gets a random cause of the health table, and the last troubled node is cured.
+    Trouble,
+    /// The cuts and the trouble of these nodes end.
+    Heal,
 }
 
 impl Verb {
@@ -60,6 +70,11 @@ impl Verb {
         (Verb::Voters, "voters", 1),
         (Verb::Wait, "wait", 2),
         (Verb::Check, "check", 5),
+        (Verb::FailZone, "fail-zone", 1),
+        (Verb::StartZone, "start-zone", 1),
+        (Verb::Cut, "cut", 5),
+        (Verb::Trouble, "trouble", 4),
+        (Verb::Heal, "heal", 1),
     ];
 
     pub fn takes_nodes(self) -> bool {
