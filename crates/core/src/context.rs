@@ -22,7 +22,7 @@ use crate::options::NodeOptions;
 use crate::outbox::Outbox;
 use crate::peers::echoes::Echoes;
 use crate::peers::links::{Contact, Links, Sender};
-use crate::peers::message::{Hello, PROTOCOL, PeerMessage};
+use crate::peers::message::{Findings, Hello, PROTOCOL, PeerMessage};
 use crate::peers::releases::OlderPeers;
 use crate::raft::Raft;
 use crate::random::Random;
@@ -147,6 +147,12 @@ impl Context {
     /// Whether `peer` has a link and seems alive. Asks SWIM too, because a paused process keeps its links for a while.
     pub(crate) fn is_in_contact(&self, peer: NodeId) -> bool {
         self.links.is_up(peer) && self.members.gossiped(peer).is_none_or(|member| member.state == MemberState::Alive)
+    }
+
+    /// The latest findings of a peer, or of this node.
+    pub(crate) fn findings_of(&self, node: NodeId) -> Option<&Findings> {
+        let echoes = &self.links.echoes;
+        if node == self.id() { echoes.own_findings.as_ref() } else { echoes.findings_of(node) }
     }
 
     pub(crate) fn has_incompatible_release(&self, peer: NodeId) -> bool {

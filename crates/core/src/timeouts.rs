@@ -175,6 +175,12 @@ impl Timeouts {
         self.with_commit(5 * self.election_max)
     }
 
+    /// A link between two running voters is missing if it has been down for this time: 7 s. After a restart of one of
+    /// them, the other may wait 3 s for its last dial to fail, and then pause for 2 s.
+    pub(crate) fn missing_link(&self) -> Duration {
+        Duration::from_secs(5) + self.lag()
+    }
+
     /// Apply is stuck if it stands still for this time while another node is further: 10 s. A node also stands still
     /// alone while it writes a snapshot, which takes seconds.
     pub(crate) fn stuck_apply(&self) -> Duration {

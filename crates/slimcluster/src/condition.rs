@@ -61,7 +61,9 @@ pub(crate) fn cause_of(problem: &Problem) -> Option<Cause> {
         // The core has added the causes of these.
         SlowApply | StorageFull | SlowDisk | Damaged | WrongDate | DatesDiffer => None,
         // These concern other nodes, or all nodes alike.
-        NoQuorum | VoterStopped | VoterSilent | VoterBehind | VoterUnfit | VoterSlow | FewVoters => None,
+        NoQuorum | VoterStopped | VoterSilent | VoterBehind | VoterUnfit | VoterSlow | VotersUnlinked | FewVoters => {
+            None
+        }
         Overloaded | OlderBuild | KeysFull | OtherCluster | BuildsDiffer | Migration | SlowStatement => None,
         // These are risks for an operator to judge. The node works as before.
         SnapshotFailed | ReplicasDiffer | OutboxBlocked | BackupFailed | NoBackups | TaskLost | Custom => None,

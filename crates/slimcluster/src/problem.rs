@@ -159,6 +159,8 @@ kinds! {
         "Look for a read closure or an `apply` that blocks. A large snapshot may also take that long. The node goes on by itself afterwards";
     /// A task has ended, because the tokio runtime that started it was dropped.
     TaskLost = "task_lost", false, "Start it on a runtime that lives as long as the node";
+    /// Two voters answer the leader, but one cannot reach the other. They could not elect the next leader together.
+    VotersUnlinked = "voters_unlinked", false, "Check the firewalls and the routes between them, in both directions";
 }
 
 impl Problem {
@@ -196,6 +198,7 @@ impl Problem {
             io::ProblemKind::VoterStopped => ProblemKind::VoterStopped,
             io::ProblemKind::VoterSilent => ProblemKind::VoterSilent,
             io::ProblemKind::VoterBehind => ProblemKind::VoterBehind,
+            io::ProblemKind::VotersUnlinked => ProblemKind::VotersUnlinked,
             io::ProblemKind::VoterUnfit => ProblemKind::VoterUnfit,
             io::ProblemKind::FewVoters => ProblemKind::FewVoters,
             io::ProblemKind::SnapshotFailed => ProblemKind::SnapshotFailed,

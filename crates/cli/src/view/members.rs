@@ -2,6 +2,7 @@
 //!
 //! A *view* is one node's response to `GET /cluster`, and `all` has the views of all nodes that responded.
 
+use super::status::next_change;
 use super::{ClusterView, MemberView};
 use crate::deployment;
 use crate::text::{printable, table};
@@ -50,8 +51,7 @@ impl ClusterView {
             0 => "the leader does not change them automatically".to_owned(),
             target => format!("the leader keeps {target}"),
         };
-        let next = all.iter().find_map(|view| view.autopilot.next.as_deref());
-        let next = next.map_or_else(String::new, |next| format!("next: {}\n", printable(next)));
+        let next = next_change(all);
         format!("voters: {} ({target})\nlearners: {}\n{chosen}{next}", list(&self.voters), list(&self.learners))
     }
 }

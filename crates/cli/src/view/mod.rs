@@ -321,6 +321,13 @@ mod tests {
     }
 
     #[test]
+    fn the_status_says_what_a_swap_waits_for() {
+        let fields = r#""learners": ["n3"], "autopilot": {"target": 2, "next": "n3 waits"}"#;
+        let view: ClusterView = serde_json::from_str(&ANSWER.replace(r#""feature": 1"#, fields)).expect("an answer");
+        assert!(view.status(std::slice::from_ref(&view)).contains("\nnext: n3 waits\n"));
+    }
+
+    #[test]
     fn zones_and_the_choice_are_shown() {
         let view = |zones: &str| -> ClusterView {
             let fields = format!(r#""critical_zones": {zones}, "autopilot": {{"target": 2, "chosen": ["n1", "n3"]}}"#);

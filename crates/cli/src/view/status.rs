@@ -71,6 +71,10 @@ impl ClusterView {
                 printable(&format!("zones: does not survive the loss of zone {}{unknown}", zones.join(" or "))) + "\n"
             }
         };
+        // Without a learner, no vote can move, and the problems below say what is missing.
+        if !self.learners.is_empty() {
+            text += &next_change(all);
+        }
         let expected = self.members.iter().filter(|member| member.state != "left");
         let version = |id: &str| all.iter().find(|view| view.node.id == id)?.version.as_deref();
         text += &deployment::releases(expected.clone().map(|member| (&*member.name, version(&member.id))));
@@ -123,4 +127,10 @@ impl ClusterView {
         }
         text
     }
+}
+
+/// A line about the change that the leader makes or waits for, if there is one.
+pub(super) fn next_change(all: &[ClusterView]) -> String {
+    let next = all.iter().find_map(|view| view.autopilot.next.as_deref());
+    next.map_or_else(String::new, |next| format!("next: {}\n", printable(next)))
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::commands;
 use super::group::Group;
 use crate::context::Context;
+use crate::health::Causes;
 use crate::health::{Problem, ProblemKind};
 use crate::machine::{Applied, Waiting};
 use crate::peers::links::Sender;
@@ -78,6 +79,14 @@ impl Group {
             self.proposals.link_lost();
             self.reads.reset();
         }
+    }
+
+    pub(crate) fn remember_zone(&mut self, cx: &Context, peer: NodeId) {
+        self.changes.last_zones.remember(cx, &self.state, peer);
+    }
+
+    pub(crate) fn set_host_causes(&mut self, causes: Causes) {
+        self.health.host_causes = causes;
     }
 
     /// A new process of `peer` has greeted this node. Its log ends at `last`.

@@ -117,6 +117,16 @@ pub enum SqlWrites {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Causes(pub(crate) u32);
 
+impl Causes {
+    pub(crate) fn has(self, cause: Cause) -> bool {
+        self.0 & (1 << cause as u32) != 0
+    }
+
+    pub(crate) fn is_within(self, other: Causes) -> bool {
+        self.0 & !other.0 == 0
+    }
+}
+
 impl FromIterator<Cause> for Causes {
     fn from_iter<I: IntoIterator<Item = Cause>>(causes: I) -> Self {
         Causes(causes.into_iter().fold(0, |bits, cause| bits | 1 << cause as u32))
@@ -142,7 +152,11 @@ impl Condition {
     }
 
     pub fn has(self, cause: Cause) -> bool {
-        self.causes & (1 << cause as u32) != 0
+        Causes(self.causes).has(cause)
+    }
+
+    pub(super) fn causes_and(self, others: Causes) -> Causes {
+        Causes(self.causes | others.0)
     }
 
     /// The first cause that fails the readiness probe. The node also needs a leader, which the caller checks
@@ -201,6 +215,14 @@ impl fmt::Debug for Condition {
 mod tests {
     use super::Cause::*;
     use super::*;
+
+    #[test]
+    fn the_causes_keep_their_bits_on_the_wire() {
+        let sent = "[Stopping, Drained, Withdrawn, StorageFull, Halted, ApplyStuck, DiskStuck, Damaged, Resting, \
+            WrongDate, DatesDiffer, Slow, Behind, SlowDisk, SlowApply, Hung, CannotServe, LogBlocked, NearLimit, \
+            MemoryFull]";
+        assert_eq!(format!("{:?}", Condition { causes: (1 << 20) - 1, is_leader: false }), sent);
+    }
 
     #[test]
     fn the_worst_value_of_each_column_counts() {

@@ -19,7 +19,8 @@
 //! 3. One table says what follows from each cause. Code that must decide something asks the condition. Problems are
 //!    only texts for people.
 //!
-//! A new kind of trouble therefore needs a measurement, a row and a text.
+//! A new kind of trouble therefore needs a measurement, a row and a text. Each node also states its causes and its
+//! missing links, its *findings*, in its answers to pings. The leader needs them to choose the voters.
 //!
 //! One question is left to the leader: how many more voters may fail? Only the leader sees whose acknowledgements
 //! arrive, so it judges that, and reports to the others (rule 49). `health/texts.rs` turns that report and the node's
@@ -43,7 +44,8 @@
 //! Health decides only waits and preferences (rule 58). Every voter still votes, and campaigns if no other one does.
 //!
 //! Reading order: `condition` (the table), `measurements` (the function), `monitor` (feeds it), `pace` and `slowness`
-//! (speed), `dates`, `voters` (the leader's report), `problem` and `texts`. `gauge` and `lag` are the instruments.
+//! (speed), `dates`, `voters` (the leader's report), `tolerance` (the losses that the voters survive), `problem` and
+//! `texts`. `gauge` and `lag` are the instruments.
 //!
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
@@ -59,6 +61,7 @@ mod pace;
 mod problem;
 mod slowness;
 mod texts;
+mod tolerance;
 mod voters;
 
 pub(crate) use condition::Leads;

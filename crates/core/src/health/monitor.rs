@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::condition::{Cause, Condition};
+use super::condition::{Cause, Causes, Condition};
 use super::dates::{ClockOffset, DateAgreement};
 use super::lag::{Lag, StallDetector};
 use super::measurements::Measurements;
@@ -19,7 +19,7 @@ use super::texts;
 use super::voters::Reports;
 use crate::context::Context;
 use crate::mutants::mutant;
-use crate::peers::message::{Hindrance, Pace, Report};
+use crate::peers::message::{Findings, Hindrance, Pace, Report};
 use crate::raft::{LeaderInfo, Raft, Role};
 use crate::{GroupId, Index, Instant, NodeId, WallTime, WriteSeq};
 
@@ -28,6 +28,8 @@ use crate::{GroupId, Index, Instant, NodeId, WallTime, WriteSeq};
 pub(crate) struct Health {
     measured: Measurements,
     condition: Condition,
+    /// These causes only go to the peers. The host itself adds them to the condition that it publishes.
+    pub(crate) host_causes: Causes,
     problems: Arc<[Problem]>,
     /// How many more voters may fail, by the leader's report.
     tolerates: Option<usize>,
@@ -223,6 +225,7 @@ impl Health {
             self.measure_lags(cx, raft, seen);
         }
         self.observe(cx.now(), seen);
+        cx.echoes_mut().own_findings = seen.raft.map(|raft| self.findings(cx, raft));
 
         let of_cause = |cause| texts::of_cause(cause, &self.measured, &self.paces.own, seen);
         let mut problems: Vec<Problem> = self.condition.causes().filter_map(of_cause).collect();
@@ -231,7 +234,9 @@ impl Health {
             problems.extend(texts::of_slow_voters(configuration, &self.paces));
             if let Some(hindered) = &self.reports.hindered {
                 problems.extend(texts::of_voters(cx, configuration, hindered));
-                self.tolerates = Some(hindered.tolerates(configuration));
+                // The report may be older than the configuration of this node, or much newer if this node lags.
+                let by_own_log = hindered.tolerates(configuration);
+                self.tolerates = Some(self.reports.tolerates.map_or(by_own_log, |reported| reported.min(by_own_log)));
             }
         }
         problems.extend_from_slice(others);
@@ -240,6 +245,17 @@ impl Health {
         // The host compares the status in each turn, which is quick while the list stays the same allocation.
         if *self.problems != *problems {
             self.problems = problems.into();
+        }
+    }
+
+    fn findings(&self, cx: &Context, raft: &Raft) -> Findings {
+        let configuration = raft.configuration();
+        let is_down = |id| !cx.can_send_to(id) || cx.links().echoes.is_silent(id);
+        let nodes = configuration.nodes().iter().map(|node| node.id);
+        Findings {
+            causes: self.condition.causes_and(self.host_causes),
+            nodes_digest: configuration.nodes_digest(),
+            unreached: nodes.filter(|id| is_down(*id)).collect(),
         }
     }
 
@@ -254,16 +270,22 @@ impl Health {
         let configuration = raft.configuration();
         let is_hindered = |id| self.reports.hindered.as_ref().is_some_and(|hindered| hindered.of(id).is_some());
         let are_voters = |id| configuration.is_voter(id) && configuration.is_voter(raft.id());
-        let is_urgent = |id| are_voters(id) || is_busy || is_hindered(id) || is_hindered(raft.id());
+        // A node that has just started has such findings. Its vote should not wait for a rare ping.
+        let may_pass = |findings: &Findings| {
+            findings.nodes_digest != configuration.nodes_digest()
+                || findings.causes.has(Cause::Behind)
+                || findings.unreached.iter().any(|id| configuration.is_voter(*id) && !is_hindered(*id))
+        };
+        let is_awaited = |id| raft.role() == Role::Leader && cx.findings_of(id).is_some_and(may_pass);
+        let is_urgent = |id| are_voters(id) || is_busy || is_hindered(id) || is_hindered(raft.id()) || is_awaited(id);
         // A leader measures its links to all nodes, and any other node only those to the voters.
         let is_measured = |id| raft.role() == Role::Leader || configuration.is_voter(id);
         // Without gossip, only its link tells whether a member lives.
         let has_gossip = cx.membership().swim().is_some();
         let nodes = || configuration.nodes().iter().map(|node| node.id);
-        let echoes = cx.echoes_mut();
         // `needed` links get about three pings per second, and `spare` links the fewest.
-        echoes.needed = nodes().filter(|id| is_measured(*id) && is_urgent(*id)).collect();
-        echoes.spare = nodes().filter(|id| has_gossip && !is_measured(*id)).collect();
+        cx.echoes_mut().needed = nodes().filter(|id| is_measured(*id) && is_urgent(*id)).collect();
+        cx.echoes_mut().spare = nodes().filter(|id| has_gossip && !is_measured(*id)).collect();
     }
 
     fn compare_dates(&mut self, cx: &mut Context, raft: &Raft) {

@@ -40,6 +40,7 @@ pub enum ProblemKind {
     WrongDate,
     DatesDiffer,
     ApplyStuck,
+    VotersUnlinked,
 }
 
 impl Problem {

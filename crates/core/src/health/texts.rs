@@ -8,7 +8,7 @@ use super::measurements::Measurements;
 use super::monitor::Observation;
 use super::pace::Paces;
 use super::problem::{Problem, ProblemKind};
-use super::voters::HinderedNodes;
+use super::tolerance::HinderedNodes;
 use crate::context::Context;
 use crate::io::MemberState;
 use crate::mutants::mutant;
@@ -105,6 +105,11 @@ pub(super) fn of_voters(cx: &Context, configuration: &Configuration, hindered: &
             Hindrance::Unfit => (ProblemKind::VoterUnfit, "has trouble with its storage or a state machine"),
         };
         problems.push(Problem::new(kind, format!("the voter {name} {text}")));
+    }
+    for pair in &hindered.unlinked {
+        let [Some(one), Some(other)] = pair.map(|id| Some(&configuration.get(id)?.name)) else { continue };
+        let text = format!("the voters {} and {} have no working connection", one.min(other), one.max(other));
+        problems.push(Problem::new(ProblemKind::VotersUnlinked, text));
     }
     let voters = configuration.voters().count();
     let wanted = configuration.voters_wanted();

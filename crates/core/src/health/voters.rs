@@ -2,11 +2,14 @@
 //!
 //! A voter that answers probes may still be unable to commit: its disk may hang, or large packets may get lost on the
 //! way to it. The voter itself may see nothing of that. So the leader judges all nodes by their acknowledgements.
+//! The links between the other voters decide the next election, and the leader knows them from their findings.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::lag::Lag;
+use super::tolerance::HinderedNodes;
+use crate::bootstrap::Bootstrap;
 use crate::context::Context;
 use crate::io::Lane;
 use crate::mutants::mutant;
@@ -22,12 +25,16 @@ pub(super) struct Reports {
     pub(super) hindered: Option<HinderedNodes>,
     /// The zones whose loss would stop the cluster, by that judgement.
     pub(super) critical_zones: Option<Arc<[String]>>,
+    /// How many more voters may fail. The leader of an older release does not say it.
+    pub(super) tolerates: Option<usize>,
     /// At this time, the leader had led for this long.
     pub(super) leader_age: Option<(Instant, Duration)>,
     /// The latest report, until it is read, with its sender and the time of its arrival.
     unread: Option<(NodeId, Instant, Report)>,
     /// On the leader: how the disk of each node follows the log.
     disks: VecMap<NodeId, Lag>,
+    /// On the leader: since when two voters that both answer have lacked their link.
+    breaks: VecMap<[NodeId; 2], Instant>,
     next_report: Instant,
 }
 
@@ -50,7 +57,8 @@ impl Reports {
         let leader = leader.map(|leader| (leader.id, leader.term));
         if let Some((_, at, report)) = self.unread.take_if(|(from, _, report)| leader == Some((*from, report.term))) {
             self.leader_age.get_or_insert((at, report.leads_for));
-            self.hindered = Some(HinderedNodes(report.hindered));
+            self.hindered = Some(HinderedNodes { nodes: report.hindered, unlinked: report.unlinked });
+            self.tolerates = report.tolerates;
             self.critical_zones = report.critical_zones.map(Into::into);
         }
     }
@@ -71,23 +79,51 @@ impl Reports {
         let leads_for = now.since(leadership.elected);
         // The nodes need a moment to answer a new leader. Otherwise each election would raise an alarm.
         let is_early = self.hindered.is_none() && !hindered.is_empty() && leads_for < raft.timeouts().catch_up();
-        let hindered = HinderedNodes(hindered);
-        let critical_zones = hindered.critical_zones(cx, raft.configuration());
+        let hindered = HinderedNodes { unlinked: self.missing_links(cx, raft, &hindered), nodes: hindered };
+        let critical_zones = hindered.critical_zones(raft.configuration(), &zones_of_voters(cx, raft.configuration()));
+        let tolerates = Some(hindered.tolerates(raft.configuration()));
         // The same report was sent lately, and is not due again.
         let is_known = self.hindered.as_ref() == Some(&hindered)
             && self.critical_zones.as_deref() == critical_zones.as_deref()
+            && self.tolerates == tolerates
             && now < self.next_report;
         if is_early || is_known {
             return;
         }
+        self.tolerates = tolerates;
         self.critical_zones = critical_zones.as_deref().map(Into::into);
-        let report = Report { group, term: raft.term(), leads_for, hindered: hindered.0.clone(), critical_zones };
+        let report = Report {
+            group,
+            term: raft.term(),
+            leads_for,
+            hindered: hindered.nodes.clone(),
+            critical_zones,
+            unlinked: hindered.unlinked.clone(),
+            tolerates,
+        };
         let report = PeerMessage::Report(report);
         for node in nodes {
             cx.send(node.id, Lane::Control, &report);
         }
         self.hindered = Some(hindered);
         self.next_report = now + REPORT_EVERY;
+    }
+
+    /// The pairs of voters whose link has been down for long, in either direction. The time begins when both answer the
+    /// leader, so a voter that returns raises no alarm. A voter of an older release states no findings.
+    fn missing_links(&mut self, cx: &Context, raft: &Raft, hindered: &[(NodeId, Hindrance)]) -> Vec<[NodeId; 2]> {
+        let configuration = raft.configuration();
+        let is_present = |id: &NodeId| configuration.is_voter(*id) && !hindered.contains(&(*id, Hindrance::Silent));
+        let before = std::mem::take(&mut self.breaks);
+        for one in configuration.nodes().iter().map(|node| node.id).filter(is_present) {
+            let Some(findings) = cx.findings_of(one) else { continue };
+            for other in findings.unreached.iter().copied().filter(is_present) {
+                let pair = [one.min(other), one.max(other)];
+                self.breaks.insert(pair, before.get(&pair).copied().unwrap_or(cx.now()));
+            }
+        }
+        let lasting = self.breaks.iter().filter(|(_, since)| cx.now().since(**since) >= raft.timeouts().missing_link());
+        lasting.map(|(pair, _)| *pair).collect()
     }
 
     fn judge(&mut self, cx: &Context, raft: &Raft, id: NodeId) -> Option<Hindrance> {
@@ -112,49 +148,12 @@ impl Reports {
     }
 }
 
-/// The nodes on which the cluster cannot rely now.
-#[derive(Debug, PartialEq)]
-pub(super) struct HinderedNodes(Vec<(NodeId, Hindrance)>);
-
-impl HinderedNodes {
-    pub(super) fn of(&self, node: NodeId) -> Option<Hindrance> {
-        self.0.iter().find(|(id, _)| *id == node).map(|(_, hindrance)| *hindrance)
-    }
-
-    /// Whether a quorum stores entries. An unfit voter does not count toward `tolerates`, but it still stores them.
-    pub(super) fn can_commit(&self, configuration: &Configuration) -> bool {
-        configuration.is_quorum(|id| matches!(self.of(id), None | Some(Hindrance::Unfit)))
-    }
-
-    /// How many of the sound voters may fail. During a change, the old and the new voters each need a majority.
-    pub(super) fn tolerates(&self, configuration: &Configuration) -> usize {
-        let halves = [self.spare(configuration.voters()), self.spare(configuration.outgoing_voters())];
-        halves.into_iter().flatten().min().unwrap_or_default()
-    }
-
-    /// The zones without which the sound voters are no majority, or `None` if no voter has a zone. A voter without one
-    /// may be in any zone.
-    fn critical_zones(&self, cx: &Context, configuration: &Configuration) -> Option<Vec<String>> {
-        let peers = cx.bootstrap()?.formed_with().filter_map(|(id, hello)| Some((id, &hello.placement.as_ref()?.zone)));
-        let voters = peers.chain([(cx.id(), &cx.options().zone)]).filter(|(id, _)| configuration.is_voter(*id));
-        let zones: Vec<(NodeId, &str)> = voters.filter_map(|(id, zone)| Some((id, zone.as_deref()?))).collect();
-        let is_critical = |lost: &&str| {
-            let is_elsewhere = |id| zones.iter().any(|(voter, zone)| *voter == id && zone != lost);
-            !configuration.is_quorum(|id| self.of(id).is_none() && is_elsewhere(id))
-        };
-        let mut critical: Vec<String> =
-            zones.iter().map(|(_, zone)| *zone).filter(is_critical).map(Into::into).collect();
-        critical.sort_unstable();
-        critical.dedup();
-        (!zones.is_empty()).then_some(critical)
-    }
-
-    /// How many of these voters may fail before the sound ones are no majority. `None` without voters.
-    fn spare(&self, voters: impl Iterator<Item = NodeId>) -> Option<usize> {
-        let (all, sound) =
-            voters.fold((0, 0), |(all, sound), id| (all + 1, sound + usize::from(self.of(id).is_none())));
-        if all == 0 { None } else { Some(sound.saturating_sub(all / 2 + 1)) }
-    }
+/// The voters whose zones this node knows from their greetings.
+fn zones_of_voters<'a>(cx: &'a Context, configuration: &Configuration) -> Vec<(NodeId, &'a str)> {
+    let peers = cx.bootstrap().into_iter().flat_map(Bootstrap::formed_with);
+    let peers = peers.filter_map(|(id, hello)| Some((id, &hello.placement.as_ref()?.zone)));
+    let voters = peers.chain([(cx.id(), &cx.options().zone)]).filter(|(id, _)| configuration.is_voter(*id));
+    voters.filter_map(|(id, zone)| Some((id, zone.as_deref()?))).collect()
 }
 
 /// A report is repeated after this time, in case it was lost.

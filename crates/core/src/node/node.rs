@@ -194,7 +194,7 @@ impl Node {
             Input::Release { waiter } => group.locks().release(now, waiter),
             Input::OwnLocks(own_locks) => group.locks().on_own_locks(now, own_locks),
             Input::SkipTo(time) => group.skip_to(now, time),
-            Input::HostCauses(_) => {}
+            Input::HostCauses(causes) => group.set_host_causes(causes),
             Input::LeaderTasks => group.tenures().want(),
             Input::TasksEnded => group.tenures().on_tasks_ended(),
             Input::TenureLost => group.tenures().lose(),

@@ -69,6 +69,8 @@ impl Node {
                 }
             }
             LinkEvent::Down(peer) => {
+                // The greeting is forgotten with the link.
+                self.group.remember_zone(cx, peer);
                 cx.on_link_lost(peer);
                 self.topics.on_outbound_lost(peer);
                 self.group.on_link_lost(now, peer);

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::message::Pace;
+use super::message::{Findings, Pace};
 use crate::health::{ClockOffset, Gauge};
 use crate::io::LinkHealth;
 use crate::mutants::mutant;
@@ -49,6 +49,8 @@ pub(crate) struct Echoes {
     pub(crate) spare: VecSet<NodeId>,
     /// The answers of this node state this pace.
     pub(crate) own: Pace,
+    /// They also state these findings, while this node is part of a cluster.
+    pub(crate) own_findings: Option<Findings>,
     /// How late this node begins its rounds, which shows how long it waits for a processor.
     pub(crate) lateness: Gauge,
     own_clock: ClockOffset,
@@ -69,6 +71,7 @@ struct LinkMonitor {
     heard: Instant,
     round_trips: Gauge,
     pace: Option<Pace>,
+    findings: Option<Findings>,
     /// The wall clock of the peer, and when it was read.
     clock: Option<(ClockOffset, Instant)>,
     /// When the link was last replaced because of its silence.
@@ -107,6 +110,7 @@ impl Echoes {
             needed: VecSet::new(),
             spare: VecSet::new(),
             own: Pace::default(),
+            own_findings: None,
             lateness: Gauge::default(),
             own_clock: ClockOffset::default(),
             has_date_changed: false,
@@ -121,6 +125,15 @@ impl Echoes {
     pub(crate) fn measured(&self, peer: NodeId) -> Option<(Duration, Pace)> {
         let monitor = self.monitors.get(&peer).filter(|monitor| !monitor.health.is_silent)?;
         Some((monitor.round_trips.median(), monitor.pace?))
+    }
+
+    /// The latest findings of a peer on its present link.
+    pub(crate) fn findings_of(&self, peer: NodeId) -> Option<&Findings> {
+        self.monitors.get(&peer)?.findings.as_ref()
+    }
+
+    pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
+        self.monitors.get(&peer).is_some_and(|monitor| monitor.health.is_silent)
     }
 
     pub(crate) fn set_date(&mut self, now: Instant, date: WallTime) {
@@ -174,6 +187,7 @@ impl Echoes {
         if let Some(monitor) = self.monitors.get_mut(&peer) {
             monitor.stage = EchoStage::Unlinked;
             monitor.pace = None;
+            monitor.findings = None;
         }
     }
 
@@ -193,10 +207,18 @@ impl Echoes {
         }
     }
 
-    pub(super) fn on_response(&mut self, now: Instant, peer: NodeId, sent: Instant, pace: Pace) {
+    pub(super) fn on_response(
+        &mut self,
+        now: Instant,
+        peer: NodeId,
+        sent: Instant,
+        pace: Pace,
+        findings: Option<Findings>,
+    ) {
         if let Some(monitor) = self.monitors.get_mut(&peer) {
             monitor.round_trips.add(now, now.since(sent));
             monitor.pace = Some(pace);
+            monitor.findings = findings;
             match pace.date.map(|date| ClockOffset::of_answer(date, sent, now)) {
                 Some(Some(clock)) => {
                     let before = monitor.clock.replace((clock, now));

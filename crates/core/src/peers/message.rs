@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::bootstrap;
+use crate::health::Causes;
 use crate::storage::Baseline;
 use crate::swim::Meta;
 use crate::{
@@ -20,12 +21,14 @@ use crate::{
 /// Version 4 adds the date to a [`Pace`], which they ignore, too. Version 5 adds [`Change::DoWithout`], and promises
 /// that a learner keeps its leader between rare heartbeats. Version 6 adds a node's [`bootstrap::Placement`] and the
 /// zones of a [`Report`], which older nodes ignore, and promises that a leader stores the operator's choice of voters.
-pub const PROTOCOL: u32 = 6;
+/// Version 7 adds [`Findings`], and the missing links and the tolerance of a [`Report`], which older nodes ignore.
+pub const PROTOCOL: u32 = 7;
 /// The first versions with the features above.
 pub(crate) const PROTOCOL_OF_ECHOES: u32 = 2;
 pub(crate) const PROTOCOL_OF_DATES: u32 = 4;
 pub(crate) const PROTOCOL_OF_LEARNERS: u32 = 5;
 pub(crate) const PROTOCOL_OF_CHOICE: u32 = 6;
+pub(crate) const PROTOCOL_OF_FINDINGS: u32 = 7;
 /// The most bytes of a message or an answer of the application.
 pub const BYTES_MAX: usize = 1 << 20;
 /// Each message and each piece counts as this much longer, so that empty ones fill a queue, too.
@@ -100,7 +103,7 @@ pub enum PeerMessage {
     #[doc(alias = "ping")]
     Echo(Instant),
     /// Travels back on the link that carried the echo, and repeats its time.
-    EchoResponse(Instant, Pace),
+    EchoResponse(Instant, Pace, Option<Findings>),
 }
 
 impl PeerMessage {
@@ -152,6 +155,16 @@ pub struct Pace {
     pub applied: Option<Index>,
 }
 
+/// The trouble that a node finds in itself and in its links. The leader cannot see either.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Findings {
+    pub causes: Causes,
+    /// A digest of the nodes in the sender's configuration. The sender says nothing about a node that it does not know.
+    pub nodes_digest: u64,
+    /// The nodes to which the sender has no working link now.
+    pub unreached: Vec<NodeId>,
+}
+
 /// The leader tells the other nodes what only it knows about the health of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
@@ -163,6 +176,10 @@ pub struct Report {
     pub hindered: Vec<(NodeId, Hindrance)>,
     /// The zones whose loss would stop the cluster, sorted. `None` if no voter has a zone.
     pub critical_zones: Option<Vec<String>>,
+    /// The pairs of voters that answer the leader, but have lacked a link to each other for some seconds.
+    pub unlinked: Vec<[NodeId; 2]>,
+    /// How many more voters may fail. `None` up to release 0.1.6.
+    pub tolerates: Option<usize>,
 }
 
 /// Why the cluster cannot rely on a node now.

@@ -1,12 +1,15 @@
 //! The wire format of the answer to an *echo*, which is a ping on the connection between two nodes. The answer repeats
 //! the time of the request, for measuring the round trip. It also carries the peer's own latency measurements, by which
-//! the nodes find a slow one. [`Pace`] holds these measurements.
+//! the nodes find a slow one. [`Pace`] holds these measurements, and [`Findings`] the peer's trouble.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::peers::message::{Pace, PeerMessage};
+use super::hex;
+use super::report::{ITEMS_MAX, decode_ids};
+use crate::health::Causes;
+use crate::peers::message::{Findings, Pace, PeerMessage};
 use crate::{Index, Instant, WallTime};
 
 /// All times are microseconds. With 32 bits, no sum of a peer's figures can overflow.
@@ -48,10 +51,22 @@ pub(super) struct EchoResponseRecord {
     #[prost(uint64, optional, tag = "11")]
     #[serde(skip_serializing_if = "Option::is_none")]
     applied: Option<u64>,
+    /// The digest of the nodes in the peer's configuration. Without it, the peer states no findings.
+    #[prost(fixed64, optional, tag = "12")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes_digest: Option<u64>,
+    /// One bit for each row of the health table.
+    #[prost(uint32, optional, tag = "13")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    causes: Option<u32>,
+    /// 16 bytes of id for each node to which the peer has no link.
+    #[prost(bytes = "vec", tag = "14")]
+    #[serde(with = "hex", skip_serializing_if = "Vec::is_empty")]
+    unreached: Vec<u8>,
 }
 
 impl EchoResponseRecord {
-    pub(super) fn new(sent: Instant, pace: &Pace) -> Self {
+    pub(super) fn new(sent: Instant, pace: &Pace, findings: Option<&Findings>) -> Self {
         let micros = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
         EchoResponseRecord {
             sent: sent.as_micros(),
@@ -65,10 +80,14 @@ impl EchoResponseRecord {
             date: pace.date.map(|date| date.0),
             has_wrong_date: pace.has_wrong_date,
             applied: pace.applied.map(|index| index.0),
+            nodes_digest: findings.map(|it| it.nodes_digest),
+            causes: findings.map(|it| it.causes.0),
+            unreached: findings.iter().flat_map(|it| &it.unreached).flat_map(|id| id.to_bytes()).collect(),
         }
     }
 
-    pub(super) fn message(&self) -> PeerMessage {
+    /// `None` if the record is malformed.
+    pub(super) fn message(&self) -> Option<PeerMessage> {
         let time = |micros: u32| Duration::from_micros(micros.into());
         let pace = Pace {
             disk: time(self.disk),
@@ -82,6 +101,9 @@ impl EchoResponseRecord {
             has_wrong_date: self.has_wrong_date,
             applied: self.applied.map(Index),
         };
-        PeerMessage::EchoResponse(Instant::from_micros(self.sent), pace)
+        let causes = Causes(self.causes.unwrap_or_default());
+        let unreached = decode_ids(&self.unreached, ITEMS_MAX)?;
+        let findings = self.nodes_digest.map(|nodes_digest| Findings { causes, nodes_digest, unreached });
+        Some(PeerMessage::EchoResponse(Instant::from_micros(self.sent), pace, findings))
     }
 }

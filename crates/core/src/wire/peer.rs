@@ -512,7 +512,9 @@ fn to_head(message: &PeerMessage) -> (Head, &[Run]) {
         PeerMessage::Receipt(bytes) => Kind::Receipt(*bytes),
         PeerMessage::Report(report) => Kind::Report(report.into()),
         PeerMessage::Echo(sent) => Kind::Echo(sent.as_micros()),
-        PeerMessage::EchoResponse(sent, pace) => Kind::EchoResponse(EchoResponseRecord::new(*sent, pace)),
+        PeerMessage::EchoResponse(sent, pace, findings) => {
+            Kind::EchoResponse(EchoResponseRecord::new(*sent, pace, findings.as_ref()))
+        }
     };
     (Head { message: Some(kind) }, runs)
 }
@@ -704,7 +706,7 @@ fn from_head(head: Head, mut body: Bytes) -> Option<PeerMessage> {
         Kind::Receipt(bytes) => Some(PeerMessage::Receipt(bytes)),
         Kind::Report(record) => record.report().map(PeerMessage::Report),
         Kind::Echo(sent) => Some(PeerMessage::Echo(Instant::from_micros(sent))),
-        Kind::EchoResponse(record) => Some(record.message()),
+        Kind::EchoResponse(record) => record.message(),
         // Their bodies are no lists of runs, so they were decoded above.
         Kind::SnapshotPiece(_) | Kind::Piece(_) => None,
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use crate::samples::{assert_pinned, hex};
 use bytes::Bytes;
 use slimcluster_core::bootstrap;
+use slimcluster_core::health::{Cause, Causes};
 use slimcluster_core::io::Meta;
 use slimcluster_core::peers::message::{
-    Change, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, Pace, PeerMessage, Piece, Question,
-    Refusal, Report,
+    Change, Findings, Forward, ForwardOutcome, ForwardResponse, Hello, Hindrance, Kind, Pace, PeerMessage, Piece,
+    Question, Refusal, Report,
 };
 use slimcluster_core::peers::topics::Unanswered;
 use slimcluster_core::raft::{self, Configuration, ConfiguredNode, Standing};
@@ -182,6 +183,7 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                     has_yielded: true,
                     ..Pace::default()
                 },
+                None,
             ),
         ),
         (
@@ -189,11 +191,12 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
             PeerMessage::EchoResponse(
                 Instant::ZERO,
                 Pace { date: Some(WallTime(1_800_000_000_000_000)), has_wrong_date: true, ..Pace::default() },
+                None,
             ),
         ),
         (
             "echo_response with the applied entry",
-            PeerMessage::EchoResponse(Instant::ZERO, Pace { applied: Some(Index(70_000)), ..Pace::default() }),
+            PeerMessage::EchoResponse(Instant::ZERO, Pace { applied: Some(Index(70_000)), ..Pace::default() }, None),
         ),
         ("keep voters", PeerMessage::Change { group: GROUP, change: Change::KeepVoters(0) }),
         ("remove", PeerMessage::Change { group: GROUP, change: Change::Remove(NodeId(0xa2)) }),
@@ -217,18 +220,47 @@ fn messages() -> Vec<(&'static str, PeerMessage)> {
                 leads_for: Duration::from_secs(61),
                 hindered: vec![(NodeId(0xa2), Hindrance::Behind)],
                 critical_zones: None,
+                unlinked: Vec::new(),
+                tolerates: None,
             }),
         ),
         ("report without critical zones", report_of(&[])),
         ("report with critical zones", report_of(&["a", "b"])),
         ("hello with a placement", placed_in("a")),
+        ("echo_response with findings", unable_to_reach(1)),
+        (
+            "report with a missing link",
+            PeerMessage::Report(Report {
+                unlinked: vec![[NodeId(0xa1), NodeId(0xa2)]],
+                tolerates: Some(0),
+                ..empty_report()
+            }),
+        ),
     ]
 }
 
 fn report_of(zones: &[&str]) -> PeerMessage {
     let critical_zones = Some(zones.iter().map(|zone| (*zone).to_owned()).collect());
+    PeerMessage::Report(Report { critical_zones, ..empty_report() })
+}
+
+fn empty_report() -> Report {
     let (leads_for, hindered) = (Duration::ZERO, Vec::new());
-    PeerMessage::Report(Report { group: GROUP, term: Term(3), leads_for, hindered, critical_zones })
+    Report {
+        group: GROUP,
+        term: Term(3),
+        leads_for,
+        hindered,
+        critical_zones: None,
+        unlinked: Vec::new(),
+        tolerates: None,
+    }
+}
+
+fn unable_to_reach(nodes: usize) -> PeerMessage {
+    let causes = Causes::from_iter([Cause::Withdrawn, Cause::MemoryFull]);
+    let findings = Findings { causes, nodes_digest: 9, unreached: vec![NodeId(0xa2); nodes] };
+    PeerMessage::EchoResponse(Instant::ZERO, Pace::default(), Some(findings))
 }
 
 fn placed_in(zone: &str) -> PeerMessage {
@@ -286,6 +318,7 @@ fn counters_out_of_range_bad_addresses_and_control_characters_are_refused() {
         placed_in(""),
         report_of(&["a\n"]),
         report_of(&["a"; 200]),
+        unable_to_reach(200),
         PeerMessage::Hello(Box::new(Hello { cluster_id: "a\nb".to_owned(), ..hello() })),
         PeerMessage::Refused(Refusal { cluster_id: "other".to_owned(), reason: "no\nyes".to_owned(), outdated: None }),
         PeerMessage::Hello(Box::new(Hello { address: "0.0.0.0:1".parse().expect("an address"), ..hello() })),

@@ -263,6 +263,7 @@ impl<O: ApplyObserver> EventLoop<O> {
                 }
             }
             Request::Advertise(meta) => self.node.handle(Input::Advertise(meta)),
+            Request::HostCauses(causes) => self.node.handle(Input::HostCauses(causes)),
             Request::Service { request, .. } => {
                 if let Some(input) = services.on_request(request) {
                     self.node.handle(input);

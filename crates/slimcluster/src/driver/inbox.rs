@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use slimcluster_core::health::Causes;
 use slimcluster_core::io::{self, Change, CommandBuffer, CommandKind, Input, Meta, Outcome};
 use slimcluster_core::machine::{CommandStatus, Machine};
 use slimcluster_core::{CommandId, Index, LogTime};
@@ -77,6 +78,8 @@ pub(crate) enum Request {
     },
     /// Advertise another HTTP address, or other tags.
     Advertise(Meta),
+    /// Tell the core the trouble of this node that it cannot see.
+    HostCauses(Causes),
     /// A [`ServiceRequest`], such as for a lock. The driver passes it on unread.
     Service {
         room: Room,

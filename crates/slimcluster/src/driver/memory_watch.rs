@@ -100,6 +100,10 @@ impl MemoryState {
         problems.extend(self.problem().as_deref().cloned());
     }
 
+    pub(super) fn own_problem(&self) -> Option<Arc<Problem>> {
+        self.own.load()
+    }
+
     /// Looks for another voter that is full. Learners do not count: the cluster does not need them, so a small one must
     /// not stop it.
     pub(super) fn check_voters(&self, node: &Node) {

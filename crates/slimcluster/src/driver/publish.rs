@@ -9,14 +9,17 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use slimcluster_core::health::{Cause, Causes};
 use slimcluster_core::node::{Node, io};
 use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
 use super::hooks::LoopHooks;
+use super::inbox::Request;
 use super::net::{Encryption, key_name};
 use super::problem_log::ProblemLog;
 use super::shared::{Shared, View};
+use crate::condition::cause_of;
 use crate::events::{Event, EventKind};
 use crate::log;
 use crate::status::{
@@ -29,6 +32,8 @@ pub(super) struct Publisher {
     last: Option<io::Status>,
     /// The problems outside the core that were last published.
     last_added: Vec<Problem>,
+    /// Their causes, as the core knows them.
+    host_causes: Causes,
     /// When the members were last refreshed. They are refreshed after each event, and regularly for `last_seen`.
     members_at: Instant,
     /// These events wait for the next view, so that their receivers find the members that they name.
@@ -51,6 +56,7 @@ impl Publisher {
             shared,
             last: None,
             last_added: Vec::new(),
+            host_causes: Causes::default(),
             members_at: Instant::ZERO,
             events: Vec::new(),
             last_leader: None,
@@ -76,6 +82,17 @@ impl Publisher {
         // Show it in the list of recent events on the dashboard, too.
         self.shared.note(text, Some(kind.clone()));
         self.events.push(Event { at: self.shared.started() + since_start, since_start, kind });
+    }
+
+    /// The leader must know the trouble of this node before it gives it a vote.
+    fn tell_core_of_causes(&mut self) {
+        // Each node repeats that the memory of another voter is full, which is not its own trouble.
+        let others = self.last_added.iter().filter_map(cause_of).filter(|cause| *cause != Cause::MemoryFull);
+        let causes = others.chain(self.shared.memory.own_problem().as_deref().and_then(cause_of)).collect();
+        if std::mem::replace(&mut self.host_causes, causes) != causes {
+            // The push fails only if the node has stopped.
+            let _ = self.shared.inbox.push(Request::HostCauses(causes));
+        }
     }
 
     /// Publishes a new view if the status has changed, or if the members are due for a refresh.
@@ -134,6 +151,7 @@ impl Publisher {
         // The condition says which work this node takes, and these problems may limit that, too.
         view.status.condition.add_reported(&added);
         self.last_added = added;
+        self.tell_core_of_causes();
         // Between two refreshes, keep the members and the counters of the previous view.
         if !refresh {
             view.members = Arc::clone(&before.members);

@@ -54,11 +54,9 @@ pub(crate) fn next_start_warning(cx: &Context, state: &State) -> Option<String> 
     }
     let configuration = state.raft.as_ref()?.configuration();
     let bootstrap = cx.bootstrap()?;
-    // The links that have had trouble with their pings.
-    let links = cx.links().echoes.health();
     let stays = |id: NodeId| {
         // A node that has lost power keeps its links for a while.
-        let is_silent = links.iter().any(|(peer, link)| *peer == id && link.is_silent);
+        let is_silent = cx.links().echoes.is_silent(id);
         let has_stopped = cx.membership().gossiped(id).is_some_and(|it| it.restarting || it.state == MemberState::Left);
         !is_silent && !has_stopped && bootstrap.formed_with().any(|(peer, hello)| peer == id && !hello.is_leaving)
     };

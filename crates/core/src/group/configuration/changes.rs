@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::probation::Probations;
 use super::reconcile::Step;
 use super::roll_call::{Decision, RollCall, RollCalls};
-use super::survey::view;
+use super::survey::{LastZones, view};
 use super::view::View;
 use crate::context::Context;
 use crate::group::leadership::LeadershipTransfers;
@@ -50,6 +50,7 @@ pub(crate) struct Changes {
     roll_calls: RollCalls,
     /// How long each node has run without a crash.
     probations: Probations,
+    pub(in crate::group) last_zones: LastZones,
     /// When this node last began a leadership transfer, because a better node should have its vote.
     handed_over: Option<Instant>,
 }
@@ -444,7 +445,8 @@ impl Changes {
 
     /// After a roll call, this is also `None` if today's voters have no majority. Each change would need one.
     fn view<'a>(&self, cx: &Context, state: &'a State, round: Option<u64>) -> Option<View<'a>> {
-        view(cx, state, self.is_giving_vote, round).filter(|view| round.is_none() || view.has_majority())
+        view(cx, state, &self.last_zones, self.is_giving_vote, round)
+            .filter(|view| round.is_none() || view.has_majority())
     }
 
     fn call_roll(&mut self, now: Instant, state: &mut State, decision: Decision) {

@@ -11,7 +11,8 @@
 //! 2. **A persistent disk.** A platform can take away all ephemeral disks at once, and the majority with them.
 //! 3. **The zone with the fewest voters so far,** so that the loss of one zone leaves a majority.
 //! 4. **Today's voters, and among them the leader.** So nothing moves between equal nodes.
-//! 5. **A node that is not drained** or otherwise reluctant to lead. The name breaks the last ties.
+//! 5. **A node that is not drained** or otherwise reluctant to lead.
+//! 6. **The learner with the least trouble,** such as full memory or a missing link. The name breaks the last ties.
 //!
 //! The first three depend on settings alone. Health comes after today's voters, so a temporary fault changes no voter.
 //!
@@ -49,6 +50,8 @@ pub(super) struct Contender<'a> {
     pub(super) votes_today: bool,
     pub(super) leads: bool,
     pub(super) is_reluctant: bool,
+    /// A count, so that trouble which all learners share hides no other.
+    pub(super) troubles: u32,
 }
 
 /// The best `count` voters, the very best first. There are more if more nodes keep their votes, and fewer if there are
@@ -76,7 +79,7 @@ impl<'a> Contender<'a> {
         };
         // `false` sorts before `true`, so each negated property is preferred.
         let by_settings = (!self.is_chosen, !self.has_persistent_disk, voters_in_zone);
-        (self.claim, by_settings, !self.votes_today, !self.leads, self.is_reluctant, self.name)
+        (self.claim, by_settings, !self.votes_today, !self.leads, self.is_reluctant, self.troubles, self.name)
     }
 }
 
@@ -85,7 +88,7 @@ mod tests {
     use super::*;
 
     /// Each word is a node: its name, whose first letter is its zone or `x` for none, and its traits after a colon.
-    /// These are `v`oter, `l`eader, `c`hosen, `p`assing disk, `r`eluctant, `k`eeps and `y`ields.
+    /// These are `v`oter, `l`eader, `c`hosen, `p`assing disk, `r`eluctant, `t`roubled, `k`eeps and `y`ields.
     fn best(nodes: &str, count: usize) -> String {
         let contenders: Vec<Contender<'_>> = (nodes.split(' ').zip(0..))
             .map(|(word, id)| {
@@ -105,6 +108,7 @@ mod tests {
                     votes_today: traits.contains('v'),
                     leads: traits.contains('l'),
                     is_reluctant: traits.contains('r'),
+                    troubles: traits.contains('t').into(),
                 }
             })
             .collect();
@@ -121,7 +125,8 @@ mod tests {
             ("a1:k a2:vl b1:r", "a1 b1"),
             ("a1:k b1 b2:vr", "a1 b2"),
             ("a1:k b1:v b2:vlr", "a1 b2"),
-            ("a1:k b1:r b2", "a1 b2"),
+            ("a1:k b1:r b2:t", "a1 b2"),
+            ("a1:k b1:t b2", "a1 b2"),
             ("a1:k b2 b1", "a1 b1"),
         ] {
             assert_eq!(best(nodes, 2), expected, "{nodes}");

@@ -14,7 +14,7 @@
 //! Reading order: `choice` (that rule), `view` (the leader's knowledge of each node) and `survey` (collects it). Then
 //! the decisions: `reconcile` (the next change that the cluster needs), `rebalance` (the way back to the best voters),
 //! `requests` (those of operators) and `before_stop` (the votes of nodes that stop). `changes` carries them out, after
-//! a `roll_call`. `probation` remembers which nodes have failed lately.
+//! a `roll_call`. `probation` remembers which nodes have failed lately, and `obstacles` says why a swap must wait.
 //!
 //! In this code, `mutant!` marks a deliberate bug that the tests must detect. It is false, or does nothing, in a normal
 //! build. `sometimes` only counts a rare case for the simulator. `cx` is the node's `Context`: the time, the identity,
@@ -23,6 +23,7 @@
 mod before_stop;
 mod changes;
 mod choice;
+mod obstacles;
 mod probation;
 mod rebalance;
 mod reconcile;

@@ -40,17 +40,9 @@ impl Step {
 }
 
 impl View<'_> {
-    /// The first step that is possible, or else the first one that must wait.
+    /// The first step that is possible, or else the first one that must wait. A waiting swap is always named.
     pub(super) fn plan(&self) -> Step {
-        let steps = [
-            Self::rename,
-            Self::admit_learners,
-            Self::drop_learners,
-            Self::shrink,
-            Self::replace,
-            Self::grow,
-            Self::rebalance,
-        ];
+        let steps = [Self::rename, Self::admit_learners, Self::drop_learners, Self::shrink, Self::replace, Self::grow];
         let mut waits = None;
         for step in steps {
             match step(self) {
@@ -59,7 +51,11 @@ impl View<'_> {
                 step => return step,
             }
         }
-        waits.map_or(Step::Nothing, Step::Wait)
+        match (waits, self.rebalance()) {
+            (Some(forced), Step::Wait(swap)) => Step::Wait(format!("{forced}; {swap}")),
+            (Some(forced), Step::Nothing) => Step::Wait(forced),
+            (_, swap) => swap,
+        }
     }
 
     /// A node may restart with its data under a new name, for example in a recreated container. Operators know the node

@@ -1,21 +1,29 @@
 //! Builds the [`View`], from which the leader decides on the voters and learners.
 //!
-//! Three sources describe each node. Raft knows whether it answers and keeps up. Gossip (SWIM) knows whether other
+//! Four sources describe each node. Raft knows whether it answers and keeps up. Gossip (SWIM) knows whether other
 //! members still hear it. Its greeting, which the bootstrap keeps, has its name, its zone, and whether it may vote.
+//! Its answers to pings have its findings: its trouble, and the links that it lacks.
 
-use super::view::{Intent, Liveness, NodeFacts, View};
+use super::view::{Intent, Liveness, NodeFacts, Reach, View};
 use crate::NodeId;
 use crate::context::{Activity, Context};
 use crate::group::state::State;
 use crate::io::{Member, MemberState};
 use crate::mutants::mutant;
+use crate::peers::message::PROTOCOL_OF_FINDINGS;
 use crate::raft::Role;
 use crate::sorted::VecMap;
 
 /// `None` if this node does not lead, or if a change is under way. `is_giving_vote` is true while this node waits for
 /// another one to take its vote. With a `round`, a node counts as working only if it has answered that heartbeat round
 /// (`roll_call.rs`).
-pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, round: Option<u64>) -> Option<View<'a>> {
+pub(super) fn view<'a>(
+    cx: &Context,
+    state: &'a State,
+    last_zones: &LastZones,
+    is_giving_vote: bool,
+    round: Option<u64>,
+) -> Option<View<'a>> {
     let raft = state.raft.as_ref().filter(|raft| raft.role() == Role::Leader && !raft.configuration().is_joint())?;
     let consensus = cx.options().consensus.as_ref()?;
     let bootstrap = cx.bootstrap()?;
@@ -26,6 +34,7 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         let is_here = |m: &Member| m.state <= MemberState::Suspect && !m.restarting && m.meta.consensus;
         members.get(&id).is_some_and(is_here)
     };
+    let nodes_digest = raft.configuration().nodes_digest();
     let mut known: VecMap<NodeId, NodeFacts> = VecMap::new();
     for node in raft.configuration().nodes() {
         let (peer, member) = (raft.peer(node.id), members.get(&node.id));
@@ -39,9 +48,19 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
             false if !is_alive(node.id) => Liveness::SilentFor(cx.now().since(contact)),
             _ => Liveness::Doubtful,
         };
+        let findings = cx.findings_of(node.id);
+        let is_older = cx.links().protocol_of(node.id).is_some_and(|protocol| protocol < PROTOCOL_OF_FINDINGS);
+        let reach = match findings {
+            Some(it) if it.nodes_digest == nodes_digest => Reach::AllBut(it.unreached.clone()),
+            _ if is_older => Reach::OlderRelease,
+            _ => Reach::Awaited,
+        };
         let described = NodeFacts {
             generation: member.map(|member| member.generation),
             liveness,
+            reach,
+            causes: findings.map(|it| it.causes).unwrap_or_default(),
+            last_zone: last_zones.0.get(&node.id).cloned(),
             is_caught_up: has_answered && peer.is_some_and(|peer| peer.is_caught_up),
             fitness: peer.map_or(raft.fitness(), |peer| peer.fitness),
             intent: if member.is_some_and(|member| member.restarting) { Intent::Restarts } else { Intent::Stays },
@@ -90,4 +109,21 @@ pub(super) fn view<'a>(cx: &Context, state: &'a State, is_giving_vote: bool, rou
         replace_after: consensus.replace_after,
         has_handed_over: false,
     })
+}
+
+/// The zones that configured nodes had when their links ended. Each node keeps them, because it may lead next.
+#[derive(Debug, Default)]
+pub(crate) struct LastZones(VecMap<NodeId, String>);
+
+impl LastZones {
+    pub(crate) fn remember(&mut self, cx: &Context, state: &State, peer: NodeId) {
+        let Some((_, hello)) = cx.bootstrap().and_then(|it| it.formed_with().find(|(id, _)| *id == peer)) else {
+            return;
+        };
+        match hello.placement.as_ref().and_then(|placement| placement.zone.clone()) {
+            Some(zone) => self.0.insert(peer, zone),
+            None => self.0.remove(&peer),
+        };
+        self.0.retain(|id, _| state.is_configured(*id));
+    }
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::probation::Probations;
 use super::reconcile::Step;
-use super::view::{Intent, Liveness, NodeFacts, Stability, View};
+use super::view::{Intent, Liveness, NodeFacts, Reach, Stability, View};
 use crate::bootstrap::Placement;
+use crate::health::{Cause, Causes};
 use crate::peers::message::Change;
 use crate::raft::{Configuration, ConfiguredNode, Fitness, Standing};
 use crate::random::Random;
@@ -35,7 +36,8 @@ fn case(nodes: &[(u128, &str, Option<Standing>, Liveness)]) -> Case {
         let is_caught_up = matches!(liveness, HERE | Liveness::Left);
         let placement = Some(Placement { zone: None, returns: true });
         let (new, stability) = (NodeFacts::new(name.to_owned(), durability), Stability::Stable);
-        (NodeId(id), NodeFacts { may_vote: true, placement, liveness, is_caught_up, stability, ..new })
+        let reach = Reach::AllBut(Vec::new());
+        (NodeId(id), NodeFacts { may_vote: true, reach, placement, liveness, is_caught_up, stability, ..new })
     });
     Case { configuration: Configuration::new(configured.collect()).unwrap(), known: known.collect() }
 }
@@ -313,7 +315,11 @@ fn only_a_namesake_takes_a_vote_early() {
     let nodes = in_zones("a1 b1 c1 c1 d1").choosing("d1").with(3, |c1| c1.liveness = silent(10));
     assert_eq!(nodes.next(), "1 2 4 | 5");
     let nodes = nodes.with(5, |d1| d1.stability = Stability::OnProbation);
-    assert_eq!(nodes.with(4, |c1| c1.is_caught_up = false).next(), "c1 takes the place of c1 once it has caught up");
+    assert_eq!(
+        nodes.with(4, |c1| c1.is_caught_up = false).next(),
+        "c1 takes the place of c1 once it has caught up; \
+         d1 takes the vote of b1 once the nodes have been stable for a while"
+    );
 }
 
 #[test]
@@ -335,15 +341,69 @@ fn the_votes_return_only_while_all_is_calm() {
     assert_eq!(in_zones("a2 b2 c2 a1 b1 c1").next(), "nothing");
     assert_eq!(nodes().wanted(0).next(), "nothing");
     assert_eq!(nodes().with(5, |b2| b2.placement = None).next(), "nothing", "an older release");
-    assert_eq!(nodes().with(3, |b1| b1.stability = Stability::Unstable).next(), "nothing");
+    assert_eq!(
+        nodes().with(3, |b1| b1.stability = Stability::Unstable).next(),
+        "c1 takes the vote of a2 once b1 keeps up with the leader"
+    );
     assert_eq!(nodes().with(4, |c1| c1.stability = Stability::Unstable).next(), "nothing");
-    assert_eq!(nodes().with(4, |c1| c1.fitness = Fitness::Unfit).next(), "nothing");
-    let away = |seconds| in_zones("a1 a2 b1 c1").with(3, |b1| b1.liveness = silent(seconds)).next();
-    assert_eq!([away(2), away(3)], ["c1 takes the place of b1 if that does not answer for 60 s", "1 3 4 | 2"]);
+    assert_eq!(nodes().with(4, |c1| c1.fitness = Fitness::Unfit).next(), "c1 takes the vote of a2 once c1 is healthy");
     for id in 1..=4 {
         let text = nodes().with(id, |known| known.stability = Stability::OnProbation).next();
         assert_eq!(text, "c1 takes the vote of a2 once the nodes have been stable for a while");
     }
+}
+
+fn has(cause: Cause) -> impl Fn(&mut NodeFacts) {
+    move |known| known.causes = Causes::from_iter([cause])
+}
+
+fn misses(id: u128) -> impl Fn(&mut NodeFacts) {
+    move |known| known.reach = Reach::AllBut(vec![NodeId(id)])
+}
+
+#[test]
+fn only_a_swap_for_zones_needs_all_voters() {
+    let nodes = || in_zones("a1 a2 b1 c1");
+    let away = |seconds| nodes().with(3, |b1| b1.liveness = silent(seconds)).with(4, misses(3));
+    let check = |case: &dyn Fn() -> Case, event: &str| {
+        assert!(case().next().ends_with(&format!("c1 takes the vote of a2 once {event}")), "{}", case().next());
+        assert_eq!([case().choosing("c1").next(), case().with(2, passes).next()], ["1 3 4 | 2"; 2], "{event}");
+    };
+    check(&|| away(3), "b1 is back or replaced");
+    check(&|| nodes().with(3, |b1| b1.fitness = Fitness::Unfit), "b1 is healthy");
+    check(&|| nodes().with(3, misses(1)), "a1 and b1 reach each other");
+    check(&|| nodes().with(4, |c1| c1.reach = Reach::OlderRelease), "c1 is upgraded");
+    assert!(away(2).choosing("c1").next().ends_with("once b1 keeps up with the leader"));
+}
+
+#[test]
+fn a_learner_with_an_obstacle_leaves_its_turn_to_the_next() {
+    let check = |spoil: &dyn Fn(Case) -> Case, event: &str| {
+        let text = format!("c1 takes the vote of a2 once {event}");
+        assert_eq!(spoil(in_zones("a1 a2 b1 c1")).next(), text);
+        assert_eq!(spoil(in_zones("a1 a2 b1 c1 c2")).choosing("c1").next(), "1 3 5 | 2 4", "{event}");
+    };
+    check(&|it| it.with(4, has(Cause::Withdrawn)).with(2, has(Cause::Withdrawn)), "c1 is no longer drained");
+    check(&|it| it.with(4, has(Cause::MemoryFull)).with(2, has(Cause::LogBlocked)), "c1 is healthy");
+    check(&|it| it.with(4, |c1| c1.fitness = Fitness::Reluctant), "c1 is healthy");
+    check(&|it| it.with(4, misses(3)), "c1 and b1 reach each other");
+    check(&|it| it.with(3, misses(4)), "c1 and b1 reach each other");
+    check(&|it| it.with(4, |c1| c1.reach = Reach::Awaited), "c1 has reported its connections");
+}
+
+#[test]
+fn shared_trouble_and_the_links_of_the_outgoing_voter_block_nothing() {
+    let nodes = (1..=4).fold(in_zones("a1 a2 b1 c1"), |nodes, id| nodes.with(id, has(Cause::NearLimit)));
+    assert_eq!(nodes.with(4, misses(2)).next(), "1 3 4 | 2");
+}
+
+#[test]
+fn a_forced_change_prefers_an_untroubled_learner_but_takes_any() {
+    let nodes = || in_zones("a1 b1 c1 c2 c3 a2").with(3, |c1| c1.liveness = silent(60));
+    assert_eq!(nodes().with(4, misses(3)).next(), "1 2 4 | 5 6");
+    assert_eq!(nodes().with(4, misses(2)).next(), "1 2 5 | 4 6");
+    assert_eq!(nodes().with(4, has(Cause::MemoryFull)).next(), "1 2 5 | 4 6");
+    assert_eq!(nodes().with(4, has(Cause::MemoryFull)).with(5, misses(2)).next(), "1 2 4 | 5 6");
 }
 
 #[test]

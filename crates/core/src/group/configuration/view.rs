@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::choice::{Contender, VoteClaim, best_voters};
 use crate::bootstrap::Placement;
+use crate::health::Causes;
 use crate::raft::{Configuration, ConfigurationError, ConfiguredNode, Fitness, Standing};
 use crate::sorted::VecMap;
 use crate::{Durability, Generation, NodeId};
@@ -35,6 +36,8 @@ pub(super) struct NodeFacts {
     /// The node's zone, and whether its disk persists. `None` if the node has no link to the leader, or runs a release
     /// before 0.1.6.
     pub(super) placement: Option<Placement>,
+    /// This zone counts while there is no placement.
+    pub(super) last_zone: Option<String>,
     /// The count of the node's starts.
     pub(super) generation: Option<Generation>,
     pub(super) liveness: Liveness,
@@ -42,8 +45,21 @@ pub(super) struct NodeFacts {
     pub(super) is_caught_up: bool,
     /// How well the node could lead, by its own report.
     pub(super) fitness: Fitness,
+    /// The node's trouble, as far as it has stated any.
+    pub(super) causes: Causes,
+    pub(super) reach: Reach,
     pub(super) intent: Intent,
     pub(super) stability: Stability,
+}
+
+/// The statement of a node about its outbound links.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Reach {
+    AllBut(Vec<NodeId>),
+    /// The node has made no statement since the last node has joined or left.
+    Awaited,
+    /// Releases up to 0.1.6 state neither their links nor their causes.
+    OlderRelease,
 }
 
 /// The statement of a node about its near future.
@@ -84,10 +100,13 @@ impl NodeFacts {
             durability,
             may_vote: false,
             placement: None,
+            last_zone: None,
             generation: None,
             liveness: Liveness::Responsive,
             is_caught_up: false,
             fitness: Fitness::Fit,
+            causes: Causes::default(),
+            reach: Reach::Awaited,
             intent: Intent::Stays,
             stability: Stability::Unstable,
         }
@@ -106,6 +125,14 @@ impl View<'_> {
 
     pub(super) fn fitness(&self, id: NodeId) -> Fitness {
         self.known.get(&id).map_or(Fitness::Unfit, |known| known.fitness)
+    }
+
+    pub(super) fn causes(&self, id: NodeId) -> Causes {
+        self.known.get(&id).map(|known| known.causes).unwrap_or_default()
+    }
+
+    pub(super) fn reach(&self, id: NodeId) -> &Reach {
+        self.known.get(&id).map_or(&Reach::Awaited, |known| &known.reach)
     }
 
     pub(super) fn name(&self, id: NodeId) -> &str {
@@ -159,24 +186,35 @@ impl View<'_> {
 
     /// The best `count` voters among the nodes that have a claim.
     pub(super) fn best_voters(&self, count: usize, claim: impl Fn(NodeId) -> Option<VoteClaim>) -> Vec<NodeId> {
-        let contender = |id: NodeId| {
-            let known = self.known.get(&id)?;
-            // A learner may run under a name that is still taken.
-            let name = if self.configuration.is_voter(id) { self.name(id) } else { &known.name };
-            Some(Contender {
-                id,
-                name,
-                claim: claim(id)?,
-                is_chosen: self.configuration.chosen_voters().iter().any(|chosen| chosen == name),
-                has_persistent_disk: known.placement.as_ref().is_some_and(|placement| placement.returns),
-                zone: known.placement.as_ref().and_then(|placement| placement.zone.as_deref()),
-                votes_today: self.voters().any(|voter| voter.name == name),
-                leads: id == self.leader,
-                is_reluctant: known.fitness < Fitness::Fit,
-            })
-        };
-        let contenders: Vec<_> = self.configuration.nodes().iter().filter_map(|node| contender(node.id)).collect();
+        let nodes = self.configuration.nodes().iter();
+        let contenders: Vec<_> = nodes.filter_map(|node| self.contender(node.id, claim(node.id)?)).collect();
         best_voters(&contenders, count)
+    }
+
+    pub(super) fn contender(&self, id: NodeId, claim: VoteClaim) -> Option<Contender<'_>> {
+        let known = self.known.get(&id)?;
+        let is_voter = self.configuration.is_voter(id);
+        // A learner may run under a name that is still taken.
+        let name = if is_voter { self.name(id) } else { &known.name };
+        let lacks_link = || self.voters().any(|it| self.answers_and_stays(it.id) && self.lacks_link(id, it.id));
+        Some(Contender {
+            id,
+            name,
+            claim,
+            is_chosen: self.configuration.chosen_voters().iter().any(|chosen| chosen == name),
+            has_persistent_disk: known.placement.as_ref().is_some_and(|placement| placement.returns),
+            zone: known.placement.as_ref().map_or(&known.last_zone, |placement| &placement.zone).as_deref(),
+            votes_today: self.voters().any(|voter| voter.name == name),
+            leads: id == self.leader,
+            is_reluctant: known.fitness < Fitness::Fit,
+            troubles: if is_voter { 0 } else { known.causes.0.count_ones() + u32::from(lacks_link()) },
+        })
+    }
+
+    /// Whether one of the two nodes says that it does not reach the other.
+    pub(super) fn lacks_link(&self, one: NodeId, other: NodeId) -> bool {
+        let misses = |from, to| matches!(self.reach(from), Reach::AllBut(unreached) if unreached.contains(&to));
+        misses(one, other) || misses(other, one)
     }
 
     /// The best voters if those for which `goes` is true yield. There are as many as today.

@@ -88,7 +88,7 @@ impl Links {
             // A ping instead of a greeting is a *trial*: the peer tests whether a new connection works, because its
             // link is silent.
             (LinkState::Accepted { .. }, PeerMessage::Echo(sent)) => {
-                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, Pace::default()));
+                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, Pace::default(), None));
                 self.close(link);
             }
             (LinkState::Trial { peer }, PeerMessage::EchoResponse(..)) => {
@@ -98,10 +98,11 @@ impl Links {
             (LinkState::Inbound { answered, bytes_since, .. }, PeerMessage::Echo(sent)) => {
                 *bytes_since = 0;
                 *answered = now;
-                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.answer(now)));
+                let findings = self.echoes.own_findings.clone();
+                self.send_on(link, Lane::Control, &PeerMessage::EchoResponse(sent, self.echoes.answer(now), findings));
             }
-            (LinkState::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace)) => {
-                self.echoes.on_response(now, *peer, sent, pace);
+            (LinkState::Outbound { peer, .. }, PeerMessage::EchoResponse(sent, pace, findings)) => {
+                self.echoes.on_response(now, *peer, sent, pace, findings);
             }
             // The peer confirms bytes of the application's messages, which frees that much of the send window.
             (LinkState::Outbound { peer, window_used, .. }, PeerMessage::Receipt(bytes)) => {

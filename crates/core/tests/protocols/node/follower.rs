@@ -205,6 +205,8 @@ fn a_report_counts_although_it_arrives_before_the_first_entry_of_its_leader() {
         term: Term(2),
         leads_for: 70 * SECOND,
         critical_zones: None,
+        unlinked: Vec::new(),
+        tolerates: None,
         hindered: Vec::new(),
     };
     host.say(link, &PeerMessage::Report(report));

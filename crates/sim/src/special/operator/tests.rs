@@ -1,8 +1,10 @@
 //! Each promise can fail, and the sequences that the book describes have the results that it states.
 
-use slimcluster_core::io::{Change, Input, RequestId};
+use slimcluster_core::health::Cause;
+use slimcluster_core::io::{Change, Input, ProblemKind, RequestId};
 
 use super::actions::Operator;
+use super::faults::Ailment;
 use super::*;
 use crate::checkers::{Verdict, Violation};
 use crate::cluster::clock::{FOREVER, MILLISECOND, SECOND};
@@ -12,6 +14,8 @@ use crate::{Plan, RunOptions};
 const SPOTS: &str = "nodes = 5\njoiners = 2\npassing = [4, 5]";
 const FIVE: &str = "nodes = 5\njoiners = 2";
 const ZONES: &str = "nodes = 6\njoiners = 3\nzones = 3";
+/// `n1` and `n3` share a zone, and each later node is in the third one.
+const NEW_ZONE: &str = "zones = 2\nhas_new_zone = true";
 
 fn fleet(seed: u64, world: &str, steps: &str) -> Fleet {
     let text =
@@ -83,6 +87,25 @@ impl Operator<'_> {
         self.fleet.voters(&self.running())
     }
 
+    /// The change for which the leader waits.
+    fn outlook(&self) -> String {
+        self.running().into_iter().find_map(|it| self.fleet.status(it)?.outlook).as_deref().unwrap_or("").to_owned()
+    }
+
+    /// The tolerance, the critical zones and the missing links, as `n1` reports them.
+    fn health(&self) -> String {
+        let status = self.fleet.status(0).unwrap();
+        let unlinked = status.problems.iter().filter(|problem| problem.kind == ProblemKind::VotersUnlinked);
+        let texts: String = unlinked.map(|problem| format!(": {problem}")).collect();
+        format!("{} [{}]{texts}", status.tolerates.unwrap(), status.critical_zones.unwrap_or_default().join(" "))
+    }
+
+    fn let_n1_lead(&mut self) {
+        let change = Change::Lead(self.id(0).unwrap());
+        self.fleet.tell(0, Input::Change { request: RequestId(0), change });
+        self.play("wait 2");
+    }
+
     /// Each running node serves a write within 5 s.
     #[track_caller]
     fn assert_writes(&mut self) {
@@ -119,6 +142,135 @@ fn each_zone_gets_its_vote_back() {
         assert_eq!((zones, critical(&operator)), (vec![0, 1, 2], vec![Some(0); 6]), "with {zone}");
     }
     operator.check_restart().unwrap();
+}
+
+#[test]
+fn each_zone_gets_its_vote_back_after_it_has_failed_node_by_node() {
+    for seed in 0..3 {
+        let mut fleet = fleet(seed, ZONES, "");
+        let mut operator = Operator::found(&mut fleet, 1).unwrap();
+        for zone in 0..3 {
+            let votes = |it: &Operator<'_>| [0, 1, 2].map(|zone| it.voters().iter().filter(|n| *n % 3 == zone).count());
+            operator.play(&format!("fail-zone n{}", zone + 1));
+            operator.assert_writes();
+            operator.play("wait 65");
+            assert_eq!((operator.voters().len(), votes(&operator)[zone]), (3, 0), "seed {seed}");
+            operator.play(&format!("start-zone n{}, wait 10", zone + 1));
+            assert_eq!(votes(&operator), [1; 3], "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_lost_voter_delays_a_swap_only_until_it_is_replaced() {
+    let mut fleet = fleet(1, "nodes = 4\njoiners = 1\nzones = 2\nhas_new_zone = true", "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.let_n1_lead();
+    operator.play("power-off n2, start n5, wait 55");
+    assert_eq!(operator.voters(), [0, 2]);
+    assert!(operator.outlook().ends_with("; n5 takes the vote of n3 once n2 is back or replaced"));
+    operator.play("wait 10");
+    assert_eq!(operator.voters(), [0, 3, 4]);
+}
+
+#[test]
+fn the_next_leader_remembers_the_zone_of_an_absent_voter() {
+    let mut fleet = fleet(1, ZONES, "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.let_n1_lead();
+    // `n4` comes first by its name, but shares the zone of `n1`.
+    operator.play("kill n1, wait 2, remove n3");
+    assert_eq!(operator.voters(), [1, 5]);
+}
+
+#[test]
+fn a_learner_gets_its_vote_when_it_reaches_the_voters() {
+    let mut fleet = fleet(1, NEW_ZONE, "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.let_n1_lead();
+    operator.fleet.scenario.is_quiet = true;
+    operator.play("cut n4 n2, start n4, wait 30");
+    assert_eq!(operator.outlook(), "n4 takes the vote of n3 once n4 and n2 reach each other");
+    assert_eq!(operator.health(), "1 [z1]");
+    operator.play("heal n4, wait 6");
+    assert_eq!(operator.voters(), [0, 1, 3]);
+}
+
+#[test]
+fn a_troubled_learner_gets_its_vote_when_it_is_cured() {
+    // A node repairs a damaged file by itself.
+    for &ailment in Ailment::ALL.iter().filter(|it| **it != Ailment::DamagedFile) {
+        let mut fleet = fleet(1, NEW_ZONE, "");
+        let mut operator = Operator::found(&mut fleet, 1).unwrap();
+        operator.play("voters 0, start n4, wait 2");
+        operator.afflict(3, ailment).unwrap();
+        operator.play("wait 12, voters 3, wait 10");
+        assert_eq!(operator.voters(), [0, 1, 2], "{ailment:?}");
+        operator.play("heal n4, wait 15");
+        assert!(operator.voters().contains(&3), "{ailment:?}");
+    }
+}
+
+#[test]
+fn a_swap_must_not_rely_on_a_fault() {
+    // The check believes in these faults, and the nodes cannot see them.
+    let broken = |pretend: fn(&mut Faults)| {
+        let mut fleet = fleet(1, NEW_ZONE, "");
+        let operator = Operator::found(&mut fleet, 1).unwrap();
+        pretend(&mut operator.fleet.scenario.faults);
+        operator.fleet.start(&[3], 0);
+        operator.fleet.run_for(10 * SECOND).err().map(|violation| violation.property)
+    };
+    fn patient(place: usize, ailment: Ailment) -> Option<faults::Patient> {
+        Some(faults::Patient { place, ailment, since: Some(0) })
+    }
+    assert_eq!(broken(|it| it.patient = patient(3, Ailment::OfHost(Cause::LogBlocked))), None);
+    assert_eq!(broken(|it| it.patient = patient(3, Ailment::OfHost(Cause::MemoryFull))), Some(SWAP_DOES_NO_HARM));
+    assert_eq!(broken(|it| it.cuts.push(([1, 3], 0))), Some(SWAP_DOES_NO_HARM));
+}
+
+#[test]
+fn health_names_two_voters_whose_link_stays_down() {
+    let mut fleet = fleet(1, "zones = 3", "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.let_n1_lead();
+    for short_break in ["cut n2 n3, wait 2, heal n2", "power-off n3, wait 20, start n3"] {
+        operator.play(short_break);
+        for _ in 0..100 {
+            assert!(!operator.health().contains(':'), "{short_break}");
+            operator.fleet.run_for(100 * MILLISECOND).unwrap();
+        }
+    }
+    operator.play("cut n2 n3, wait 10");
+    assert_eq!(operator.health(), "0 [z1]: the voters n2 and n3 have no working connection");
+    operator.play("heal n2, wait 6");
+    assert_eq!(operator.health(), "1 []");
+}
+
+#[test]
+fn a_node_with_an_old_configuration_repeats_the_tolerance_of_the_leader() {
+    let mut fleet = fleet(1, "nodes = 5\nsnapshot_after = 65536", "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.afflict(0, Ailment::HungDisk).unwrap();
+    operator.play("wait 30");
+    operator.fleet.tell(1, Input::Change { request: RequestId(0), change: Change::KeepVoters(2) });
+    operator.play("wait 2");
+    assert_eq!((operator.voters().len(), operator.health().as_str()), (5, "0 []"));
+}
+
+/// In the end, `n3` reaches a majority. But `n4` and `n5` have longer logs, and do not reach each other.
+#[test]
+fn five_voters_with_a_missing_link_do_not_survive_every_two_losses() {
+    let mut fleet = fleet(1, "nodes = 5", "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.let_n1_lead();
+    operator.play("cut n4 n5, wait 10");
+    assert!(operator.health().starts_with("1 []: "));
+    operator.cut(0, 2);
+    operator.fleet.append(0);
+    operator.fleet.run_for(50 * MILLISECOND).unwrap();
+    operator.play("power-off n1 n2, wait 60");
+    assert!(operator.running().iter().all(|it| operator.fleet.status(*it).unwrap().leader.is_none()));
 }
 
 #[test]
