@@ -26,7 +26,7 @@ struct State {
     other_build: Vec<String>,
     /// They are down, run an earlier release, or have not answered in time.
     not_compared: Vec<String>,
-    /// The encoding of the state varies, or its checks are switched off. A node of 0.1.6 lacks this field.
+    /// The encoding of the state varies or fails, or its checks are off. A node of 0.1.6 lacks this field.
     #[serde(default)]
     cannot_be_compared: Vec<String>,
 }
@@ -57,6 +57,9 @@ impl Comparison {
                 if !nodes.is_empty() {
                     let _ = writeln!(lines, "  {verdict}: {}", nodes.join(", "));
                 }
+            }
+            if !cannot_be_compared.is_empty() {
+                lines += "    its encoding varies or fails, or `BACKGROUND_CHECKS` is false\n";
             }
         }
         lines
@@ -95,7 +98,11 @@ mod tests {
         }
         let mut varying = of([""; 4]);
         varying.states[0].cannot_be_compared.push("b".to_owned());
-        assert_eq!((varying.verdict(), &*varying.lines()), (Ok(()), "\"stock\" on a\n  cannot be compared: b\n"));
+        let reason = "    its encoding varies or fails, or `BACKGROUND_CHECKS` is false\n";
+        assert_eq!(
+            (varying.verdict(), varying.lines()),
+            (Ok(()), format!("\"stock\" on a\n  cannot be compared: b\n{reason}"))
+        );
         let odd = of(["b", "c", "", "d"]);
         assert!(odd.verdict().unwrap_err().starts_with("the replicas differ"));
         assert_eq!(odd.lines(), "\"stock\" on a\n  equal: b\n  DIFFERENT: c\n  not compared: d\n");

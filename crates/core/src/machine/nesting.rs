@@ -159,7 +159,9 @@ impl<X: Serializer> Serializer for Limited<X> {
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<X::Ok, X::Error> {
         // The sequence may become a byte string, which is no level for the decoder.
         let _level = Level::enter(DEPTH_MAX + 1).map_err(Error::custom)?;
-        self.0.collect_seq(items.into_iter().map(Limited))
+        let items = items.into_iter();
+        super::reproduction::on_sequence(std::any::type_name::<I>(), items.size_hint().0);
+        self.0.collect_seq(items.map(Limited))
     }
 
     fn is_human_readable(&self) -> bool {

@@ -8,6 +8,8 @@
 //! includes the test. Testing the sample that has differed would be quicker, but the node would have to keep the bytes
 //! of all states until its slowest peer has answered.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +20,24 @@ use crate::sorted::VecMap;
 
 /// Two items of a hash container keep their order half of the time. Two nodes both pass by chance once in 2^40 tests.
 const LOADS: usize = 20;
+
+/// The order of these containers may depend on their history, and still survive a load: that of a heap, and that of a
+/// hash table whose hasher has no seed. Each text is a part of the path of a type.
+const UNORDERED_TYPES: [&str; 4] = ["HashSet", "::hash::", "hashbrown::", "::binary_heap::"];
+
+thread_local! {
+    /// True during a test, until it has met one of the [`UNORDERED_TYPES`].
+    static MAY_KEEP_ORDER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The encoder calls this for each sequence. A type whose name is not recognised is judged by the loads alone.
+#[inline]
+pub(super) fn on_sequence(type_name: &str, items: usize) {
+    if items > 1 && MAY_KEEP_ORDER.get() {
+        let container = type_name.split('<').next().unwrap_or_default();
+        MAY_KEEP_ORDER.set(!UNORDERED_TYPES.iter().any(|part| container.contains(part)));
+    }
+}
 
 /// The digests of a machine that differ from those of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +66,9 @@ impl Reproduced {
         let mut rewritten = Vec::with_capacity(bytes.len());
         for _ in 0..LOADS {
             rewritten.clear();
+            MAY_KEEP_ORDER.set(true);
             let is_rewritten = catch_panic(|| Ok(machine.rewrite_state(bytes, &mut rewritten))) == Ok(true);
+            keeps_order &= MAY_KEEP_ORDER.take();
             let copy = if rewritten == bytes[..] { original } else { Summary::of(&rewritten) };
             if !is_rewritten || copy.digest != original.digest {
                 return Reproduced::NEITHER;
@@ -63,6 +85,35 @@ impl Reproduced {
         match doubt {
             Doubt::Ordered => self.ordered.is_some(),
             Doubt::Both => self.unordered.is_some(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BinaryHeap, HashSet};
+    use std::hash::{BuildHasherDefault, DefaultHasher};
+
+    use super::*;
+    use crate::machine::{ApplyContext, StateMachine, Typed, encode_message_pack};
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Containers(Vec<u32>, Vec<BinaryHeap<u32>>, HashSet<u32, BuildHasherDefault<DefaultHasher>>);
+
+    impl StateMachine for Containers {
+        type Command = ();
+        type Reply = ();
+
+        fn apply(&mut self, _: &ApplyContext, (): ()) {}
+    }
+
+    #[test]
+    fn the_order_of_a_heap_or_of_a_set_without_a_seed_proves_nothing() {
+        for (heap, set, counts) in [(1, 1, true), (3, 0, false), (0, 2, false)] {
+            let state = Containers(vec![2, 1], vec![(0..heap).collect(); 2], (0..set).collect());
+            let bytes = encode_message_pack(&state).unwrap();
+            let found = Reproduced::test(&Typed::<Containers>::new(), &bytes, Summary::of(&bytes), Doubt::Both);
+            assert_eq!(found, Reproduced { ordered: Some(counts), unordered: Some(true) }, "{heap} and {set} items");
         }
     }
 }

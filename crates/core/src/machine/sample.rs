@@ -156,7 +156,11 @@ impl NewSample {
             match encoded {
                 Encoded::Scanned(scanner) => digest = Some(sampled.check(&state, scanner, program)),
                 Encoded::TooLarge => sampled.too_large.push(state.id),
-                Encoded::Failed(error) => sampled.checks.push((state.name, Err(error))),
+                Encoded::Failed(error) => {
+                    // An operator must not miss this machine in the comparison.
+                    sampled.sample.unchecked.extend(is_requested.then(|| state.name.clone()));
+                    sampled.checks.push((state.name, Err(error)));
+                }
             }
             sampled.sample.states.extend(digest.clone());
             sampled.encoded.push((state.id, digest));

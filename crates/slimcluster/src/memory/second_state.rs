@@ -15,7 +15,7 @@ use super::usage::Usage;
 /// A state up to this size is checked even on a full node. Its copy lasts a moment, but an unloadable snapshot would
 /// replace the log forever.
 pub(crate) const ALWAYS_CHECKED_BYTES: u64 = 16 << 20;
-/// Without a measurement, a loaded state is assumed to take this multiple of its encoded size.
+/// Before a measurement, a loaded state is assumed to take this multiple of its encoded size.
 const LOADED_PER_ENCODED: u64 = 8;
 /// A check that was given up is tried again once the room has grown, or the state has shrunk, by this part.
 const RETRY_DIVISOR: u64 = 8;
@@ -56,6 +56,12 @@ pub(crate) struct SecondState {
 }
 
 impl SecondState {
+    /// No measurement can stop the code that runs after the last byte, such as a `From` that rebuilds an index. So a
+    /// load begins only with room for a usual copy, or for twice the whole process.
+    pub fn may_begin(&self) -> bool {
+        self.encoded_bytes.saturating_mul(LOADED_PER_ENCODED).min(2 * self.before.resident) <= self.before.room()
+    }
+
     pub fn may_grow(&self, now: &Reading) -> bool {
         let jump = self.jump(now);
         let fits = |usage: Usage| usage.room() > usage.margin() / 4 && usage.used.saturating_add(jump) < usage.usable();
@@ -137,6 +143,14 @@ mod tests {
             (20, 600, Some(1_000), true),
         ] {
             assert_eq!(probably_fits(state << 20, reading(used, limit, 0).usage), expected, "{state} in {limit:?}");
+        }
+    }
+
+    #[test]
+    fn a_load_begins_only_with_room_for_a_usual_copy_or_for_the_whole_process() {
+        for (resident, room, may_begin) in [(250, 159, false), (250, 160, true), (30, 60, true), (30, 59, false)] {
+            let before = Reading { usage: None, available_on_host: 2 * room, resident };
+            assert_eq!(SecondState { encoded_bytes: 20, before }.may_begin(), may_begin);
         }
     }
 }

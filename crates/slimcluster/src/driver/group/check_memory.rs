@@ -48,7 +48,7 @@ impl<'a> CheckMemory<'a> {
         may_grow
     }
 
-    /// Returns false if the state would only run out of memory again.
+    /// Returns false if the state would probably run out of memory.
     fn begin(&mut self, machine: &str, encoded_bytes: u64) -> bool {
         let is_large = encoded_bytes > ALWAYS_CHECKED_BYTES;
         self.machine = Some(machine.to_owned());
@@ -59,8 +59,8 @@ impl<'a> CheckMemory<'a> {
             self.watched =
                 self.shared.memory.read(&limits).map(|before| (SecondState { encoded_bytes, before }, limits));
         }
-        if let (Some((copy, _)), Some(given_up)) = (&self.watched, self.given_up.get(machine))
-            && !copy.is_worth_trying_after(given_up)
+        if let Some((copy, _)) = &self.watched
+            && !(copy.may_begin() && self.given_up.get(machine).is_none_or(|last| copy.is_worth_trying_after(last)))
         {
             return false;
         }
