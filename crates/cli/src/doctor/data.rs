@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use slimcluster::storage::OpenOptions;
 use slimcluster::{NodeId, Storage as _, Wal};
+use slimcluster_core::recovery::REFUSAL_FILE;
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::{StdDisk, WalError, inspect_usable};
 
@@ -30,6 +31,10 @@ pub fn examine(directory: &Path, cluster_ids: &[String]) -> Finding {
         Some(expected) if !cluster_ids.contains(&found) => {
             Err(WalError::OtherCluster { directory: shown, found, expected }.to_string())
         }
+        _ if directory.join(REFUSAL_FILE).exists() => Err(format!(
+            "{shown} was restored, and has found its original cluster alive: stop that cluster and delete the file \
+             {REFUSAL_FILE}, or restore again with --replace and --as"
+        )),
         _ => Ok(format!("the node continues with the data of the cluster {found:?} in {shown}")),
     }
 }

@@ -135,8 +135,9 @@ impl RestoreCheck {
         self.next_poll = None;
         Some(format!(
             "this node was restored from a backup, but the original cluster still works: {name} at {address} has a \
-             leader. To try a backup, restore it with --as and another cluster name. To replace that cluster, stop its \
-             nodes, delete the file {REFUSAL_FILE} in the data directory of this node, and start it again"
+             leader. To try a backup, restore it with --replace, --as and another cluster name. To replace that \
+             cluster, stop its nodes, delete the file {REFUSAL_FILE} in the data directory of this node, and start \
+             it again"
         ))
     }
 
