@@ -20,13 +20,13 @@ pub enum PageError {
     #[error("this node has lost the write lock, or a commit before this one has failed: run the transaction again")]
     Displaced,
     #[error(
-        "the transaction changes more than {0} bytes: change less, or raise the limit with the node's variable \
+        "the transaction changes more than {0} bytes: raise the limit with the node's variable \
          SLIMCLUSTER_SQL_TRANSACTION_BYTES, or with Options::transaction_bytes_max if the program sets that"
     )]
     TooLarge(u64),
     #[error(
-        "the transaction needs {needed} bytes of free space in the data directory, which has {available}: change less, \
-         or enlarge the volumes of all nodes"
+        "the transaction needs {needed} bytes of free space in the data directory, which has {available}: enlarge the \
+         volumes of all nodes"
     )]
     NoRoom { needed: u64, available: u64 },
     /// The node no longer keeps the version that the transaction reads, for this reason.

@@ -99,7 +99,7 @@ impl Pages {
         // happens after the mutex is released.
         let (outgoing, pin) = self.writers(|writers, now| Some((writers.send(now)?, self.versions.pin())))?;
         let serial = outgoing.serial;
-        pin.and_then(|pin| outgoing.build(&pin)).inspect_err(|error| self.on_failure(serial, error)).ok()
+        pin.and_then(|pin| outgoing.build(self, &pin)).inspect_err(|error| self.on_failure(serial, error)).ok()
     }
 
     /// The host has given up a command. The error must be [`PageError::Unknown`] if the log may have it.

@@ -4,8 +4,8 @@
 //! to the data directory, because a container may have no other writable folder. On the volume of the data directory, a
 //! [`GrowthLimit`] lets them fail while the log and the databases still have space.
 //!
-//! Device numbers do not tell whether two folders share a volume: the overlay of a container, a subvolume of btrfs and a
-//! dataset of ZFS each have their own. So a file counts as being there while both folders have the same free space,
+//! Device numbers do not tell whether two folders share a volume: the overlay of a container, a subvolume of btrfs and
+//! a dataset of ZFS each have their own. So a file counts as being there while both folders have the same free space,
 //! and lose it together.
 //!
 //! A file that is later renamed into place does not belong here, because a rename cannot cross volumes.

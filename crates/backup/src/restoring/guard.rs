@@ -84,8 +84,8 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     Ok(node.start().await?)
 }
 
-/// Retries [`own_backup`]. After [`UNREACHABLE_MAX`], a failing target counts as empty, unless it has listed a backup or
-/// the node `needs_answer`.
+/// Retries [`own_backup`]. After [`UNREACHABLE_MAX`], a failing target counts as empty, unless it has listed a backup
+/// or the node `needs_answer`.
 async fn poll_own_backup(cluster: &Cluster, repository: &Repository, needs_answer: bool) -> Option<String> {
     let target = &repository.address;
     let node = cluster.node_name();

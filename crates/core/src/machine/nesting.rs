@@ -2,8 +2,8 @@
 //!
 //! Serde recurses once for each level of a value. The MessagePack decoder refuses more than [`DEPTH_MAX`] levels, so
 //! [`Limited`] refuses to encode them. A number of levels does not bound the stack, though: the size of a frame depends
-//! on the user's types, and the decoder does not count wrappers such as `Not(Box<Rule>)`. So the encoding and the checks
-//! also stop near the end of a stack whose size was declared. Restoring stored data has no such limit.
+//! on the user's types, and the decoder does not count wrappers such as `Not(Box<Rule>)`. So the encoding and the
+//! checks also stop near the end of a stack whose size was declared. Restoring stored data has no such limit.
 //!
 //! The depth is counted per thread, and not in the wrappers. rmp-serde recognises a `Vec<u8>` by the sizes of its
 //! iterator and its items, so a wrapper with a field would change the encoding.

@@ -90,6 +90,7 @@ impl Reproduced {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "the hasher is fixed")]
 mod tests {
     use std::collections::{BinaryHeap, HashSet};
     use std::hash::{BuildHasherDefault, DefaultHasher};

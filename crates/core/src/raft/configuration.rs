@@ -193,7 +193,7 @@ impl Configuration {
         self.nodes.iter().filter(|n| matches!(n.standing, Standing::Voter | Standing::Incoming)).map(|n| n.id)
     }
 
-    /// Two configurations with the same nodes have the same digest, whoever votes. Ids are random, so XOR suffices.
+    /// The digest depends on the nodes, and not on their votes. Ids are random, so XOR suffices.
     pub(crate) fn nodes_digest(&self) -> u64 {
         self.nodes.iter().fold(0, |digest, node| digest ^ node.id.0 as u64)
     }

@@ -11,7 +11,7 @@ use crate::changes::Changes;
 use crate::command::{Action, Commit, CommitId, Content, Pass};
 use crate::mutants::mutant;
 use crate::store::{Pin, ReadSource};
-use crate::{Command, Kind, PageError, WriterId, patch};
+use crate::{Command, Kind, PageError, Pages, WriterId, patch};
 
 /// A command that is planned, but not built yet.
 pub(crate) struct Outgoing {
@@ -56,11 +56,12 @@ pub(super) struct CommitGroup {
 
 impl Outgoing {
     /// `committed` is the version that the pending commits build on.
-    pub fn build(self, committed: &Pin) -> Result<Command, PageError> {
+    pub fn build(self, pages: &Pages, committed: &Pin) -> Result<Command, PageError> {
         let mark = if let PlannedCommand::Commit(group) = &self.planned { group.mark } else { None };
         let action = match self.planned {
             PlannedCommand::Token(action) => action,
             PlannedCommand::Chunk { id, before, numbers, changes } => {
+                changes.check_room_for_rest(pages, committed.bytes, before)?;
                 let mut blocks = vec![ZEROS; numbers.len()];
                 for (number, block) in numbers.iter().zip(&mut blocks) {
                     changes.read(*number, block)?;

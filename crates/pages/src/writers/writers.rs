@@ -434,9 +434,9 @@ impl Writers {
         let kept = mutant!(LostCommitsKept).then(|| self.latest());
         self.discard(payload, error);
         mutant!(LostCommitsKept => self.pending.tip = kept.unwrap_or_default());
-        // `Displaced` concerns that command alone. Other errors mean that the cluster is unavailable, so the waiters
-        // fail now, and not only at their deadlines.
-        if *error != PageError::Displaced {
+        // These two concern that command alone. Other errors mean that the cluster is unavailable, so the waiters fail
+        // now, and not only at their deadlines.
+        if !matches!(error, PageError::Displaced | PageError::NoRoom { .. }) {
             self.paused_until = now + PAUSE_AFTER_FAILURE;
             self.lock.refuse(&mut self.answers, |_| Some(error.for_unsent()));
         }

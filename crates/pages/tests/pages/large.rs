@@ -2,11 +2,12 @@
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 
 use slimcluster_pages::{BLOCK_BYTES, Limits, MAIN_FILE, PageError, StdFolder};
 
-use crate::node::{Node, run, write};
+use crate::node::{Node, poll, run, step, write};
 use crate::traced::Traced;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -56,4 +57,17 @@ fn a_large_commit_needs_room_for_its_blocks_the_growth_and_the_log() {
     assert_eq!(fill_with(Some(needed), b'c', 10), Ok(()));
     assert_eq!(fill_with(Some(6 * BLOCK), b'd', 3), Ok(()));
     assert_eq!(fill_with(None, b'e', 20), Ok(()));
+
+    // Something else takes the space after the first chunks.
+    let before = nodes[0].content();
+    let blocks = vec![b'f'; 20 * BLOCK_BYTES];
+    let mut commit = pin!(write(nodes[0].connect(), 0, &blocks));
+    while nodes[0].pages.figures().staging != Some((4, 20)) {
+        assert!(poll(commit.as_mut()).is_pending());
+        step(&mut nodes);
+    }
+    trace.lock().unwrap().available = Some(16 * BLOCK);
+    assert!(matches!(run(&mut nodes, commit), Err(PageError::NoRoom { .. })));
+    assert_eq!(nodes[0].content(), before);
+    assert_eq!(fill(&mut nodes, b'g', 1), Ok(()));
 }

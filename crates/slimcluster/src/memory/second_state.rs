@@ -57,9 +57,9 @@ pub(crate) struct SecondState {
 
 impl SecondState {
     /// No measurement can stop the code that runs after the last byte, such as a `From` that rebuilds an index. So a
-    /// load begins only with room for a usual copy, or for twice the whole process.
+    /// load begins only with room for a usual copy, or for the whole process.
     pub fn may_begin(&self) -> bool {
-        self.encoded_bytes.saturating_mul(LOADED_PER_ENCODED).min(2 * self.before.resident) <= self.before.room()
+        self.encoded_bytes.saturating_mul(LOADED_PER_ENCODED).min(self.before.resident) <= self.before.room()
     }
 
     pub fn may_grow(&self, now: &Reading) -> bool {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_load_begins_only_with_room_for_a_usual_copy_or_for_the_whole_process() {
-        for (resident, room, may_begin) in [(250, 159, false), (250, 160, true), (30, 60, true), (30, 59, false)] {
+        for (resident, room, may_begin) in [(250, 159, false), (250, 160, true), (30, 30, true), (30, 29, false)] {
             let before = Reading { usage: None, available_on_host: 2 * room, resident };
             assert_eq!(SecondState { encoded_bytes: 20, before }.may_begin(), may_begin);
         }

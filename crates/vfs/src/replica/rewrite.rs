@@ -40,8 +40,8 @@ impl Replica {
     /// Says why a `VACUUM` may fail. It can still fit, because half-empty pages count as full here.
     pub fn vacuum_warning(&self) -> Option<String> {
         let bytes = self.used_bytes();
-        // SQLite builds the new database in one temporary file, and the transaction spills to another.
-        let temporary = if self.has_temporary_files_beside_data() { 2 * bytes } else { 0 };
+        // SQLite builds the new database in a temporary file. Its journal and its write set each take another.
+        let temporary = if self.has_temporary_files_beside_data() { 3 * bytes } else { 0 };
         let error = self.pages.check_room(bytes, temporary).err()?;
         Some(format!("VACUUM may fail, unless it makes the database smaller: {error}"))
     }

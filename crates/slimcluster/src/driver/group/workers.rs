@@ -89,8 +89,8 @@ impl<O: ApplyObserver> Workers<O> {
         None
     }
 
-    /// As an exception, the event loop waits for the disk here. The program may exit as soon as it sees the failure, and
-    /// this node has no heartbeats to send.
+    /// As an exception, the event loop waits for the disk here. The program may exit as soon as it sees the failure,
+    /// and this node has no heartbeats to send.
     fn refuse_restore(&self) {
         if let Some(Err(error)) = self.shared.settings.data_directory.as_deref().map(slimcluster_wal::staging::refuse) {
             crate::log!(ERROR, "do not restart this restored node, because it could not store its refusal: {error}");
