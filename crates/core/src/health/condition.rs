@@ -118,6 +118,17 @@ pub enum SqlWrites {
 pub struct Causes(pub(crate) u32);
 
 impl Causes {
+    /// Replaces [`Cause::Slow`] if the network is the main reason. That may never pass, as in a remote zone.
+    const DISTANT: u32 = 1 << 31;
+
+    pub(super) fn slow_by_distance(self) -> Causes {
+        if self.has(Cause::Slow) { Causes(self.0 & !(1 << Cause::Slow as u32) | Causes::DISTANT) } else { self }
+    }
+
+    pub(crate) fn is_only_distant(self) -> bool {
+        self.0 == Causes::DISTANT
+    }
+
     pub(crate) fn has(self, cause: Cause) -> bool {
         self.0 & (1 << cause as u32) != 0
     }

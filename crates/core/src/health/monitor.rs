@@ -252,8 +252,10 @@ impl Health {
         let configuration = raft.configuration();
         let is_down = |id| !cx.can_send_to(id) || cx.links().echoes.is_silent(id);
         let nodes = configuration.nodes().iter().map(|node| node.id);
+        let causes = self.condition.causes_and(self.host_causes);
+        let Pace { to_leader, disk, lateness, .. } = self.paces.own;
         Findings {
-            causes: self.condition.causes_and(self.host_causes),
+            causes: if to_leader > disk + lateness { causes.slow_by_distance() } else { causes },
             nodes_digest: configuration.nodes_digest(),
             unreached: nodes.filter(|id| is_down(*id)).collect(),
         }

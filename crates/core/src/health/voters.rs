@@ -35,12 +35,22 @@ pub(super) struct Reports {
     disks: VecMap<NodeId, Lag>,
     /// On the leader: since when two voters that both answer have lacked their link.
     breaks: VecMap<[NodeId; 2], Instant>,
+    /// The links that any leader has reported as missing, until a report shows both ends without that.
+    known_breaks: Vec<[NodeId; 2]>,
     next_report: Instant,
 }
 
 impl Reports {
     pub(super) fn on_leader_changed(&mut self) {
-        *self = Reports { unread: self.unread.take(), ..Reports::default() };
+        let known_breaks = std::mem::take(&mut self.known_breaks);
+        *self = Reports { unread: self.unread.take(), known_breaks, ..Reports::default() };
+    }
+
+    fn set_hindered(&mut self, hindered: HinderedNodes) {
+        self.known_breaks.retain(|pair| pair.iter().any(|id| hindered.of(*id) == Some(Hindrance::Silent)));
+        self.known_breaks.retain(|pair| !hindered.unlinked.contains(pair));
+        self.known_breaks.extend(&hindered.unlinked);
+        self.hindered = Some(hindered);
     }
 
     /// Sends the next report even if nothing has changed.
@@ -57,7 +67,7 @@ impl Reports {
         let leader = leader.map(|leader| (leader.id, leader.term));
         if let Some((_, at, report)) = self.unread.take_if(|(from, _, report)| leader == Some((*from, report.term))) {
             self.leader_age.get_or_insert((at, report.leads_for));
-            self.hindered = Some(HinderedNodes { nodes: report.hindered, unlinked: report.unlinked });
+            self.set_hindered(HinderedNodes { nodes: report.hindered, unlinked: report.unlinked });
             self.tolerates = report.tolerates;
             self.critical_zones = report.critical_zones.map(Into::into);
         }
@@ -105,7 +115,7 @@ impl Reports {
         for node in nodes {
             cx.send(node.id, Lane::Control, &report);
         }
-        self.hindered = Some(hindered);
+        self.set_hindered(hindered);
         self.next_report = now + REPORT_EVERY;
     }
 
@@ -122,7 +132,9 @@ impl Reports {
                 self.breaks.insert(pair, before.get(&pair).copied().unwrap_or(cx.now()));
             }
         }
-        let lasting = self.breaks.iter().filter(|(_, since)| cx.now().since(**since) >= raft.timeouts().missing_link());
+        let lasting = self.breaks.iter().filter(|(pair, since)| {
+            self.known_breaks.contains(*pair) || cx.now().since(**since) >= raft.timeouts().missing_link()
+        });
         lasting.map(|(pair, _)| *pair).collect()
     }
 

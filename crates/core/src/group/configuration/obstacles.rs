@@ -26,9 +26,11 @@ impl View<'_> {
     fn obstacle_in_learner(&self, learner: NodeId, outgoing: NodeId, next: &[NodeId]) -> Option<String> {
         // The fitness comes with each heartbeat, also from older releases. An unfit node may not store the change.
         let is_less_fit = self.fitness(learner) < self.fitness(outgoing).max(Fitness::Reluctant);
+        // Without the vote of a remote zone, the cluster would never survive the loss of a near one.
+        let is_only_distant = self.causes(learner).is_only_distant() && self.fitness(learner) > Fitness::Unfit;
         if self.causes(learner).has(Cause::Withdrawn) {
             Some(format!("{} is no longer drained", self.name(learner)))
-        } else if is_less_fit || !self.causes(learner).is_within(self.causes(outgoing)) {
+        } else if !is_only_distant && (is_less_fit || !self.causes(learner).is_within(self.causes(outgoing))) {
             Some(format!("{} is healthy", self.name(learner)))
         } else {
             self.obstacle_in_links(learner, next)

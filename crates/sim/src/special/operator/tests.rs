@@ -212,6 +212,17 @@ fn a_troubled_learner_gets_its_vote_when_it_is_cured() {
 }
 
 #[test]
+fn a_remote_zone_gets_its_vote() {
+    let mut fleet = fleet(1, NEW_ZONE, "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    (0..3).for_each(|near| operator.fleet.network.set_distance(near, 3, 90 * MILLISECOND));
+    operator.play("voters 0, start n4, wait 30");
+    assert!(operator.fleet.status(3).unwrap().problems.iter().any(|problem| problem.kind == ProblemKind::SlowNode));
+    operator.play("voters 3, wait 15");
+    assert!(operator.voters().contains(&3), "{}", operator.outlook());
+}
+
+#[test]
 fn a_swap_must_not_rely_on_a_fault() {
     // The check believes in these faults, and the nodes cannot see them.
     let broken = |pretend: fn(&mut Faults)| {
@@ -243,6 +254,11 @@ fn health_names_two_voters_whose_link_stays_down() {
     }
     operator.play("cut n2 n3, wait 10");
     assert_eq!(operator.health(), "0 [z1]: the voters n2 and n3 have no working connection");
+    let change = Change::Lead(operator.id(1).unwrap());
+    operator.fleet.tell(0, Input::Change { request: RequestId(1), change });
+    operator.play("wait 3");
+    operator.let_n1_lead();
+    assert_eq!(operator.health(), "0 [z1]: the voters n2 and n3 have no working connection", "with a new leader");
     operator.play("heal n2, wait 6");
     assert_eq!(operator.health(), "1 []");
 }
