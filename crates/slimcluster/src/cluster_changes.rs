@@ -38,7 +38,8 @@ impl Cluster {
     /// * If the leader has seen a node end or fall silent twice within ten minutes, that node waits 12 s. Each further
     ///   time multiplies the wait by four, up to `SLIMCLUSTER_REPLACE_AFTER`.
     /// * It skips a learner that is drained, has trouble that the outgoing voter lacks, or cannot reach a running voter
-    ///   that stays. A swap that only spreads the votes over zones also waits while a voter is absent.
+    ///   that stays. A chosen node, or one with a persistent disk, may be slower than that voter. A swap that only
+    ///   spreads the votes over zones also waits while a voter is absent.
     /// * A leader that must give up its own vote first transfers the leadership. The only voter has no successor, so it
     ///   steps down, and its leader tasks end without their grace period.
     ///

@@ -119,14 +119,16 @@ pub struct Causes(pub(crate) u32);
 
 impl Causes {
     /// Replaces [`Cause::Slow`] if the network is the main reason. That may never pass, as in a remote zone.
-    const DISTANT: u32 = 1 << 31;
+    pub(crate) const DISTANT: Causes = Causes(1 << 31);
+    /// The causes of a node that works, but slowly.
+    pub(crate) const SLOW: Causes = Causes(Causes::DISTANT.0 | 1 << Cause::Slow as u32 | 1 << Cause::SlowDisk as u32);
 
     pub(super) fn slow_by_distance(self) -> Causes {
-        if self.has(Cause::Slow) { Causes(self.0 & !(1 << Cause::Slow as u32) | Causes::DISTANT) } else { self }
+        if self.has(Cause::Slow) { Causes(self.0 & !(1 << Cause::Slow as u32) | Causes::DISTANT.0) } else { self }
     }
 
-    pub(crate) fn is_only_distant(self) -> bool {
-        self.0 == Causes::DISTANT
+    pub(crate) fn without(self, others: Causes) -> Causes {
+        Causes(self.0 & !others.0)
     }
 
     pub(crate) fn has(self, cause: Cause) -> bool {
@@ -134,7 +136,7 @@ impl Causes {
     }
 
     pub(crate) fn is_within(self, other: Causes) -> bool {
-        self.0 & !other.0 == 0
+        self.without(other) == Causes::default()
     }
 }
 

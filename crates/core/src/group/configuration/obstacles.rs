@@ -4,11 +4,14 @@
 //! zones also needs all new voters to be present, fit and linked. Otherwise it would put a vote on which the majority
 //! depends into a further zone, perhaps into the one that is just failing. A swap to a chosen voter or to a persistent
 //! disk does not wait for that, because the outgoing voter may vanish at any time.
+//!
+//! Slowness that may never pass is no obstacle. Without the vote of a remote zone, the cluster would never survive the
+//! loss of a near one. And a persistent network disk is always slower than the local disks of the outgoing voters.
 
 use super::choice::VoteClaim;
 use super::view::{Reach, View};
 use crate::NodeId;
-use crate::health::Cause;
+use crate::health::{Cause, Causes};
 use crate::raft::Fitness;
 
 impl View<'_> {
@@ -16,24 +19,28 @@ impl View<'_> {
     pub(super) fn obstacle(&self, learner: NodeId, next: &[NodeId]) -> Option<String> {
         let outgoing = self.voters().find(|voter| !next.contains(&voter.id))?.id;
         let merits = |id| self.contender(id, VoteClaim::Competes).map(|it| (it.is_chosen, it.has_persistent_disk));
-        let obstacle = self.obstacle_in_learner(learner, outgoing, next);
-        if obstacle.is_some() || merits(learner) != merits(outgoing) {
+        let is_for_zones = merits(learner) == merits(outgoing);
+        let accepted = if is_for_zones { Causes::DISTANT } else { Causes::SLOW };
+        let obstacle = self.obstacle_in_learner(learner, outgoing, accepted);
+        let obstacle = obstacle.or_else(|| self.obstacle_in_links(learner, next));
+        if obstacle.is_some() || !is_for_zones {
             return obstacle;
         }
         next.iter().find_map(|&voter| self.obstacle_to_spreading(voter, next))
     }
 
-    fn obstacle_in_learner(&self, learner: NodeId, outgoing: NodeId, next: &[NodeId]) -> Option<String> {
-        // The fitness comes with each heartbeat, also from older releases. An unfit node may not store the change.
-        let is_less_fit = self.fitness(learner) < self.fitness(outgoing).max(Fitness::Reluctant);
-        // Without the vote of a remote zone, the cluster would never survive the loss of a near one.
-        let is_only_distant = self.causes(learner).is_only_distant() && self.fitness(learner) > Fitness::Unfit;
-        if self.causes(learner).has(Cause::Withdrawn) {
+    fn obstacle_in_learner(&self, learner: NodeId, outgoing: NodeId, accepted: Causes) -> Option<String> {
+        let causes = self.causes(learner).without(accepted);
+        // The fitness comes with each heartbeat, also from older releases. An unfit node may not store the change. A
+        // slow node is reluctant to lead.
+        let is_slow = causes != self.causes(learner);
+        let fitness_min = if is_slow { Fitness::Reluctant } else { self.fitness(outgoing).max(Fitness::Reluctant) };
+        if causes.has(Cause::Withdrawn) {
             Some(format!("{} is no longer drained", self.name(learner)))
-        } else if !is_only_distant && (is_less_fit || !self.causes(learner).is_within(self.causes(outgoing))) {
+        } else if self.fitness(learner) < fitness_min || !causes.is_within(self.causes(outgoing)) {
             Some(format!("{} is healthy", self.name(learner)))
         } else {
-            self.obstacle_in_links(learner, next)
+            None
         }
     }
 

@@ -392,6 +392,15 @@ fn a_learner_with_an_obstacle_leaves_its_turn_to_the_next() {
 }
 
 #[test]
+fn a_slow_learner_takes_a_vote_for_its_disk_or_by_choice_but_not_for_its_zone() {
+    for cause in [Cause::Slow, Cause::SlowDisk] {
+        let nodes = || in_zones("a1 a2 b1 c1").with(4, has(cause)).with(4, |c1| c1.fitness = Fitness::Reluctant);
+        assert_eq!(nodes().next(), "c1 takes the vote of a2 once c1 is healthy");
+        assert_eq!([nodes().choosing("c1").next(), nodes().with(2, passes).next()], ["1 3 4 | 2"; 2], "{cause:?}");
+    }
+}
+
+#[test]
 fn shared_trouble_and_the_links_of_the_outgoing_voter_block_nothing() {
     let nodes = (1..=4).fold(in_zones("a1 a2 b1 c1"), |nodes, id| nodes.with(id, has(Cause::NearLimit)));
     assert_eq!(nodes.with(4, misses(2)).next(), "1 3 4 | 2");

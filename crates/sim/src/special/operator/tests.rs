@@ -212,6 +212,18 @@ fn a_troubled_learner_gets_its_vote_when_it_is_cured() {
 }
 
 #[test]
+fn a_slow_lasting_disk_takes_the_vote_of_a_quick_passing_one() {
+    let mut fleet = fleet(1, "passing = [2]", "");
+    let mut operator = Operator::found(&mut fleet, 1).unwrap();
+    operator.play("voters 0, start n4, wait 2");
+    operator.afflict(3, Ailment::SlowDisk(150 * MILLISECOND)).unwrap();
+    operator.play("wait 12");
+    assert!(operator.fleet.status(3).unwrap().problems.iter().any(|problem| problem.kind == ProblemKind::SlowNode));
+    operator.play("voters 3, wait 15");
+    assert_eq!(operator.voters(), [0, 2, 3], "{}", operator.outlook());
+}
+
+#[test]
 fn a_remote_zone_gets_its_vote() {
     let mut fleet = fleet(1, NEW_ZONE, "");
     let mut operator = Operator::found(&mut fleet, 1).unwrap();
