@@ -101,10 +101,11 @@ kinds! {
     SnapshotFailed = "snapshot_failed", false, io::Problem::SNAPSHOT_REMEDY;
     /// The same commands have given a state machine another state here than on another node.
     ReplicasDiffer = "replicas_differ", false,
-        "A state in memory only seems to differ if the order of its `Serialize` depends on the process, as with interned \
-         keys: sort them, or add `const BACKGROUND_CHECKS: bool = false;` to the state machine. Otherwise make the \
-         commands deterministic, and take two snapshots on the leader with a write in between. Then stop the \
-         node that is wrong, delete its data, and start it again";
+        "A state in memory only seems to differ if the order of its `Serialize` depends on the process or its history, \
+         as with interned keys or a hash map that is stored as a list: sort the items, or add \
+         `const BACKGROUND_CHECKS: bool = false;` to the state machine. Otherwise make the commands deterministic, \
+         and take two snapshots on the leader with a write in between. Then stop the node that is wrong, delete its \
+         data, and start it again";
     /// A node of another cluster with the same cluster id and key speaks to this node.
     OtherCluster = "other_cluster", false, io::Problem::OTHER_CLUSTER_REMEDY;
     /// A caller of a state machine on disk will wait forever, or the event loop has stood still for 30 s.
@@ -113,7 +114,7 @@ kinds! {
     Migration = "migration_failed", false, "Correct the migration or the data, and deploy again";
     /// A database has been busy with one write for a long time, and its other writes wait.
     SlowStatement = "slow_statement", true,
-        "Wait for its end, and correct the statement or split it into smaller ones";
+        "Wait for its end. If it is an ordinary statement, correct it or split it into smaller ones";
     /// Committed jobs stay in the outbox of a database.
     OutboxBlocked = "outbox_blocked", false, "Make room in the queue, or correct the row; the jobs then follow by themselves";
     /// A node runs another program, or a build that is too old for the data. It cannot work, but the others do.

@@ -45,7 +45,8 @@ pub enum ProblemKind {
 
 impl Problem {
     // The core logs warnings of these two kinds itself, so it needs their remedies.
-    pub const SNAPSHOT_REMEDY: &str = "Make room for three copies of the state, and check that it can be encoded";
+    pub const SNAPSHOT_REMEDY: &str =
+        "If the disk is full, make room for three copies of the state. Otherwise make sure that it can be encoded";
     pub const OTHER_CLUSTER_REMEDY: &str = "Correct the seeds, and give each cluster its own name and key";
 
     pub(crate) fn new(kind: ProblemKind, text: impl Into<String>) -> Self {

@@ -34,8 +34,10 @@ thread_local! {
 #[inline]
 pub(super) fn on_sequence(type_name: &str, items: usize) {
     if items > 1 && MAY_KEEP_ORDER.get() {
-        let container = type_name.split('<').next().unwrap_or_default();
-        MAY_KEEP_ORDER.set(!UNORDERED_TYPES.iter().any(|part| container.contains(part)));
+        // An adapter of an iterator has its source among its parameters. A container has only its items there.
+        let outermost = type_name.split('<').next().unwrap_or_default();
+        let source = if outermost.contains("::iter::adapters::") { type_name } else { outermost };
+        MAY_KEEP_ORDER.set(!UNORDERED_TYPES.iter().any(|part| source.contains(part)));
     }
 }
 
@@ -99,7 +101,13 @@ mod tests {
     use crate::machine::{ApplyContext, StateMachine, Typed, encode_message_pack};
 
     #[derive(Default, Serialize, Deserialize)]
-    struct Containers(Vec<u32>, Vec<BinaryHeap<u32>>, HashSet<u32, BuildHasherDefault<DefaultHasher>>);
+    struct Containers(Vec<u32>, Vec<BinaryHeap<u32>>, Set, #[serde(serialize_with = "through_an_adapter")] Set);
+
+    type Set = HashSet<u32, BuildHasherDefault<DefaultHasher>>;
+
+    fn through_an_adapter<S: serde::Serializer>(set: &Set, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(set.iter().copied())
+    }
 
     impl StateMachine for Containers {
         type Command = ();
@@ -110,11 +118,16 @@ mod tests {
 
     #[test]
     fn the_order_of_a_heap_or_of_a_set_without_a_seed_proves_nothing() {
-        for (heap, set, counts) in [(1, 1, true), (3, 0, false), (0, 2, false)] {
-            let state = Containers(vec![2, 1], vec![(0..heap).collect(); 2], (0..set).collect());
+        for (heap, set, adapted, counts) in [(1, 1, 1, true), (3, 0, 0, false), (0, 2, 0, false), (0, 0, 2, false)] {
+            let state =
+                Containers(vec![2, 1], vec![(0..heap).collect(); 2], (0..set).collect(), (0..adapted).collect());
             let bytes = encode_message_pack(&state).unwrap();
             let found = Reproduced::test(&Typed::<Containers>::new(), &bytes, Summary::of(&bytes), Doubt::Both);
-            assert_eq!(found, Reproduced { ordered: Some(counts), unordered: Some(true) }, "{heap} and {set} items");
+            assert_eq!(
+                found,
+                Reproduced { ordered: Some(counts), unordered: Some(true) },
+                "{heap}, {set} and {adapted}"
+            );
         }
     }
 }

@@ -17,20 +17,25 @@ use crate::memory::Limits;
 const STATE_STACK_BYTES: usize = if cfg!(debug_assertions) { 32 << 20 } else { 8 << 20 };
 /// The default of the standard library.
 const USUAL_STACK_BYTES: usize = 2 << 20;
+/// `ulimit -v` and `ulimit -d` count a whole stack, which takes room from the data. With this divisor, the two stacks
+/// of a node take less than 1 % of the limit.
+const LIMIT_PER_STACK: u64 = 256;
 
 /// Starts a thread that encodes and loads the application's states, which may be nested deeply.
 pub(super) fn spawn_for_states(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let chosen = std::env::var("RUST_MIN_STACK").ok().and_then(|bytes| bytes.parse::<usize>().ok());
-    // `ulimit -v` and `ulimit -d` count a whole stack, so a larger one would take room from the data.
-    let bytes = if Limits::restrict_addresses() {
-        chosen.unwrap_or(USUAL_STACK_BYTES)
-    } else {
-        chosen.unwrap_or(0).max(STATE_STACK_BYTES)
-    };
+    let bytes = state_stack_bytes(chosen, Limits::of_addresses());
     std::thread::Builder::new().name(name).stack_size(bytes).spawn(move || {
         declare_stack(bytes);
         work();
     })
+}
+
+fn state_stack_bytes(chosen: Option<usize>, address_limit: Option<u64>) -> usize {
+    let affordable = address_limit.map_or(usize::MAX, |limit| (limit / LIMIT_PER_STACK) as usize);
+    let usual = chosen.unwrap_or(USUAL_STACK_BYTES);
+    // The eighth pays for the guard against an overflow, so that each state fits that fits the usual stack without it.
+    affordable.min(STATE_STACK_BYTES).max(usual.saturating_add(usual / 8))
 }
 
 /// Starts a thread that works for the storage. A panic counts as a storage failure, so that the node does not hang.
@@ -56,4 +61,22 @@ pub(super) fn ends_within(wait: Duration, thread: &JoinHandle<()>) -> bool {
         std::thread::sleep(Duration::from_millis(1));
     }
     thread.is_finished()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_tight_limit_of_addresses_shrinks_the_stack() {
+        for (chosen, limit, expected) in [
+            (None, None, STATE_STACK_BYTES),
+            (None, Some(8 << 30), STATE_STACK_BYTES),
+            (None, Some(1 << 30), 4 << 20),
+            (None, Some(300 << 20), 2_304 << 10),
+            (Some(64 << 20), Some(300 << 20), 72 << 20),
+        ] {
+            assert_eq!(state_stack_bytes(chosen, limit), expected, "{chosen:?} under {limit:?}");
+        }
+    }
 }

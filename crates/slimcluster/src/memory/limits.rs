@@ -51,9 +51,9 @@ impl Limits {
         host.map(|kib| kib.saturating_mul(1024)).into_iter().chain(nearest).min()
     }
 
-    /// Whether a limit also counts mappings that hold no data.
-    pub fn restrict_addresses() -> bool {
-        [Resource::As, Resource::Data].into_iter().any(|resource| getrlimit(resource).current.is_some())
+    /// The lowest limit that also counts mappings without data.
+    pub fn of_addresses() -> Option<u64> {
+        [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current).min()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -69,8 +69,7 @@ impl Limits {
 
     fn nearest(&self, status: &str, heap: Heap, snapshot_reserve: u64) -> Option<Usage> {
         let bytes_of = |name| field(status, name).map(|kib| kib.saturating_mul(1024));
-        // `RssAnon` leaves out mapped files, which the kernel can reclaim. Old kernels have only the total.
-        let resident = bytes_of("RssAnon:").or_else(|| bytes_of("VmRSS:"))?;
+        let resident = resident_bytes(status)?;
         let used = heap.used_of(resident);
         // Memory that the program has freed, but the allocator has kept.
         let retained = resident - used;
@@ -96,6 +95,12 @@ impl Limits {
         });
         usages.min_by_key(Usage::room)
     }
+}
+
+/// The memory of the process, from the text of `/proc/self/status`.
+pub(super) fn resident_bytes(status: &str) -> Option<u64> {
+    // `RssAnon` leaves out mapped files, which the kernel can reclaim. Old kernels have only the total.
+    Some(field(status, "RssAnon:").or_else(|| field(status, "VmRSS:"))?.saturating_mul(1024))
 }
 
 #[cfg(test)]

@@ -20,6 +20,6 @@ pub(crate) use allocator::Heap;
 pub use cache::ElasticCache;
 pub(crate) use cache::{cache_budget, cache_size};
 pub(crate) use limits::Limits;
-pub(crate) use second_state::{ALWAYS_CHECKED_BYTES, Reading, SecondState, probably_fits};
+pub(crate) use second_state::{ALWAYS_CHECKED_BYTES, GivenUp, Reading, SecondState, probably_fits};
 pub(crate) use snapshot_reserve::SnapshotReserve;
 pub(crate) use usage::{Level, Usage};

@@ -10,6 +10,7 @@
 //!   twice its size. That table is no larger than the copy so far, and the new one no larger than the original state.
 
 use super::cgroup::field;
+use super::limits::resident_bytes;
 use super::usage::Usage;
 
 /// A state up to this size is checked even on a full node. Its copy lasts a moment, but an unloadable snapshot would
@@ -34,12 +35,12 @@ impl Reading {
     /// Returns `None` if the system does not tell.
     pub fn take(usage: Option<Usage>, cached: u64) -> Option<Reading> {
         // Decode lossily, because the name of the program may be invalid UTF-8.
-        let bytes_of =
-            |file, name| Some(field(&String::from_utf8_lossy(&std::fs::read(file).ok()?), name)?.saturating_mul(1024));
+        let text_of = |file| String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).into_owned();
+        let available_kib = field(&text_of("/proc/meminfo"), "MemAvailable:");
         Some(Reading {
             usage,
-            available_on_host: bytes_of("/proc/meminfo", "MemAvailable:").unwrap_or(u64::MAX),
-            resident: bytes_of("/proc/self/status", "VmRSS:")?.saturating_sub(cached),
+            available_on_host: available_kib.unwrap_or(u64::MAX).saturating_mul(1024),
+            resident: resident_bytes(&text_of("/proc/self/status"))?.saturating_sub(cached),
         })
     }
 
@@ -74,7 +75,7 @@ impl SecondState {
     }
 
     /// Whether this attempt has a better chance than one that was given up.
-    pub fn is_worth_trying_after(&self, given_up: &SecondState) -> bool {
+    fn is_worth_trying_after(&self, given_up: &SecondState) -> bool {
         let exceeds = |larger: u64, smaller: u64| larger > smaller + smaller / RETRY_DIVISOR;
         exceeds(self.before.room(), given_up.before.room()) || exceeds(given_up.encoded_bytes, self.encoded_bytes)
     }
@@ -85,6 +86,28 @@ impl SecondState {
 
     fn jump(&self, now: &Reading) -> u64 {
         self.grown(now).saturating_mul(2).min(self.before.resident)
+    }
+}
+
+/// A state whose last check has run out of memory.
+pub(crate) struct GivenUp {
+    attempt: SecondState,
+    /// The snapshots since the last whole check.
+    snapshots: u32,
+}
+
+impl GivenUp {
+    /// `earlier` is the record of the attempts before this one.
+    pub fn new(attempt: SecondState, earlier: Option<GivenUp>) -> Self {
+        GivenUp { attempt, snapshots: earlier.map_or(1, |earlier| earlier.snapshots) }
+    }
+
+    /// Whether the check of a further snapshot may begin. A large request may have taken the room for only a moment,
+    /// and no measurement tells its memory from that of the copy. So the 2nd, 4th and 8th snapshot, and so on, are tried
+    /// even without more room.
+    pub fn allows(&mut self, next: &SecondState) -> bool {
+        self.snapshots = self.snapshots.saturating_add(1);
+        self.snapshots.is_power_of_two() || next.is_worth_trying_after(&self.attempt)
     }
 }
 
@@ -128,10 +151,24 @@ mod tests {
     }
 
     #[test]
-    fn only_more_room_or_a_smaller_state_is_worth_another_attempt() {
+    fn more_room_or_a_smaller_state_is_worth_another_attempt() {
         let attempt = |(encoded_bytes, used)| SecondState { encoded_bytes, before: reading(used, Some(1_000), 9_000) };
         let is_tried = |next| attempt(next).is_worth_trying_after(&attempt((100, 600)));
         assert_eq!([(100, 600), (99, 590), (100, 500), (80, 600)].map(is_tried), [false, false, true, true]);
+    }
+
+    #[test]
+    fn without_more_room_the_attempts_get_rarer() {
+        let attempt = SecondState { encoded_bytes: 100, before: reading(600, Some(1_000), 9_000) };
+        let mut given_up = GivenUp::new(attempt, None);
+        let mut tried = Vec::new();
+        for snapshot in 2..=20 {
+            if given_up.allows(&attempt) {
+                tried.push(snapshot);
+                given_up = GivenUp::new(attempt, Some(given_up));
+            }
+        }
+        assert_eq!(tried, [2, 4, 8, 16]);
     }
 
     #[test]

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 
 use crate::driver::shared::Shared;
-use crate::memory::{ALWAYS_CHECKED_BYTES, Heap, Limits, SecondState, probably_fits};
+use crate::memory::{ALWAYS_CHECKED_BYTES, GivenUp, Heap, Limits, SecondState, probably_fits};
 
 /// After loading states of this size, ask the allocator to return the freed memory to the system. It would otherwise
 /// keep that memory for this thread.
 const TRIMMED_FROM_BYTES: u64 = 16 << 20;
 
-/// The machines whose last attempt has run out of memory.
-pub(super) type GivenUp = BTreeMap<String, SecondState>;
-
 /// Lives as long as the check of one snapshot.
 pub(super) struct CheckMemory<'a> {
     shared: &'a Shared,
-    given_up: &'a mut GivenUp,
+    /// The machines whose last attempt has run out of memory.
+    given_up: &'a mut BTreeMap<String, GivenUp>,
     /// The machine that is being loaded.
     machine: Option<String>,
+    /// Its entry of `given_up`, which returns there only if this attempt fails too.
+    earlier: Option<GivenUp>,
     /// `None` for a small state, and without a measurement.
     watched: Option<(SecondState, Limits)>,
     /// The encoded size of the states that were loaded since the last trim.
@@ -25,8 +25,8 @@ pub(super) struct CheckMemory<'a> {
 }
 
 impl<'a> CheckMemory<'a> {
-    pub fn new(shared: &'a Shared, given_up: &'a mut GivenUp) -> Self {
-        CheckMemory { shared, given_up, machine: None, watched: None, untrimmed_bytes: 0 }
+    pub fn new(shared: &'a Shared, given_up: &'a mut BTreeMap<String, GivenUp>) -> Self {
+        CheckMemory { shared, given_up, machine: None, earlier: None, watched: None, untrimmed_bytes: 0 }
     }
 
     /// Whether the loading of this state may begin or go on.
@@ -43,7 +43,7 @@ impl<'a> CheckMemory<'a> {
         memory.second_state.store(copy.bytes_max(&now));
         let may_grow = copy.may_grow(&now);
         if !may_grow {
-            self.given_up.insert(machine.to_owned(), *copy);
+            self.given_up.insert(machine.to_owned(), GivenUp::new(*copy, self.earlier.take()));
         }
         may_grow
     }
@@ -60,11 +60,11 @@ impl<'a> CheckMemory<'a> {
                 self.shared.memory.read(&limits).map(|before| (SecondState { encoded_bytes, before }, limits));
         }
         if let Some((copy, _)) = &self.watched
-            && !(copy.may_begin() && self.given_up.get(machine).is_none_or(|last| copy.is_worth_trying_after(last)))
+            && !(copy.may_begin() && self.given_up.get_mut(machine).is_none_or(|last| last.allows(copy)))
         {
             return false;
         }
-        self.given_up.remove(machine);
+        self.earlier = self.given_up.remove(machine);
         self.untrimmed_bytes += encoded_bytes;
         true
     }

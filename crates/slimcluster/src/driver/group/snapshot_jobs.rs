@@ -13,9 +13,10 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use slimcluster_core::machine::{MachineError, NewSample, NewSnapshot, ReadBack, Sampled, Written};
 
-use super::check_memory::{CheckMemory, GivenUp};
+use super::check_memory::CheckMemory;
 use crate::driver::shared::Shared;
 use crate::log;
+use crate::memory::GivenUp;
 
 pub(super) enum SnapshotJob {
     /// Write a snapshot from frozen copies, and then verify it.
@@ -45,7 +46,7 @@ pub(super) enum SnapshotJobResult {
 pub(super) struct EarlierChecks {
     /// The machines whose state could not be loaded at its latest check, with the reasons.
     unloadable: BTreeMap<String, MachineError>,
-    given_up: GivenUp,
+    given_up: BTreeMap<String, GivenUp>,
 }
 
 impl SnapshotJob {

@@ -101,7 +101,9 @@ impl Cluster {
                         compared.is_untested = true;
                         &mut compared.not_compared
                     }
-                    None if unchecked.contains(&compared.machine) => &mut compared.cannot_be_compared,
+                    None if unchecked.contains(&compared.machine) && awaited.contains(&peer.id) => {
+                        &mut compared.cannot_be_compared
+                    }
                     None => &mut compared.not_compared,
                 };
                 names.push(peer.name.clone());
