@@ -58,9 +58,21 @@ impl MachineFiles {
 
     /// Creates the folder, and locks it. A thread of an earlier node in this process may still use it.
     pub fn lock(&self) -> Result<FolderLock, DiskError> {
+        Ok(FolderLock { folder: self.locked_folder()?, to_delete: self.is_temporary.then(|| self.parent.clone()) })
+    }
+
+    /// Creates and locks the folder again, if it has vanished since `lock` was taken.
+    pub fn replace_vanished_folder(&self, lock: &mut FolderLock) -> Result<(), DiskError> {
+        if !self.own.try_exists().map_err(|error| disk_error(&self.own, &error))? {
+            lock.folder = self.locked_folder()?;
+        }
+        Ok(())
+    }
+
+    fn locked_folder(&self) -> Result<File, DiskError> {
         let locked = create_directory(&self.own).and_then(|()| File::open(&self.own)).and_then(|folder| {
             rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
-            Ok(FolderLock { folder, to_delete: self.is_temporary.then(|| self.parent.clone()) })
+            Ok(folder)
         });
         // `Full` stands for every temporary failure, so the caller tries again.
         locked.map_err(|error| match error.kind() {

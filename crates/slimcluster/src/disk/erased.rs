@@ -50,8 +50,14 @@ impl<M: DiskStateMachine> DiskMachine for Erased<M> {
         // Lock the folder before anything in it is touched.
         self.labeller()?;
         let folder = self.files.folder();
-        // This calls the closure only if a received image waits.
-        self.files.import(|file| self.machine.import(folder, file))?;
+        // This calls the closure only if a received image waits. Without one, a vanished folder is not replaced,
+        // because it may come back with the only copy of the state.
+        self.files.import(|file| {
+            if let Some(lock) = &mut self.lock {
+                self.files.replace_vanished_folder(lock)?;
+            }
+            self.machine.import(folder, file)
+        })?;
         let bookmark = self.machine.open(folder)?;
         // This reports damage if the state has a command that the log has lost through `slimcluster recover`.
         self.labeller()?.on_opened(bookmark.last())?;

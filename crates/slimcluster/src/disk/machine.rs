@@ -107,6 +107,7 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     }
 
     /// Does a little work in the background, such as verifying a part of the files. Called about once a second.
+    /// Store the position of a pass that takes hours, or regular restarts keep it from reaching the end.
     ///
     /// # Errors
     /// See [`DiskError`].

@@ -63,6 +63,18 @@ async fn a_wiped_node_and_a_damaged_file_get_the_state_from_a_peer() {
     assert_repaired(&cluster, 2, expected).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_whose_folder_has_vanished_gets_the_state_from_a_peer() {
+    let cluster = with_short_log(3).await;
+    let expected = cluster[0].query_one(SUM, ()).await.unwrap();
+    let file = file_of(&cluster[2]).await;
+    let folder = file.parent().unwrap();
+    std::fs::rename(folder, folder.with_extension("away")).unwrap();
+    slimcluster_harness::eventually(HANG, "a new file", async || file.exists()).await;
+    assert_repaired(&cluster, 2, expected).await;
+    assert_eq!(cluster.node(2).why_not_alive(), None);
+}
+
 /// A backup would lack the newest writes, so the remedy must name the restart first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_whose_folder_has_returned_needs_only_a_restart() {
