@@ -26,7 +26,7 @@ pub enum PageError {
     TooLarge(u64),
     #[error(
         "the transaction needs {needed} bytes of free space in the data directory, which has {available}: enlarge the \
-         volumes of all nodes"
+         volumes of all nodes, or change fewer rows at once"
     )]
     NoRoom { needed: u64, available: u64 },
     /// The node no longer keeps the version that the transaction reads, for this reason.

@@ -88,7 +88,8 @@ impl Options {
 
     /// Only `transaction_bytes_max` can be set. The other limits keep their defaults.
     pub(crate) fn limits(&self) -> Result<Limits, Error> {
-        let (name, bytes) = match (self.transaction_bytes_max, settings::variable(TRANSACTION_BYTES_VARIABLE)) {
+        let by_variable = settings::unless_empty(TRANSACTION_BYTES_VARIABLE).and_then(settings::variable);
+        let (name, bytes) = match (self.transaction_bytes_max, by_variable) {
             (Some(bytes), _) => ("transaction_bytes_max", bytes),
             (None, Some(text)) => {
                 let invalid = |reason| Error::Setting(format!("{TRANSACTION_BYTES_VARIABLE} is {text:?}: {reason}"));

@@ -210,7 +210,11 @@ fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
 }
 
 fn copy_with_companions(from: &Path, to: &ScratchFolder) -> io::Result<()> {
-    for suffix in [""].into_iter().chain(COMPANIONS).filter(|suffix| with_suffix(from, suffix).exists()) {
+    for suffix in [""].into_iter().chain(COMPANIONS) {
+        // After an error, the file may exist. A copy without its WAL would lack the last commits.
+        if !with_suffix(from, suffix).try_exists()? {
+            continue;
+        }
         // Unlike `fs::copy`, this does not pass on a write protection.
         io::copy(&mut fs::File::open(with_suffix(from, suffix))?, &mut to.create(format!("{COPY}{suffix}"))?)?;
     }

@@ -433,9 +433,19 @@ fn create(
     IdentityFile { identity, log_batch: 1, hard_state_number: 1, format: FORMAT_FIRST }.replace(directory)
 }
 
-/// Removes the files that a crash during [`create`] left. If a file holds data from after the creation, the store has
-/// lost its identity. In that case, returns an error and removes nothing.
+/// Removes the files that a crash during [`create`] left.
 fn remove_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalError> {
+    check_unfinished(directory, names)?;
+    let unfinished = names.iter().filter(|name| segment::number(name).is_some() || *name == hard_state::NAME);
+    for name in unfinished {
+        directory.remove(name)?;
+    }
+    directory.sync()
+}
+
+/// Examines a store without an identity. Fails if a file holds data from after the creation, because the store has then
+/// lost its identity.
+pub(crate) fn check_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalError> {
     let lost = |name: &str| {
         directory.damaged(identity::NAME, 0, format!("the identity is missing, but {name} holds data of a store"))
     };
@@ -455,9 +465,5 @@ fn remove_unfinished(directory: &Directory, names: &[String]) -> Result<(), WalE
     if let Some(name) = names.iter().find(|name| snapshots::index(name).is_some()) {
         return Err(lost(name));
     }
-    let unfinished = names.iter().filter(|name| segment::number(name).is_some() || *name == hard_state::NAME);
-    for name in unfinished {
-        directory.remove(name)?;
-    }
-    directory.sync()
+    Ok(())
 }

@@ -73,7 +73,7 @@ const PIECES_PER_SYNC: u64 = 4;
 /// The number of snapshots that stay on the disk.
 const KEPT: usize = 2;
 
-fn name(index: Index) -> String {
+pub(crate) fn name(index: Index) -> String {
     format!("{PREFIX}{:016x}", index.0)
 }
 

@@ -22,10 +22,11 @@ use slimcluster_core::storage::{Phase, Recovered};
 use crate::backup::BackupError;
 use crate::directory::Directory;
 use crate::fsync::sync_all;
-use crate::identity::IdentityFile;
+use crate::identity::{self, IdentityFile};
 use crate::inspect::inspect_store;
 use crate::machine_files::unless_missing;
 use crate::mutants::PlantedBug;
+use crate::recovery::check_unfinished;
 use crate::stores::{self, Stores};
 use crate::{Disk, StdDisk, snapshots};
 
@@ -66,18 +67,19 @@ pub fn mark(directory: &Path, is_begun: bool) -> Result<bool, BackupError> {
 /// completes a restore that has passed its commit point.
 pub fn unfinished(directory: &Path) -> Result<Option<PathBuf>, BackupError> {
     let [committed, begun, incoming] = [COMMITTED, BEGUN, INCOMING].map(|name| directory.join(name));
-    if !(committed.exists() || begun.exists() || incoming.exists()) {
+    let exists = |path: &Path| path.try_exists().map_err(at(path));
+    if !(exists(&committed)? || exists(&begun)? || exists(&incoming)?) {
         return Ok(None);
     }
     let stores = Stores::lock(open(directory)?)?;
     // A node of an older release has ignored these folders, and may have got data since.
     let is_blank = has_no_data(&stores);
-    if is_blank || begun.exists() {
+    if is_blank || exists(&begun)? {
         move_up(directory).map_err(at(directory))?;
     }
     // A restore that still runs holds the lock of its folder.
-    let is_abandoned = is_blank && incoming.exists() && Stores::lock(open(&incoming)?).is_ok();
-    Ok(if begun.exists() {
+    let is_abandoned = is_blank && exists(&incoming)? && Stores::lock(open(&incoming)?).is_ok();
+    Ok(if exists(&begun)? {
         Some(begun)
     } else if is_abandoned {
         Some(incoming)
@@ -157,8 +159,15 @@ fn has_no_data(stores: &Stores) -> bool {
     stores.in_use.iter().all(|store| match IdentityFile::read(store).map(|file| file.identity.phase) {
         Ok(Phase::Fresh | Phase::JoinOnly { .. }) => true,
         Ok(Phase::Formed { .. }) => has_only_founding(store),
-        _ => false,
+        Ok(_) => false,
+        Err(_) => was_never_created(store),
     })
+}
+
+/// Whether a crash or a full disk has ended the creation of the store. The next start creates it anew, without data.
+fn was_never_created(store: &Directory) -> bool {
+    let Ok(names) = store.list() else { return false };
+    names.iter().all(|name| name != identity::NAME) && check_unfinished(store, &names).is_ok()
 }
 
 /// Whether the store has nothing but the first entry of its cluster. Snapshots are checked first, because without one,
@@ -260,6 +269,19 @@ mod tests {
         assert_eq!(unfinished(data.path()).unwrap(), None);
         assert_eq!(identity(open(data.path()), 8).node, NodeId(7));
         assert_eq!(fs::read(data.path().join("given-up-1/identity")).unwrap(), b"old data");
+    }
+
+    #[test]
+    fn a_store_without_an_identity_is_blank_unless_it_has_data() {
+        for has_snapshot in [false, true] {
+            let data = tempfile::tempdir().unwrap();
+            identity(open(data.path()), 1);
+            fs::remove_file(data.path().join(identity::NAME)).unwrap();
+            if has_snapshot {
+                fs::write(data.path().join(snapshots::name(slimcluster_core::Index(5))), "state").unwrap();
+            }
+            assert_eq!(is_blank(data.path()).unwrap(), !has_snapshot);
+        }
     }
 
     #[test]

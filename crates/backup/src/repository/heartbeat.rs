@@ -110,10 +110,15 @@ impl HeartbeatWatch {
             sleep(POLL_INTERVAL).await;
             let asked = Instant::now();
             silence.check_still_silent(repository).await?;
-            // A running cluster cannot write during an outage of the store, so a slow read does not count as silence.
-            silence.since += asked.elapsed().saturating_sub(POLL_INTERVAL);
+            silence.discount_stall(asked);
         }
         Ok(silence)
+    }
+
+    /// A running cluster cannot write during an outage of the store. So a slow read, which began at `asked` and has just
+    /// ended, does not count as silence.
+    pub fn discount_stall(&mut self, asked: Instant) {
+        self.since += asked.elapsed().saturating_sub(POLL_INTERVAL);
     }
 
     /// Fails if the heartbeat has changed.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use slimcluster::storage::StagedRestore;
 use slimcluster::{Cluster, ProblemKind, log};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::choice::{self, PresentMember, TAG, UNKNOWN};
 use super::download::{RestoreDestination, stage};
@@ -56,13 +56,16 @@ impl AutoRestore {
         cluster.tag(TAG, tag).map_err(BackupError::local)?;
         let Some(manifest) = newest? else { return Ok(None) };
 
-        let silence = HeartbeatWatch::start(repository).await?;
+        let mut silence = HeartbeatWatch::start(repository).await?;
         let needed = silence.required_silence(self.silence);
         loop {
             sleep(POLL_INTERVAL).await;
             // Measure before the next read of the heartbeat, so that this read confirms the whole silence.
             let is_silent_long_enough = silence.is_silent_for(self.silence);
-            match self.reason_to_wait(&manifest, &silence).await? {
+            let asked = Instant::now();
+            let reason_to_wait = self.reason_to_wait(&manifest, &silence).await?;
+            silence.discount_stall(asked);
+            match reason_to_wait {
                 None if is_silent_long_enough => break,
                 // A zero duration asks for the minimum silence, a few missed heartbeats. Until then, keep the last
                 // report. It may say that the cluster is running.

@@ -43,9 +43,9 @@ async fn start(backups: &Backups, node: ClusterBuilder) -> Result<Cluster> {
     };
     let repository = backups.open()?;
     let starts_as_usual = thread::run(async move || {
+        // A directory is *blank* if it has no data of a cluster. After an error, that is not known, so the guard stays.
         // The start itself reports a directory that cannot be used.
-        // A directory is *blank* if it has no data of a cluster.
-        let is_blank = !directory.exists() || StagedRestore::is_blank(&directory).unwrap_or(false);
+        let is_blank = !directory.exists() || StagedRestore::is_blank(&directory).unwrap_or(true);
         let is_target_empty = async { repository.backup_or_base_names().await.is_ok_and(|names| names.is_empty()) };
         Ok(!is_blank || timeout(FIRST_LIST_TIMEOUT, is_target_empty).await == Ok(true))
     });

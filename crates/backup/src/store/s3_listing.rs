@@ -1,7 +1,10 @@
-//! Refuses an answer to a list request that is no listing.
+//! Refuses an answer to a list request that is no listing, or an incomplete one.
 //!
 //! `object_store` reads any XML or XHTML with the status 200 as an empty listing, such as the login page of a proxy.
 //! An empty listing lets nodes bootstrap an empty cluster, and lets a cluster claim the target.
+//!
+//! It also ignores `IsTruncated`, and ends at the first page without a continuation token. A server that knows only the
+//! first version of the request sends none, so a restore would miss the newest objects.
 
 use std::io;
 
@@ -25,13 +28,29 @@ impl HttpService for CheckedListings {
             }
             let (head, body) = response.into_parts();
             let body = body.bytes().await?;
-            if !is_listing(&String::from_utf8_lossy(&body)) {
-                let text = format!("the answer has the status {}, but is no listing of a bucket", head.status);
+            if let Some(flaw) = flaw(&String::from_utf8_lossy(&body)) {
+                let text = format!("the answer has the status {}, but {flaw}", head.status);
                 return Err(HttpError::new(HttpErrorKind::Decode, io::Error::other(text)));
             }
             Ok(HttpResponse::from_parts(head, body.into()))
         })
     }
+}
+
+fn flaw(xml: &str) -> Option<&'static str> {
+    if !is_listing(xml) {
+        Some("is no listing of a bucket")
+    } else if text_of(xml, "IsTruncated") == "true" && text_of(xml, "NextContinuationToken").is_empty() {
+        Some("lists only a part of the objects, because the server does not support ListObjectsV2")
+    } else {
+        None
+    }
+}
+
+/// The text of the first element with this name. A key cannot pass for one, because XML escapes its `<`.
+fn text_of<'a>(xml: &'a str, element: &str) -> &'a str {
+    let mut tags = xml.split('<').filter_map(|tag| tag.split_once('>'));
+    tags.find(|(name, _)| name.rsplit(':').next() == Some(element)).map_or("", |(_, text)| text.trim())
 }
 
 /// Looks only at the root element, because `object_store` checks the rest. Amazon calls it `ListBucketResult`. Other
@@ -55,6 +74,19 @@ mod tests {
         }
         for xml in ["", "ok", "<!DOCTYPE html><html/>", "<ListAllMyBucketsResult/>", "<Error>ListBucket</Error>"] {
             assert!(!is_listing(xml), "{xml}");
+        }
+    }
+
+    #[test]
+    fn a_truncated_listing_needs_a_continuation() {
+        for (truncated, rest, is_accepted) in [
+            ("false", "<Key>a&lt;IsTruncated>true</Key>", true),
+            ("true", "<NextContinuationToken>a</NextContinuationToken>", true),
+            ("true", "<NextContinuationToken></NextContinuationToken>", false),
+            ("true", "<NextMarker>a</NextMarker>", false),
+        ] {
+            let xml = format!("<ListBucketResult>{rest}<IsTruncated>{truncated}</IsTruncated></ListBucketResult>");
+            assert_eq!(flaw(&xml).is_none(), is_accepted, "{xml}");
         }
     }
 }

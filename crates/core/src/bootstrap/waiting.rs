@@ -45,7 +45,7 @@ impl Bootstrap {
         }
         let node_count = self.options.node_count;
         if node_count == 0 {
-            let causes = "SLIMCLUSTER_JOIN, SLIMCLUSTER_INITIAL_NAMES, or a wait for a restore";
+            let causes = "SLIMCLUSTER_JOIN, SLIMCLUSTER_INITIAL_NAMES, or a wait for the backup target or a restore";
             return format!("waiting for a cluster to join; this node never forms one ({causes})");
         }
         let mut here: Vec<&str> = vec![&self.options.name];

@@ -22,6 +22,16 @@ async fn the_variable_limits_an_import_before_the_file_is_read() {
 }
 
 #[tokio::test]
+async fn an_empty_variable_counts_as_unset() {
+    if slimcluster_harness::ran_with_variables(&[("SLIMCLUSTER_SQL_TRANSACTION_BYTES", "")]) {
+        return;
+    }
+    let copies = copies(1).await;
+    run(&connect(&copies[0]), &fill(2_000));
+    assert_eq!(count(&connect(&copies[0])), 2_000);
+}
+
+#[tokio::test]
 async fn the_vacuum_of_a_driver_shows_while_it_runs() {
     let copies = copies(1).await;
     let node = copies.node(0).clone();

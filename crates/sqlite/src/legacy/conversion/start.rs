@@ -6,6 +6,8 @@
 //! objections, such as a lack of disk space.
 
 use std::fs;
+use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -183,17 +185,7 @@ impl Conversion {
             return Some(format!("has a problem: {problem}"));
         }
         let file = self.engine.local.main_file();
-        // The other old databases of this node may convert at the same time.
-        let folders = fs::read_dir(file.parent()?.parent()?).ok()?.flatten().map(|entry| entry.path());
-        // Only the statement engine has this WAL file.
-        let old = folders.filter(|folder| folder.join(WAL).exists());
-        let bytes: u64 = old.flat_map(|folder| folder.join(MAIN_FILE).metadata()).map(|file| file.len()).sum();
-        // The copies, plus spare room of twice their size or `SPARE_BYTES_MAX`. Rounding up to 64 MiB keeps the text
-        // the same while the files grow a little, so that it is not logged again.
-        let needed = (bytes + SPARE_BYTES_MAX.min(2 * bytes)).next_multiple_of(64 << 20);
-        let disk = rustix::fs::statvfs(&file).ok()?;
-        (disk.f_bavail.saturating_mul(disk.f_frsize) < needed)
-            .then(|| format!("needs {} MiB of free space for the copy", needed >> 20))
+        lack_of_space(file.parent()?.parent()?, &file)
     }
 
     /// The name of the topic for the questions between nodes, and of the conversion lock.
@@ -208,6 +200,42 @@ impl Conversion {
             biased;
             () = self.engine.local.reaches(EngineStage::Pages) => Ok(()),
             () = self.engine.machine.cluster().stopped() => Err(Error::Unavailable("the node has stopped".to_owned())),
+        }
+    }
+}
+
+/// Why the volume of `file` may be too small for the copies. `machines` has the folders of all databases of this node,
+/// because the other old ones may convert at the same time.
+fn lack_of_space(machines: &Path, file: &Path) -> Option<String> {
+    let measure = || -> io::Result<(u64, u64)> {
+        let folders = fs::read_dir(machines)?.flatten().map(|entry| entry.path());
+        // Only the statement engine has this WAL file.
+        let old = folders.filter(|folder| folder.join(WAL).exists());
+        let bytes = old.flat_map(|folder| folder.join(MAIN_FILE).metadata()).map(|file| file.len()).sum();
+        let disk = rustix::fs::statvfs(file)?;
+        Ok((bytes, disk.f_bavail.saturating_mul(disk.f_frsize)))
+    };
+    let (bytes, available) = match measure() {
+        Ok(sizes) => sizes,
+        Err(error) => return Some(format!("cannot measure its free space: {error}")),
+    };
+    // The copies, plus spare room of twice their size or `SPARE_BYTES_MAX`. Rounding up to 64 MiB keeps the text the
+    // same while the files grow a little, so that it is not logged again.
+    let needed = (bytes + SPARE_BYTES_MAX.min(2 * bytes)).next_multiple_of(64 << 20);
+    (available < needed).then(|| format!("needs {} MiB of free space for the copy", needed >> 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_measurement_is_an_objection() {
+        let folder = tempfile::tempdir().unwrap();
+        let (present, missing) = (folder.path(), &*folder.path().join("missing"));
+        assert_eq!(lack_of_space(present, present), None);
+        for (machines, file) in [(missing, present), (present, missing)] {
+            assert!(lack_of_space(machines, file).unwrap().starts_with("cannot measure"));
         }
     }
 }
