@@ -115,8 +115,8 @@ impl HeartbeatWatch {
         Ok(silence)
     }
 
-    /// A running cluster cannot write during an outage of the store. So a slow read, which began at `asked` and has just
-    /// ended, does not count as silence.
+    /// A running cluster cannot write during an outage of the store. So a slow read, which began at `asked` and has
+    /// just ended, does not count as silence.
     pub fn discount_stall(&mut self, asked: Instant) {
         self.since += asked.elapsed().saturating_sub(POLL_INTERVAL);
     }

@@ -103,8 +103,8 @@ impl GivenUp {
     }
 
     /// Whether the check of a further snapshot may begin. A large request may have taken the room for only a moment,
-    /// and no measurement tells its memory from that of the copy. So the 2nd, 4th and 8th snapshot, and so on, are tried
-    /// even without more room.
+    /// and no measurement tells its memory from that of the copy. So the 2nd, 4th and 8th snapshot, and so on, are
+    /// tried even without more room.
     pub fn allows(&mut self, next: &SecondState) -> bool {
         self.snapshots = self.snapshots.saturating_add(1);
         self.snapshots.is_power_of_two() || next.is_worth_trying_after(&self.attempt)
