@@ -63,8 +63,7 @@ fn result_of(records: &Records, step: &Step, began: SystemTime) -> std::result::
 
 /// Returns `None` if a filter has selected no test.
 fn summary(command: &str, output: &str, minutes: u64) -> Option<String> {
-    let words = command.split_once(" -- ").map_or("", |(_, words)| words).split_whitespace();
-    for filter in words.take_while(|word| !word.starts_with('-')) {
+    for filter in command.replace("\\\n", " ").lines().flat_map(filters_of) {
         output.lines().find(|line| line.starts_with("test ") && line.contains(filter))?;
     }
     let passed = |line: &str| line.strip_prefix("test result: ok. ")?.split_once(' ')?.0.parse::<u64>().ok();
@@ -73,6 +72,13 @@ fn summary(command: &str, output: &str, minutes: u64) -> Option<String> {
         Some(0) => None,
         Some(count) => Some(format!("{count} passed")),
     }
+}
+
+/// The words after `--`, if this line of a step runs tests.
+fn filters_of(line: &str) -> impl Iterator<Item = &str> {
+    let (command, arguments) = line.split_once(" -- ").unwrap_or_default();
+    let runs_tests = command.split_whitespace().any(|word| ["test", "tests"].contains(&word));
+    arguments.split_whitespace().take_while(move |word| runs_tests && !word.starts_with('-'))
 }
 
 /// A row has the promise, the check, the step, the size, the commit and the result.
@@ -138,5 +144,8 @@ mod tests {
         let some = format!("{none}test locks::a ... ok\ntest result: ok. 7 passed");
         assert_eq!(summary("tests -- locks:: --skip b", &some, 1).unwrap(), "7 passed");
         assert_eq!(summary("tests -- locks:: keys::", &some, 1), None);
+        assert_eq!(summary("tests -- locks:: \\\n keys::", &some, 1), None);
+        let lines = "cargo run -- demo\ncargo test -- locks::\ncargo build";
+        assert_eq!(summary(lines, &some, 1).unwrap(), "7 passed");
     }
 }
