@@ -34,7 +34,7 @@ pub(super) fn spawn_for_states(name: String, work: impl FnOnce() + Send + 'stati
 fn state_stack_bytes(chosen: Option<usize>, address_limit: Option<u64>) -> usize {
     let affordable = address_limit.map_or(usize::MAX, |limit| (limit / LIMIT_PER_STACK) as usize);
     let usual = chosen.unwrap_or(USUAL_STACK_BYTES);
-    // The eighth pays for the guard against an overflow, so that each state fits that fits the usual stack without it.
+    // The guard against an overflow reserves a part of the stack. The eighth leaves a state its usual room beside that.
     affordable.min(STATE_STACK_BYTES).max(usual.saturating_add(usual / 8))
 }
 
