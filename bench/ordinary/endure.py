@@ -86,7 +86,8 @@ def endure(program: Path, folder: Path, first_port: int, minutes: int) -> list[s
     target = folder / "backups"
     target.mkdir()
     settings = BACKUPS | {"BACKUP": str(target), "BACKUP_KEY": os.urandom(32).hex()}
-    with cluster([str(program.resolve()), *PARTS], folder, first_port, [settings] * 3) as nodes:
+    # A build during the run must not change what the restarted nodes run.
+    with cluster([str(shutil.copy(program, folder)), *PARTS], folder, first_port, [settings] * 3) as nodes:
         clients = start_clients(nodes, PARTS, WRITES_PER_SECOND)
         samples = []
         began = time.monotonic()
