@@ -78,19 +78,19 @@ async fn pass_datagrams(tape: Arc<Mutex<Tape>>, number: usize, socket: Arc<UdpSo
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
         tape.lock().unwrap().datagrams.push((number, buffer[..length].to_vec()));
         if let Entry::Vacant(new) = senders.entry(from) {
+            // It stays unconnected. Under Wine, a connected one that meets a closed port makes tokio spin forever.
             let own = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-            own.connect(("127.0.0.1", to)).await.unwrap();
             new.insert(Arc::clone(&own));
             let socket = Arc::clone(&socket);
             tokio::spawn(async move {
                 let mut buffer = vec![0; 2_048];
                 loop {
-                    if let Ok(length) = own.recv(&mut buffer).await {
+                    if let Ok((length, _)) = own.recv_from(&mut buffer).await {
                         let _ = socket.send_to(&buffer[..length], from).await;
                     }
                 }
             });
         }
-        let _ = senders[&from].send(&buffer[..length]).await;
+        let _ = senders[&from].send_to(&buffer[..length], ("127.0.0.1", to)).await;
     }
 }
