@@ -55,7 +55,11 @@ TOLERANCES = {
 
 
 class Watcher(threading.Thread):
-    """Looks at the status of all nodes, as a dashboard would."""
+    """Looks at the status of all nodes, as a dashboard would.
+
+    A problem counts if a node shows it twice in a row. Each restart causes some for milliseconds, and whether one look
+    meets those is chance.
+    """
 
     def __init__(self, nodes: list[Node]) -> None:
         super().__init__(daemon=True)
@@ -65,11 +69,14 @@ class Watcher(threading.Thread):
         self.has_ended = threading.Event()
 
     def run(self) -> None:
+        shown: dict[str, set[str]] = {}
         while not self.has_ended.wait(0.25):
             for node in self.nodes:
                 with suppress(*FAILURES):
                     view = node.ask("GET", "/cluster")
-                    self.problems.update(problem["kind"] for problem in view["problems"])
+                    kinds = {problem["kind"] for problem in view["problems"]}
+                    self.problems |= kinds & shown.get(node.name, set())
+                    shown[node.name] = kinds
                     if view["role"] == "leader":
                         self.voters.append(sorted(view["voters"]))
 
