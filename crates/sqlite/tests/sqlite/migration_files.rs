@@ -130,7 +130,7 @@ async fn a_mistake_names_the_file_and_the_remedy() {
     assert_refused(shop().migration(1, CREATE).migration_files([("1_a.sql", "")]), ["number 1", "its own"]).await;
 
     let empty = folder(&[("README.md", "")]);
-    assert_refused(shop().migrations_in(&empty), [empty.path().to_str().unwrap(), "no migration"]).await;
+    assert_refused(shop().migrations_in(&empty), [&format!("{:?}", empty.path()), "no migration"]).await;
     assert_refused(shop().migrations_in(empty.path().join("missing")), ["missing", "ship the folder"]).await;
 }
 
