@@ -303,6 +303,8 @@ mutants! {
     PredecessorIgnored = "pages-predecessor-ignored",
     /// Pages: a reader sees the pending commits of its process.
     PendingBlocksRead = "pages-pending-blocks-read",
+    /// Pages: a reader misses a pending commit that a transaction has shown to its program.
+    RevealedIgnored = "pages-revealed-ignored",
     /// Pages: a writer builds on a hidden commit that is still pending.
     HiddenCommitSeen = "pages-hidden-commit-seen",
     /// Pages: a guarded transaction reads the bytes of a pending commit before its first write.

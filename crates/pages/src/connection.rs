@@ -159,6 +159,7 @@ impl Connection {
         // (`Committed`).
         let view = match intent {
             Intent::Read => None,
+            Intent::ReadGuarded if mutant!(RevealedIgnored) => None,
             Intent::ReadGuarded => self.pages.revealed_view()?.map(|(pin, tip, outcome)| {
                 self.read_dependency = Some(outcome);
                 View { pin, tip, committed: None }
