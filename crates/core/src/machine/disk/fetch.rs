@@ -60,8 +60,15 @@ impl Fetch {
         }
         // The peer reads a piece for each hash, so a node that has nothing to compare asks for none.
         let wants_hashes = own.len() == length && self.hashes.len() <= 1;
-        let hash = xxh3_64(&own);
-        Ok(Some(PieceRequest { term: term.0, index: index.0, offset, length: length as u32, hash, wants_hashes }))
+        Ok(Some(PieceRequest {
+            term: term.0,
+            index: index.0,
+            offset,
+            length: length as u32,
+            hash: xxh3_64(&own),
+            wants_hashes,
+            continued_id: self.image.filter(|_| offset > 0).map(|image| image.id),
+        }))
     }
 
     /// Takes the response to the last request.

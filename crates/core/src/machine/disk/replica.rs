@@ -283,7 +283,7 @@ impl Replica {
         drop(state);
         if let Some(image) = self.machine.export()? {
             self.last_image_id = self.last_image_id.wrapping_add(1);
-            self.backlog.lock().exported = Some(ExportedImage { image, id: self.last_image_id, last, used: None });
+            self.backlog.lock().exported = Some(ExportedImage::new(image, self.last_image_id, last));
         }
         Ok(true)
     }

@@ -8,10 +8,14 @@
 //! So a transfer needs no record of its progress. It continues after a crash of either side, even with a newer image,
 //! and it replaces pieces that a power loss has corrupted.
 //!
+//! An image may produce its bytes as a stream, so that a jump takes minutes. For one receiver, the sender therefore
+//! reads each image in order, from its start.
+//!
 //! The *replica* is the thread that applies the machine's commands. It exports and imports the images, and the
 //! [`Backlog`] is the state that it shares with the other threads. To *cut* an image is to export it after an exact
 //! command.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +30,8 @@ use crate::{Index, Instant, LogId, Term};
 const UNUSED_AFTER: Duration = Duration::from_secs(3);
 /// A response must fit into a message.
 pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
-/// The hashes in one response. The driver throttles between responses, so one must not stand for much more work.
+/// The hashes in one response. The driver throttles between responses, so one must not stand for much more work. The
+/// sender keeps as many pieces in memory.
 const HASHES_MAX: usize = 32;
 /// Each side compares no further piece after this time. On a slow disk, the image would otherwise expire in between.
 pub(super) const COMPARE_FOR: Duration = Duration::from_millis(250);
@@ -49,6 +54,10 @@ pub struct PieceRequest {
     /// The receiver may have the following pieces, too. Releases up to 0.1.6 neither set nor read this.
     #[prost(bool, tag = "6")]
     pub(super) wants_hashes: bool,
+    /// The image of the earlier pieces. If the sender has another one now, it only names that. Releases up to 0.1.6
+    /// neither set nor read this.
+    #[prost(fixed64, optional, tag = "7")]
+    pub(super) continued_id: Option<u64>,
 }
 
 /// The default says that the sender has no such image now.
@@ -88,6 +97,14 @@ pub(super) struct ExportedImage {
     /// When the image was last read. It is `None` until the next step of the replica, because the export may have taken
     /// longer than [`UNUSED_AFTER`].
     pub(super) used: Option<Instant>,
+    /// The pieces behind the last list of hashes, by their offsets. The receiver asks for those that it lacks.
+    pub(super) listed: BTreeMap<u64, Bytes>,
+}
+
+impl ExportedImage {
+    pub(super) fn new(image: Arc<dyn Image>, id: u64, last: LogId) -> Self {
+        ExportedImage { image, id, last, used: None, listed: BTreeMap::new() }
+    }
 }
 
 /// A backup's reservation of an image. While it exists, the image is kept, because the backup first writes its
@@ -119,9 +136,9 @@ impl Backlog {
         let wanted = LogId::new(Term(request.term), Index(request.index));
         let exported = self.lock().exported.as_mut().filter(|exported| exported.last >= wanted).map(|exported| {
             exported.used = Some(now);
-            (Arc::clone(&exported.image), exported.id, exported.last)
+            (Arc::clone(&exported.image), exported.id, exported.last, exported.listed.clone())
         });
-        let Some((image, id, last)) = exported else {
+        let Some((image, id, last, listed_before)) = exported else {
             // Ask the replica for an image. Keep the lowest request: a peer that wants more than this node has must not
             // displace a request that can be served.
             self.change(|state| {
@@ -130,26 +147,35 @@ impl Backlog {
             return PieceResponse::default();
         };
         let bytes = image.bytes();
+        let record = Some(ImageRecord { id, term: last.term.0, index: last.index.0, bytes });
+        if request.continued_id.is_some_and(|continued| continued != id) {
+            return PieceResponse { image: record, ..PieceResponse::default() };
+        }
         let read = |offset| {
-            let mut piece = vec![0; piece_length(bytes, offset, request.length as usize)];
-            (piece.is_empty() || self.read(&image, offset, &mut piece).is_ok()).then_some(piece)
+            let length = piece_length(bytes, offset, request.length as usize);
+            listed_before.get(&offset).filter(|piece| piece.len() == length).cloned().or_else(|| {
+                let mut piece = vec![0; length];
+                (length == 0 || self.read(&image, offset, &mut piece).is_ok()).then(|| piece.into())
+            })
         };
         let Some(piece) = read(request.offset) else { return PieceResponse::default() };
         let mut offset = request.offset + piece.len() as u64;
-        let mut next_hashes = Vec::new();
-        while request.wants_hashes
-            && offset < bytes
-            && next_hashes.len() < HASHES_MAX
-            && clock().since(now) < COMPARE_FOR
+        let mut listed = BTreeMap::new();
+        while request.wants_hashes && offset < bytes && listed.len() < HASHES_MAX && clock().since(now) < COMPARE_FOR {
+            let Some(next) = read(offset).filter(|next| !next.is_empty()) else { return PieceResponse::default() };
+            let length = next.len() as u64;
+            listed.insert(offset, next);
+            offset += length;
+        }
+        let next_hashes = listed.values().map(|piece| xxh3_64(piece)).collect();
+        if request.wants_hashes
+            && let Some(exported) = self.lock().exported.as_mut().filter(|exported| exported.id == id)
         {
-            let Some(next) = read(offset) else { return PieceResponse::default() };
-            offset += next.len() as u64;
-            next_hashes.push(xxh3_64(&next));
+            exported.listed = listed;
         }
         let hash = xxh3_64(&piece);
-        let piece = if hash == request.hash { Bytes::new() } else { piece.into() };
-        let image = Some(ImageRecord { id, term: last.term.0, index: last.index.0, bytes });
-        PieceResponse { image, hash, piece, next_hashes }
+        let piece = if hash == request.hash { Bytes::new() } else { piece };
+        PieceResponse { image: record, hash, piece, next_hashes }
     }
 
     /// Reads from an image of this machine, and gives the image up if that fails.

@@ -41,7 +41,8 @@ impl Incoming for Files {
     }
 }
 
-struct Offered(Vec<u8>);
+/// The bytes, and the offset of each read.
+struct Offered(Vec<u8>, Mutex<Vec<u64>>);
 
 impl Image for Offered {
     fn bytes(&self) -> u64 {
@@ -49,6 +50,7 @@ impl Image for Offered {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.1.lock().unwrap().push(offset);
         buffer.copy_from_slice(&self.0[offset as usize..][..buffer.len()]);
         Ok(())
     }
@@ -83,9 +85,10 @@ impl Pair {
         pair
     }
 
-    fn offer(&self, id: u64, bytes: Vec<u8>) {
-        let last = LogId::new(Term(1), Index(id));
-        self.sender.lock().exported = Some(ExportedImage { image: Arc::new(Offered(bytes)), id, last, used: None });
+    fn offer(&self, id: u64, bytes: Vec<u8>) -> Arc<Offered> {
+        let image = Arc::new(Offered(bytes, Mutex::default()));
+        self.sender.lock().exported = Some(ExportedImage::new(image.clone(), id, LogId::new(Term(1), Index(id))));
+        image
     }
 
     fn exchange(&mut self) -> Fetched {
@@ -94,7 +97,9 @@ impl Pair {
             move || Instant::ZERO + delay * readings.next().unwrap()
         });
         let mut request = self.fetch.request().unwrap().unwrap();
-        request.wants_hashes &= !self.has_old_release;
+        if self.has_old_release {
+            (request.wants_hashes, request.continued_id) = (false, None);
+        }
         let response = self.sender.serve(sending, &request);
         self.requests += 1;
         self.pieces += usize::from(!response.piece.is_empty());
@@ -146,6 +151,17 @@ fn another_image_costs_a_local_pass() {
     let mut pair = after_a_change_of_the_image();
     assert_eq!(pair.finish(), state(&[7]));
     assert_eq!((pair.requests, pair.pieces), (6, 3));
+}
+
+#[test]
+fn each_image_is_read_once_and_in_order() {
+    for (exchanges, similar) in [(0, Vec::new()), (50, Vec::new()), (0, state(&[3, 32, 33])), (2, state(&[1, 90]))] {
+        let mut pair = Pair::new(similar);
+        (0..exchanges).for_each(|_| assert_ne!(pair.exchange(), Fetched::Whole));
+        let image = pair.offer(2, state(&[7, 8, 40]));
+        assert_eq!(pair.finish(), state(&[7, 8, 40]));
+        assert_eq!(*image.1.lock().unwrap(), Vec::from_iter((0..400).step_by(PIECE)), "after {exchanges} exchanges");
+    }
 }
 
 #[cfg(feature = "mutants")]
