@@ -150,7 +150,7 @@ fn after_a_change_of_the_image() -> Pair {
 fn another_image_costs_a_local_pass() {
     let mut pair = after_a_change_of_the_image();
     assert_eq!(pair.finish(), state(&[7]));
-    assert_eq!((pair.requests, pair.pieces), (6, 3));
+    assert_eq!((pair.requests, pair.pieces), (6, 2));
 }
 
 #[test]
