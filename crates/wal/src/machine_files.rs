@@ -222,13 +222,13 @@ pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// Turns the error of a call on `path` into the right [`DiskError`]: a lack of space or of file descriptors passes, a
-/// file that ends too early is damaged, and everything else is a failure.
+/// Turns the error of a call on `path` into the right [`DiskError`]: a lack of space or of file descriptors passes,
+/// and so does a file that another program holds. A file that ends too early is damaged. Everything else is a failure.
 pub fn disk_error(path: &Path, error: &io::Error) -> DiskError {
     let text = format!("{}: {error}", path.display());
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => DiskError::Full(text),
-        _ if os::lacks_descriptors(error) => DiskError::Full(text),
+        _ if os::lacks_descriptors(error) || os::is_held(error) => DiskError::Full(text),
         ErrorKind::UnexpectedEof => DiskError::Damaged(text),
         _ => DiskError::Failed(text),
     }

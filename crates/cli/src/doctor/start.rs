@@ -43,7 +43,7 @@ pub fn examine(args: &DoctorArgs, given: &ArgMatches) -> ExitCode {
         // Check the type of the file system. On NFS and SMB, the directory's lock does not keep other hosts out, which
         // is a failure. Other caveats are only notes.
         match caveat(host::nearest_existing(&directory)) {
-            Some(caveat @ (Caveat::LocalLock(_) | Caveat::NoDirectorySync)) => {
+            Some(caveat @ Caveat::LocalLock(_)) => {
                 report.add("disk", Err(format!("{}: {caveat}", directory.display())))
             }
             Some(caveat) => report.note("disk", format!("{}: {caveat}", directory.display())),

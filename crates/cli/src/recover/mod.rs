@@ -24,7 +24,7 @@ use rand::rngs::SysRng;
 use slimcluster_core::NodeId;
 use slimcluster_core::types::StoreId;
 use slimcluster_wal::FreshIds;
-use slimcluster_wal::files::open_for_sync;
+use slimcluster_wal::files::{open_for_sync, remove_file, rename};
 use slimcluster_wal::fsync::sync_all;
 use tempfile::NamedTempFile;
 
@@ -47,8 +47,12 @@ pub fn folder_of(file: &Path) -> &Path {
 
 /// Replaces `file` durably.
 fn persist(new: NamedTempFile, file: &Path) -> Result<(), String> {
-    let persisted = sync_all(new.as_file()).and_then(|()| Ok(new.persist(file)?));
-    persisted.and_then(|_| sync_all(&open_for_sync(folder_of(file))?)).map_err(|error| cannot("write", file, error))
+    let persisted = sync_all(new.as_file()).and_then(|()| {
+        // Unlike `NamedTempFile::persist`, this rename waits for a virus scanner.
+        let (_, path) = new.keep()?;
+        rename(&path, file).inspect_err(|_| drop(remove_file(&path)))
+    });
+    persisted.and_then(|()| sync_all(&open_for_sync(folder_of(file))?)).map_err(|error| cannot("write", file, error))
 }
 
 /// Random ids for a node and its data directory. Opening a log uses them only if the directory has none yet.

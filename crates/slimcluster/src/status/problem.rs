@@ -106,7 +106,8 @@ kinds! {
         "Check that no plug-in and no inline state machine blocks, for example on a log line";
     /// A state machine is missing on this node, or has failed.
     StateMachine = "state_machine", stops_writes: true, grace: Some(5), cause: None =>
-        "Deploy a build that can apply the command. If this is another program, correct its seeds";
+        "After an error of a file, remove its cause and restart the node. Otherwise deploy a build that can apply the \
+         command. If this is another program, correct its seeds";
     /// This node needs seconds to apply a command.
     SlowApply = "slow_apply", stops_writes: true, grace: Some(5), cause: None, in_core: SlowApply =>
         "Check its disk and its processor. In a state machine of your own, look for a call that blocks, or a long read";

@@ -9,5 +9,5 @@ pub(crate) mod std_file;
 mod system;
 
 pub use system::std_disk::StdDisk;
-pub(crate) use system::{MachineLock, is_reserved_name, lacks_descriptors, remove_locked};
+pub(crate) use system::{MachineLock, is_held, is_reserved_name, lacks_descriptors, remove_locked};
 pub use system::{files, fsync};

@@ -60,6 +60,11 @@ pub(crate) fn is_reserved_name(_: &str) -> bool {
     false
 }
 
+/// No other program can keep a file from being opened, renamed or deleted.
+pub(crate) fn is_held(_: &io::Error) -> bool {
+    false
+}
+
 /// Whether the process or the system has no file descriptor left.
 pub(crate) fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))

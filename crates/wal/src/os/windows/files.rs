@@ -45,7 +45,9 @@ pub fn open_for_sync(path: &Path) -> io::Result<File> {
 /// # Errors
 /// Like [`fs::rename`]. Some file systems of Windows also refuse to replace an open file.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    // Either of the two files may be the held one.
     patiently(|| fs::rename(from, to))
+        .map_err(|error| io::Error::new(error.kind(), format!("in a rename to {}: {error}", to.display())))
 }
 
 /// Like [`fs::remove_file`]. On Windows, it waits like [`rename`], and frees the name even if the file is still open.
@@ -137,7 +139,7 @@ pub(crate) fn patiently<T>(call: impl Fn() -> io::Result<T>) -> io::Result<T> {
 }
 
 /// Windows also denies access to an open target of a rename, and to a file whose deletion waits for a handle.
-fn may_be_held(error: &io::Error) -> bool {
+pub(super) fn may_be_held(error: &io::Error) -> bool {
     has_code(error, ERROR_SHARING_VIOLATION) || has_code(error, ERROR_ACCESS_DENIED)
 }
 
@@ -186,7 +188,10 @@ impl PositionalIo for File {
 
 #[cfg(test)]
 mod tests {
+    use slimcluster_core::machine::disk::DiskError;
+
     use super::*;
+    use crate::disk_error;
 
     fn hold_like_a_scanner(path: &Path) -> File {
         File::options().read(true).share_mode(0).open(path).unwrap()
@@ -209,7 +214,8 @@ mod tests {
         let path = root.path().join("file");
         fs::write(&path, "rows").unwrap();
         let held = hold_like_a_scanner(&path);
-        assert!(remove_file(&path).unwrap_err().to_string().contains("virus scanner"));
+        let error = disk_error(&path, &remove_file(&path).unwrap_err());
+        assert!(matches!(&error, DiskError::Full(text) if text.contains("virus scanner")), "{error:?}");
         drop(held);
         assert_eq!(fs::read(path).unwrap(), b"rows");
     }

@@ -28,6 +28,11 @@ pub(crate) fn is_reserved_name(name: &str) -> bool {
     matches!(name, "con" | "prn" | "aux" | "nul") || matches!(number.map(str::as_bytes), Some([b'0'..=b'9']))
 }
 
+/// Whether another program may hold the file, such as a virus scanner.
+pub(crate) fn is_held(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::PermissionDenied || files::may_be_held(error)
+}
+
 pub(crate) fn lacks_descriptors(error: &io::Error) -> bool {
     files::has_code(error, ERROR_TOO_MANY_OPEN_FILES)
 }
