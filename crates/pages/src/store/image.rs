@@ -91,6 +91,10 @@ impl Image for ExportedImage {
         tail.copy_from_slice(&self.tail[offset.saturating_sub(self.tail_at) as usize..][..tail.len()]);
         read_bytes(offset, blocks, |number, block| self.read_block(number, block))
     }
+
+    fn has_random_access(&self) -> bool {
+        true
+    }
 }
 
 /// The size of the replicated file, with which `image` begins. Returns `None` for the image of another kind of state

@@ -43,6 +43,10 @@ impl Image for ConvertingImage {
         buffer.copy_from_slice(&tail.as_flattened()[offset as usize..][..buffer.len()]);
         Ok(())
     }
+
+    fn has_random_access(&self) -> bool {
+        true
+    }
 }
 
 /// Writes the two parts of an image into the folder. Returns false for another kind of image.

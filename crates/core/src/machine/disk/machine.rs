@@ -67,6 +67,12 @@ pub trait Image: Send + Sync {
     /// [`DiskError::Damaged`] makes this node fetch its state again. After any error, the node gives the image up. So a
     /// machine may end an image that has become too expensive to keep.
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+
+    /// Whether a read is equally quick at any offset, as in a file. Otherwise a node that sends the image keeps up to
+    /// 8 MiB of it in memory, so that it need not read backwards.
+    fn has_random_access(&self) -> bool {
+        false
+    }
 }
 
 /// The file that receives the image of another node. It may hold anything at first.

@@ -9,7 +9,7 @@
 //! and it replaces pieces that a power loss has corrupted.
 //!
 //! An image may produce its bytes as a stream, so that a jump takes minutes. For one receiver, the sender therefore
-//! reads each image in order, from its start.
+//! reads such an image in order, from its start.
 //!
 //! The *replica* is the thread that applies the machine's commands. It exports and imports the images, and the
 //! [`Backlog`] is the state that it shares with the other threads. To *cut* an image is to export it after an exact
@@ -30,8 +30,7 @@ use crate::{Index, Instant, LogId, Term};
 const UNUSED_AFTER: Duration = Duration::from_secs(3);
 /// A response must fit into a message.
 pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
-/// The hashes in one response. The driver throttles between responses, so one must not stand for much more work. The
-/// sender keeps as many pieces in memory.
+/// The hashes in one response. The driver throttles between responses, so one must not stand for much more work.
 const HASHES_MAX: usize = 32;
 /// Each side compares no further piece after this time. On a slow disk, the image would otherwise expire in between.
 pub(super) const COMPARE_FOR: Duration = Duration::from_millis(250);
@@ -97,7 +96,8 @@ pub(super) struct ExportedImage {
     /// When the image was last read. It is `None` until the next step of the replica, because the export may have taken
     /// longer than [`UNUSED_AFTER`].
     pub(super) used: Option<Instant>,
-    /// The pieces behind the last list of hashes, by their offsets. The receiver asks for those that it lacks.
+    /// The pieces behind the last list of hashes, by their offsets, because the receiver asks for those that it lacks.
+    /// Empty if the image has random access.
     pub(super) listed: BTreeMap<u64, Bytes>,
 }
 
@@ -160,14 +160,20 @@ impl Backlog {
         };
         let Some(piece) = read(request.offset) else { return PieceResponse::default() };
         let mut offset = request.offset + piece.len() as u64;
+        let mut next_hashes = Vec::new();
         let mut listed = BTreeMap::new();
-        while request.wants_hashes && offset < bytes && listed.len() < HASHES_MAX && clock().since(now) < COMPARE_FOR {
-            let Some(next) = read(offset).filter(|next| !next.is_empty()) else { return PieceResponse::default() };
-            let length = next.len() as u64;
-            listed.insert(offset, next);
-            offset += length;
+        while request.wants_hashes
+            && offset < bytes
+            && next_hashes.len() < HASHES_MAX
+            && clock().since(now) < COMPARE_FOR
+        {
+            let Some(next) = read(offset) else { return PieceResponse::default() };
+            next_hashes.push(xxh3_64(&next));
+            if !image.has_random_access() {
+                listed.insert(offset, next.clone());
+            }
+            offset += next.len() as u64;
         }
-        let next_hashes = listed.values().map(|piece| xxh3_64(piece)).collect();
         if request.wants_hashes
             && let Some(exported) = self.lock().exported.as_mut().filter(|exported| exported.id == id)
         {

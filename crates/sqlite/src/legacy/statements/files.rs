@@ -237,4 +237,8 @@ impl Image for MainFileImage {
         buffer.copy_from_slice(&pages?[skipped as usize..][..buffer.len()]);
         Ok(())
     }
+
+    fn has_random_access(&self) -> bool {
+        true
+    }
 }

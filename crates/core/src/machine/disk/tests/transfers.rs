@@ -164,6 +164,31 @@ fn each_image_is_read_once_and_in_order() {
     }
 }
 
+#[test]
+fn no_piece_of_an_image_with_random_access_stays_in_memory() {
+    struct File(Offered);
+
+    impl Image for File {
+        fn bytes(&self) -> u64 {
+            self.0.bytes()
+        }
+
+        fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+            self.0.read(offset, buffer)
+        }
+
+        fn has_random_access(&self) -> bool {
+            true
+        }
+    }
+
+    let mut pair = Pair::new(state(&[5]));
+    pair.sender.lock().exported.as_mut().unwrap().image = Arc::new(File(Offered(state(&[]), Mutex::default())));
+    pair.exchange();
+    assert_eq!((pair.hashes, pair.sender.lock().exported.as_ref().unwrap().listed.len()), (32, 0));
+    assert_eq!(pair.finish(), state(&[]));
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_mixes_two_images() {
