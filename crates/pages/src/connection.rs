@@ -18,7 +18,8 @@
 //!
 //! From its first write on, it *reveals* the pending commits to its program, for example as a duplicate key. The
 //! program may then look for that row through another connection. So a reader is guarded, too: it begins on the
-//! revealed commits, and waits for them only before it reads their bytes.
+//! revealed commits, and waits for them only before it reads their bytes. That ends when the revealing transaction
+//! commits, because its program then waits anyway.
 //!
 //! The caller's own cache is read without a call to us. It needs no guard, because it is kept only for the same
 //! version, and only if the last transaction has awaited the outcome of that version.
@@ -186,7 +187,8 @@ impl Connection {
     }
 
     /// The program may see what this transaction reads before it ends. So each later [`Intent::ReadGuarded`] of this
-    /// process must see its pending commits, too. A guarded transaction reveals nothing until its first write.
+    /// process must see its pending commits, too, until it commits. A guarded transaction reveals nothing until its
+    /// first write.
     pub fn reveal(&self) {
         if let (Guard::Off, Some(lock), Some(_)) = (self.guard, self.lock, &self.read_dependency) {
             self.pages.reveal(lock);

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use slimcluster_core::Instant;
 use slimcluster_core::situations::{Situation, sometimes_if};
 
-use super::Answers;
 use super::outgoing::{CommitGroup, PlannedCommand};
+use super::{Answers, LockId};
 use crate::answer::{Answer, Outcome};
 use crate::block::BlockMap;
 use crate::changes::{Blocks, Changes};
@@ -83,8 +83,8 @@ struct PendingTransaction {
     callers: Vec<Answer>,
     /// The transactions that have read it, and have not committed after it.
     readers: u32,
-    /// The file after this commit, if a program may have seen it.
-    revealed: Option<Tip>,
+    /// The file after this commit if a program may have seen it, and the first transaction that has revealed it.
+    revealed: Option<(Tip, LockId)>,
 }
 
 /// The part of the pending commits that one command carries.
@@ -153,15 +153,22 @@ impl PendingCommits {
     }
 
     /// A program may see the tip from now on.
-    pub fn reveal(&mut self) {
+    pub fn reveal(&mut self, holder: LockId) {
         if let Some(last) = self.transactions.back_mut() {
-            last.revealed = Some(self.tip.clone());
+            last.revealed.get_or_insert_with(|| (self.tip.clone(), holder));
+        }
+    }
+
+    /// The holder commits, so its program waits for the tip before it goes on. Readers need not wait as well.
+    pub fn end_revealing(&mut self, holder: LockId) {
+        if let Some(last) = self.transactions.back_mut() {
+            last.revealed.take_if(|(_, first)| *first == holder);
         }
     }
 
     /// The latest pending version that a program may have seen, and its future outcome.
     pub fn watch_revealed(&mut self) -> Option<(Tip, Answer)> {
-        self.transactions.iter_mut().rev().find_map(|it| Some((it.revealed.clone()?, it.watch())))
+        self.transactions.iter_mut().rev().find_map(|it| Some((it.revealed.as_ref()?.0.clone(), it.watch())))
     }
 
     /// The outcome of the last commit with readers.

@@ -105,7 +105,7 @@ impl Writers {
     /// See [`Connection::reveal`](crate::Connection::reveal).
     pub fn reveal(&mut self, holder: LockId) {
         if self.lock.check(holder).is_ok() {
-            self.pending.reveal();
+            self.pending.reveal(holder);
         }
     }
 
@@ -152,6 +152,7 @@ impl Writers {
             self.lock.release(holder);
         }
         held.inspect_err(|_| self.pending.failures += 1)?;
+        self.pending.end_revealing(holder);
         self.serial += 1;
         // A commit with a mark may combine the writes of several callers.
         self.token.on_shared(changes.mark.map_or(1, |mark| mark.callers));

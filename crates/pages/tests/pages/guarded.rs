@@ -122,14 +122,22 @@ fn it_does_not_begin_on_a_shorter_file_that_may_be_lost() {
     assert_eq!(run(&mut nodes, begun), Ok(false));
 }
 
+fn reader(node: &Node) -> Connection {
+    let mut reader = node.connect();
+    at_once(reader.begin(Intent::ReadGuarded, times(), async { Ok(()) })).unwrap();
+    reader
+}
+
+fn revealing(node: &Node) -> Connection {
+    let mut writer = guarded(node);
+    at_once(writer.reserve(times())).unwrap();
+    writer.reveal();
+    writer
+}
+
 #[test]
 fn a_reader_waits_only_for_the_bytes_of_revealed_commits() {
     let (_folder, mut nodes) = opened();
-    let reader = |node: &Node| {
-        let mut reader = node.connect();
-        at_once(reader.begin(Intent::ReadGuarded, times(), async { Ok(()) })).unwrap();
-        reader
-    };
     let _first = pending(write(nodes[0].connect(), 7, &[2]));
     let mut second = guarded(&nodes[0]);
     second.reveal();
@@ -137,10 +145,23 @@ fn a_reader_waits_only_for_the_bytes_of_revealed_commits() {
 
     at_once(second.reserve(times())).unwrap();
     second.reveal();
-    let _second = pending(finish(second, SECOND_BLOCK, 3));
     let mut late = reader(&nodes[0]);
+    let _second = pending(finish(second, SECOND_BLOCK, 3));
     assert_eq!([7..8, SECOND_BLOCK..SECOND_BLOCK + 1].map(|bytes| late.is_undecided(bytes)), [true, false]);
     assert!(run(&mut nodes, late.settle()));
     assert_eq!([7, SECOND_BLOCK].map(|offset| byte(&late, offset)), [2, 1]);
     assert_eq!(byte(&reader(&nodes[0]), SECOND_BLOCK), 3);
+}
+
+#[test]
+fn a_commit_stays_revealed_only_after_a_rollback() {
+    for has_rolled_back in [false, true] {
+        let (_folder, nodes) = opened();
+        let _first = pending(write(nodes[0].connect(), 7, &[2]));
+        if has_rolled_back {
+            drop(revealing(&nodes[0]));
+        }
+        let _last = pending(finish(revealing(&nodes[0]), SECOND_BLOCK, 3));
+        assert_eq!(reader(&nodes[0]).is_undecided(7..8), has_rolled_back);
+    }
 }

@@ -218,6 +218,7 @@ impl Session {
         self.replica.predictor.learn(transaction.first.statement, transaction.writer);
         self.file.start.set(None);
         self.file.rewrite = None;
+        self.file.has_lost_layout = false;
         self.migration = None;
         stopped.and(check_reads(block_on(self.file.connection.end())))
     }

@@ -13,6 +13,10 @@ const INSERT: &str = "INSERT INTO t VALUES ('rent')";
 
 /// Lets `second` wait for the write lock, and then gives it a pending commit that no majority gets.
 async fn behind_a_lost_commit<T>(second: impl FnOnce(&DatabaseFile, Connection) -> JoinHandle<T>) -> T {
+    behind_a_lost(INSERT, second).await
+}
+
+async fn behind_a_lost<T>(sql: &str, second: impl FnOnce(&DatabaseFile, Connection) -> JoinHandle<T>) -> T {
     let mut copies = copies(2).await;
     let [first, other] = [(); 2].map(|()| connect(&copies[0]));
     run(&first, "CREATE TABLE t (a UNIQUE)");
@@ -21,7 +25,7 @@ async fn behind_a_lost_commit<T>(second: impl FnOnce(&DatabaseFile, Connection) 
     run(&other, "BEGIN");
     count(&other);
     [INSERT, "ROLLBACK"].into_iter().for_each(|sql| run(&other, sql));
-    run(&first, &format!("BEGIN; {INSERT}"));
+    run(&first, &format!("BEGIN; {sql}"));
     let second = second(&copies[0], other);
     wait_until(|| has_metric(copies.node(0), "waiting_writers", 1));
     copies.cut(1).unwrap();
@@ -55,6 +59,22 @@ async fn a_predicted_writer_reads_no_lost_row_before_its_first_write() {
     // On a busy machine, the token is too old for a further transaction, and the query fails.
     match rows.await {
         Ok(rows) => assert_eq!(rows, 0),
+        error => assert!(cause(error).is_some()),
+    }
+}
+
+#[tokio::test]
+async fn no_transaction_mixes_the_size_of_a_lost_commit_with_the_committed_pages() {
+    let verdict = behind_a_lost("INSERT INTO t VALUES (zeroblob(20000))", |_, db| {
+        thread::spawn(move || {
+            run(&db, "BEGIN");
+            db.query_row("SELECT count(*) FROM t", (), |_| Ok(()))?;
+            db.query_row("PRAGMA integrity_check", (), |row| row.get::<_, String>(0))
+        })
+    });
+    // On a busy machine, the commit is lost before the transaction begins.
+    match verdict.await {
+        Ok(verdict) => assert_eq!(verdict, "ok"),
         error => assert!(cause(error).is_some()),
     }
 }

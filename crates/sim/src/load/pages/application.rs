@@ -35,7 +35,7 @@ pub(super) struct Application {
     /// When the last commit and the last linearizable read began that have succeeded.
     pub served: [Cell<Option<u64>>; 2],
     pub open_transactions: Cell<usize>,
-    /// The last version that a writer has revealed, and the number of failed commits at that time.
+    /// The last version that a writer has revealed since the last commit, and the number of failed commits then.
     pub revealed: Cell<Option<(Header, u64)>>,
     /// The rounds of linearizable reads, by their callers.
     pub rounds: RefCell<BTreeMap<usize, Round>>,

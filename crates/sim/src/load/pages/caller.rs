@@ -344,6 +344,7 @@ impl Caller {
 
     /// A mark hides a commit, too. Its note may leave no room for the blocks.
     async fn commit_as(&mut self, kind: Kind) -> Result<(), PageError> {
+        self.application.revealed.set(None);
         if kind != Kind::Hidden || self.rng.chance(1, 2) {
             return self.connection.commit_and(kind, self.rng.chance(1, 5)).await;
         }
