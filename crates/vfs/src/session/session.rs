@@ -300,8 +300,9 @@ impl Session {
         {
             intent = Intent::WriteSettled;
         }
-        // A local read must not wait for a majority.
-        let reader = if self.reads == Reads::Local { Intent::Read } else { Intent::ReadGuarded };
+        // A local read must not wait for a majority. `integrity_check` would report a failed wait as damage.
+        let is_guarded = self.reads != Reads::Local && statement.may_look_up_rows;
+        let reader = if is_guarded { Intent::ReadGuarded } else { Intent::Read };
         if intent == Intent::Read {
             intent = reader;
         }

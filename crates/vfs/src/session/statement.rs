@@ -23,6 +23,8 @@ pub(crate) struct Statement {
     /// Its text has a `*`, so the schema may decide which columns it returns.
     pub has_star: bool,
     pub is_vacuum: bool,
+    /// Its transaction may look up rows. A single pragma does not, and neither does work without SQL, such as a backup.
+    pub may_look_up_rows: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,13 +59,15 @@ impl Statement {
         };
         let is_about_migrations =
             if begins(&"pragma") { names(&"user_version") } else { !is_read_only && HISTORY_TABLES.iter().any(names) };
+        let is_of_transaction = is_in_transaction || begins(&"begin");
         Statement {
             hash: xxh3_64_with_seed(sql, is_in_transaction.into()),
             kind,
             is_about_migrations,
-            is_of_transaction: is_in_transaction || begins(&"begin"),
+            is_of_transaction,
             has_star: text.contains(&b'*'),
             is_vacuum: kind == StatementKind::Other && begins(&"vacuum"),
+            may_look_up_rows: is_of_transaction || !begins(&"pragma"),
         }
     }
 
@@ -108,5 +112,13 @@ mod tests {
             let statement = Statement::new(sql.as_bytes(), is_read_only, false);
             assert_eq!((statement.kind, statement.is_about_migrations), (kind, is_about_migrations), "{sql}");
         }
+    }
+
+    #[test]
+    fn checks_and_backups_look_up_no_rows_outside_a_transaction() {
+        let may =
+            |sql: &str, is_in_transaction| Statement::new(sql.as_bytes(), true, is_in_transaction).may_look_up_rows;
+        assert!(may("SELECT a FROM t", false) && may("PRAGMA integrity_check", true));
+        assert!(!may("PRAGMA integrity_check", false) && !Statement::default().may_look_up_rows);
     }
 }
