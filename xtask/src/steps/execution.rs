@@ -46,7 +46,7 @@ impl<'a> Execution<'a> {
     /// Returns `None` while the step runs.
     pub fn outcome(&mut self, records: &Records) -> Result<Option<Outcome>> {
         Ok(self.shell.try_wait()?.map(|status| match status.success() {
-            true if records.output(&self.step.name).contains("LEFT OUT: ") => Outcome::LeftOut,
+            true if has_lacked_something(&records.output(&self.step.name)) => Outcome::LeftOut,
             true => Outcome::Passed,
             false => Outcome::Failed,
         }))
@@ -67,9 +67,20 @@ impl<'a> Execution<'a> {
     }
 }
 
+/// A test that its platform always ignores does not count, because no tool or right would let it run.
+fn has_lacked_something(output: &str) -> bool {
+    output.lines().any(|line| line.contains("LEFT OUT: ") && !line.contains(" ignored, LEFT OUT: "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_tool_makes_a_step_incomplete() {
+        assert!(has_lacked_something("test a ... LEFT OUT: the part of a that needs etcd\nok"));
+        assert!(!has_lacked_something("test a ... ignored, LEFT OUT: needs Unix, for SIGTERM"));
+    }
 
     #[test]
     fn no_variable_of_the_caller_chooses_the_seeds_of_a_test() {
