@@ -34,7 +34,8 @@ class Program:
 
 PROGRAMS = {
     "idle": Program("machine", writes_per_second=1),
-    "small-maps": Program("machine", profiles=130_000),
+    # Its encoding exceeds 16 MiB, where the checks of a snapshot change. Those of the twenty machines stay below.
+    "small-maps": Program("machine", profiles=320_000),
     "twenty-machines": Program("machines", profiles=4_000),
     "sql": Program("sql"),
     "queue": Program("jobs"),
