@@ -206,7 +206,9 @@ impl Caller {
         self.expected = model.content(header)?;
         let guard = Guard { floor: if is_linearizable { floor } else { 0 }, has_fallen_back: false };
         self.guard = if matches!(intent, Intent::ReadGuarded | Intent::WriteGuarded) { Some(guard) } else { None };
+        // The promise ends if the revealing transaction commits while the reader still catches up.
         if let (Intent::ReadGuarded, Some((seen, failures))) = (intent, revealed)
+            && application.revealed.get() == revealed
             && header.counter < seen.counter
             && failures == application.pages.figures().failed_commits
         {
