@@ -67,9 +67,8 @@ impl Owner {
             };
             let statement = describe(requester);
             let is_autocommit_write = sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction;
-            let has_sql = statement != Statement::default();
             // The veto watches a write outside a transaction, to fail it if it reads a commit that is then lost.
-            let watcher = self.hooks().filter(|hooks| is_autocommit_write && has_sql && hooks.can_veto());
+            let watcher = self.hooks().filter(|hooks| is_autocommit_write && statement.has_sql() && hooks.can_veto());
             watcher.inspect(|hooks| hooks.veto.watch(requester));
             LockRequester { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }
         }
@@ -130,7 +129,7 @@ pub(super) unsafe fn running(connection: *mut sqlite3) -> impl Iterator<Item = *
     unsafe { statements(connection).filter(|statement| sqlite3_stmt_busy(*statement) != 0) }
 }
 
-/// Classifies a statement by its SQL. A statement without SQL gets the default.
+/// Classifies a statement by its SQL.
 ///
 /// # Safety
 /// The statement lives during this call.
@@ -139,7 +138,7 @@ pub(super) unsafe fn describe(statement: *mut sqlite3_stmt) -> Statement {
     unsafe {
         let sql = sqlite3_sql(statement);
         if sql.is_null() {
-            return Statement::default();
+            return Statement::of_blob();
         }
         let is_in_transaction = sqlite3_get_autocommit(sqlite3_db_handle(statement)) == 0;
         Statement::new(CStr::from_ptr(sql).to_bytes(), sqlite3_stmt_readonly(statement) != 0, is_in_transaction)

@@ -7,10 +7,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The tables in which sqlx, diesel, sea-orm and refinery record migrations end like this.
 const HISTORY_TABLES: [&str; 2] = ["_migrations", "_schema_history"];
+/// These pragmas describe the whole file, and look up no rows.
+const WHOLE_FILE_PRAGMAS: [&str; 4] = ["integrity_check", "quick_check", "page_count", "freelist_count"];
 /// A statement names its table within this many bytes. The rest may be large, and holds the user's data.
 const HEAD_BYTES: usize = 96;
 
-/// The default stands for work without SQL, such as loading the schema.
+/// The default stands for work without a statement, such as loading the schema or a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Statement {
     /// Identifies the statement: a hash of its text, and of whether a transaction was open.
@@ -23,7 +25,7 @@ pub(crate) struct Statement {
     /// Its text has a `*`, so the schema may decide which columns it returns.
     pub has_star: bool,
     pub is_vacuum: bool,
-    /// Its transaction may look up rows. A single pragma does not, and neither does work without SQL, such as a backup.
+    /// It is no check, measurement or copy of the whole file.
     pub may_look_up_rows: bool,
 }
 
@@ -59,16 +61,25 @@ impl Statement {
         };
         let is_about_migrations =
             if begins(&"pragma") { names(&"user_version") } else { !is_read_only && HISTORY_TABLES.iter().any(names) };
-        let is_of_transaction = is_in_transaction || begins(&"begin");
+        let is_pragma = begins(&"pragma") || names(&"pragma_");
         Statement {
             hash: xxh3_64_with_seed(sql, is_in_transaction.into()),
             kind,
             is_about_migrations,
-            is_of_transaction,
+            is_of_transaction: is_in_transaction || begins(&"begin"),
             has_star: text.contains(&b'*'),
             is_vacuum: kind == StatementKind::Other && begins(&"vacuum"),
-            may_look_up_rows: is_of_transaction || !begins(&"pragma"),
+            may_look_up_rows: !(begins(&"vacuum") || is_pragma && WHOLE_FILE_PRAGMAS.iter().any(names)),
         }
+    }
+
+    /// The statement behind `sqlite3_blob_open`, which has no SQL.
+    pub fn of_blob() -> Self {
+        Statement { may_look_up_rows: true, ..Statement::default() }
+    }
+
+    pub fn has_sql(self) -> bool {
+        self.hash != 0
     }
 
     /// Whether it records a migration as done.
@@ -115,10 +126,20 @@ mod tests {
     }
 
     #[test]
-    fn checks_and_backups_look_up_no_rows_outside_a_transaction() {
-        let may =
-            |sql: &str, is_in_transaction| Statement::new(sql.as_bytes(), true, is_in_transaction).may_look_up_rows;
-        assert!(may("SELECT a FROM t", false) && may("PRAGMA integrity_check", true));
-        assert!(!may("PRAGMA integrity_check", false) && !Statement::default().may_look_up_rows);
+    fn only_work_on_the_whole_file_looks_up_no_rows() {
+        for (sql, may_look_up_rows) in [
+            ("SELECT page_count FROM quick_checkouts", true),
+            ("PRAGMA table_list", true),
+            ("PRAGMA main.integrity_check", false),
+            ("PRAGMA \"main\".page_count", false),
+            ("SELECT * FROM pragma_quick_check", false),
+            ("VACUUM INTO 'copy'", false),
+        ] {
+            for is_in_transaction in [false, true] {
+                let statement = Statement::new(sql.as_bytes(), !sql.starts_with("VACUUM"), is_in_transaction);
+                assert_eq!(statement.may_look_up_rows, may_look_up_rows, "{sql}");
+            }
+        }
+        assert!(!Statement::default().may_look_up_rows);
     }
 }

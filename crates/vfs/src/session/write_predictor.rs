@@ -83,7 +83,7 @@ impl WritePredictor {
             changes.insert(first.hash, writer == Some(first));
         } else if let Some(runs) = queries_with_writes.get(first.hash) {
             queries_with_writes.insert(first.hash, runs << 1 | u8::from(writer.is_some()));
-        } else if writer.is_some() && first != Statement::default() {
+        } else if writer.is_some() && first.has_sql() {
             // A query that writes in its very first transaction counts as having always written.
             queries_with_writes.insert(first.hash, other_queries.get(first.hash).unwrap_or(u8::MAX) | 1);
         } else {

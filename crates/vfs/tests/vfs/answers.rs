@@ -5,6 +5,7 @@ use std::thread::{self, JoinHandle};
 use axum::body::Body;
 use axum::http::Request;
 use axum::routing::post;
+use rusqlite::ffi;
 use tower::ServiceExt as _;
 
 use super::*;
@@ -79,6 +80,17 @@ async fn no_transaction_mixes_the_size_of_a_lost_commit_with_the_committed_pages
     }
 }
 
+#[allow(unsafe_code, reason = "rusqlite opens a blob only with a further feature")]
+fn opens_first_blob(db: &Connection) -> bool {
+    let mut blob = std::ptr::null_mut();
+    // SAFETY: the connection is open, and the names are C strings.
+    unsafe {
+        let code = ffi::sqlite3_blob_open(db.handle(), c"main".as_ptr(), c"t".as_ptr(), c"a".as_ptr(), 1, 0, &mut blob);
+        ffi::sqlite3_blob_close(blob);
+        code == ffi::SQLITE_OK
+    }
+}
+
 #[tokio::test]
 async fn another_connection_finds_the_row_that_a_transaction_has_met() {
     let copies = copies(1).await;
@@ -90,7 +102,14 @@ async fn another_connection_finds_the_row_that_a_transaction_has_met() {
     run(&second, "BEGIN");
     query(&second);
     [INSERT, "ROLLBACK"].into_iter().for_each(|sql| run(&second, sql));
-    for begin in ["BEGIN", "BEGIN IMMEDIATE"] {
+    let by_query: fn(&Connection) -> bool = |db| count(db) == 1;
+    let among_pragma_rows = |db: &Connection| db.query_row("PRAGMA table_list", (), |_| Ok(count(db))) == Ok(1);
+    for (begin, how, finds) in [
+        ("BEGIN", "query", by_query),
+        ("BEGIN IMMEDIATE", "query", by_query),
+        ("BEGIN", "among the rows of a pragma", among_pragma_rows),
+        ("BEGIN", "blob", opens_first_blob),
+    ] {
         run(&first, "DELETE FROM t");
         run(&first, &format!("BEGIN; {INSERT}"));
         let (second, third) = (&mut second, &mut third);
@@ -99,7 +118,7 @@ async fn another_connection_finds_the_row_that_a_transaction_has_met() {
                 run(second, begin);
                 query(second);
                 assert!(second.execute_batch(INSERT).unwrap_err().to_string().contains("UNIQUE"));
-                assert_eq!(count(third), 1, "{begin}");
+                assert!(finds(third), "{begin}: {how}");
                 run(second, "ROLLBACK");
             });
             wait_until(|| has_metric(copies.node(0), "waiting_writers", 1));
