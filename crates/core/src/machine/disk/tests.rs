@@ -233,6 +233,23 @@ fn a_backup_gets_the_image_of_its_snapshot_although_later_commands_wait() {
 }
 
 #[test]
+fn a_backup_that_takes_a_later_snapshot_does_not_wait_for_its_own_earlier_image() {
+    let mut rig = Rig::new();
+    rig.add(&[1, 2]);
+    let _wish = rig.backlog.cut_at_next_snapshot();
+    rig.host.demand_snapshot(None);
+    rig.host.begin_snapshot().unwrap();
+    rig.add(&[3]);
+    rig.work();
+    for _ in 0..3 {
+        drop(rig.backlog.image_at(id(6)));
+        rig.now += 2 * SECOND;
+        rig.work();
+    }
+    assert_eq!(rig.backlog.image_at(id(6)).map(|image| image.bytes()), Some(3));
+}
+
+#[test]
 fn a_peer_gets_an_image_that_took_long_to_make() {
     let mut rig = Rig::new();
     rig.add(&[1]);

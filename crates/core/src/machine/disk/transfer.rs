@@ -226,6 +226,9 @@ impl Backlog {
                 .map(|exported| Arc::clone(&exported.image));
             if image.is_none() {
                 state.export_at.get_or_insert(last);
+                // The backup may have taken a later snapshot than the one for which it has reserved an image. That
+                // image must expire, or it would block the needed one.
+                state.reserved_at = state.reserved_at.max(last);
             }
             image
         })
