@@ -18,7 +18,7 @@ from itertools import groupby
 from pathlib import Path
 from statistics import median
 
-from nodes import FAILURES, Node, cluster, start_clients
+from nodes import FAILURES, Node, at_least, cluster, program_path, start_clients
 
 PHASE_SECONDS = 5
 
@@ -137,14 +137,15 @@ def is_worse(figure: str, old: list[float], new: list[float]) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("old", type=Path)
-    parser.add_argument("new", type=Path)
+    parser.add_argument("old", type=program_path, help="`.ci/ordinary` builds and passes both programs")
+    parser.add_argument("new", type=program_path)
     parser.add_argument("--only", action="append", choices=PROGRAMS, help="a program; the default is all")
-    parser.add_argument("--rounds", type=int, default=3, choices=range(1, 100), metavar="COUNT")
+    parser.add_argument("--rounds", type=at_least(1), default=3, help="the default is 3")
     parser.add_argument("--port", type=int, default=17300, help="the first of twelve")
     options = parser.parse_args()
     table = [f"| old / new | {' | '.join(TOLERANCES)} |", "|---|" + "--:|" * len(TOLERANCES)]
     losses = []
+    print(f"Each line has: {'; '.join(TOLERANCES)}", file=sys.stderr)
     for name in options.only or PROGRAMS:
         runs: dict[str, list[dict[str, float]]] = {"old": [], "new": []}
         for number in range(options.rounds):

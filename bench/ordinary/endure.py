@@ -3,7 +3,7 @@
 
 Two nodes are killed or restarted in turn, and the first one never is. The run fails if a write is lost, if the backups
 stop, or if the first node's peaks still grow from the second third of the run to the last. The backup target keeps
-an hour of the log, so it still grows in a run of less than 100 minutes.
+an hour of the log, so its size counts only in a run of 100 minutes or more.
 """
 
 import argparse
@@ -18,7 +18,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from nodes import Node, cluster, is_healthy, start_clients, wait_for
+from nodes import Node, at_least, cluster, is_healthy, program_path, start_clients, wait_for
 
 PARTS = ["jobs", "keys", "machine", "sql"]
 WRITES_PER_SECOND = 120
@@ -107,13 +107,13 @@ def endure(program: Path, folder: Path, first_port: int, minutes: int) -> list[s
     writes = sum(client.acknowledged for client in clients)
     failures = sum(len(client.failures) for client in clients)
     print(f"{writes} writes are acknowledged, and none is lost. {failures} requests have failed, and were repeated.")
-    return growing_figures(samples)
+    return [it for it in growing_figures(samples) if minutes >= 100 or it != "backup target, MiB"]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("program", type=Path)
-    parser.add_argument("--minutes", type=int, default=120, choices=range(8, 10_000), metavar="MINUTES")
+    parser.add_argument("program", type=program_path, help="`.ci/ordinary` builds and passes it")
+    parser.add_argument("--minutes", type=at_least(8), default=120, help="8 or more; the default is 120")
     parser.add_argument("--port", type=int, default=17320, help="the first of six")
     options = parser.parse_args()
     folder = Path(tempfile.mkdtemp(prefix="endure-"))

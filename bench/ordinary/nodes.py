@@ -1,5 +1,6 @@
 """Processes of the program `ordinary` on loopback, and clients that check that no write is lost. Needs Linux."""
 
+import argparse
 import json
 import os
 import re
@@ -16,6 +17,21 @@ from typing import Any
 CLIENTS_PER_PART = 3
 PATIENCE_SECONDS = 120
 FAILURES = (OSError, HTTPException)
+
+
+def program_path(text: str) -> Path:
+    if not (os.path.isfile(text) and os.access(text, os.X_OK)):
+        raise argparse.ArgumentTypeError(f"{text} is no program: give a build of the package `ordinary`")
+    return Path(text)
+
+
+def at_least(minimum: int) -> Callable[[str], int]:
+    def number(text: str) -> int:
+        if int(text) < minimum:
+            raise argparse.ArgumentTypeError(f"{text} is too small: give {minimum} or more")
+        return int(text)
+
+    return number
 
 
 def wait_for(subject: str, condition: Callable[[], object]) -> None:
