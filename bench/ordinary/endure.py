@@ -18,7 +18,15 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from nodes import Node, at_least, cluster, is_healthy, program_path, start_clients, wait_for
+from nodes import (
+    Node,
+    at_least,
+    cluster,
+    is_healthy,
+    program_path,
+    start_clients,
+    wait_for,
+)
 
 PARTS = ["jobs", "keys", "machine", "sql"]
 WRITES_PER_SECOND = 120
