@@ -72,6 +72,12 @@ impl Cluster {
         })
     }
 
+    /// Removes a node by its id, because the name of a wiped node means its former self. Returns false on a refusal.
+    pub fn try_remove(&self, bystander: usize, victim: usize) -> bool {
+        let id = view(victim).ok().and_then(|view| Some(view["node"]["id"].as_str()?.to_owned()));
+        id.is_some_and(|id| self.try_change(bystander, &format!("remove?name={id}")))
+    }
+
     /// Fails at once if a node ends without a cause.
     pub fn wait_until<T>(&mut self, mut find: impl FnMut(&Cluster) -> Result<T>) -> Result<T> {
         let began = Instant::now();

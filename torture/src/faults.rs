@@ -113,7 +113,7 @@ impl Fault {
             }
             Remove => {
                 node.may_end = true;
-                return Ok(cluster.try_change(bystander, &format!("remove?name=n{victim}")));
+                return Ok(cluster.try_remove(bystander, victim));
             }
             Transfer => return Ok(cluster.try_change(bystander, &format!("transfer?to=n{victim}"))),
         }
