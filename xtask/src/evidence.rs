@@ -8,7 +8,7 @@ use crate::steps::{Outcome, Record, Records, Schedule, Step, Table};
 use crate::{ROOT, Result, git};
 
 pub const PAGE: &str = "contributing/CORRECTNESS.md";
-/// The sizes of the steps must fit this time on two cores, with all builds.
+/// Ends a run that hangs. A small machine needs several runs for all steps.
 const TIME_MAX: Duration = Duration::from_secs(150 * 60);
 
 /// Runs each step whose name contains one of the `words`, or all of them. Returns whether all have passed.
