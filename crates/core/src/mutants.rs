@@ -303,8 +303,8 @@ mutants! {
     PredecessorIgnored = "pages-predecessor-ignored",
     /// Pages: a reader sees the pending commits of its process.
     PendingBlocksRead = "pages-pending-blocks-read",
-    /// Pages: a reader misses a pending commit that a transaction has shown to its program.
-    RevealedIgnored = "pages-revealed-ignored",
+    /// Pages: a writer shows its program a pending row, as by a duplicate key, which readers cannot find yet.
+    PendingRowNotAwaited = "pages-pending-row-not-awaited",
     /// Pages: a writer builds on a hidden commit that is still pending.
     HiddenCommitSeen = "pages-hidden-commit-seen",
     /// Pages: a guarded transaction reads the bytes of a pending commit before its first write.

@@ -5,21 +5,20 @@
 //!                                         └─ a write fails ─► Failed ─ roll_back ─► Reading
 //! ```
 //!
-//! A reader sees one fixed version (snapshot isolation). A writer also needs the write lock, and must build on the
-//! latest version, which may include *pending* commits: those of this node that the log has not decided yet. Its writes
-//! stay private until its commit. `writers/mod.rs` follows the commit from there.
+//! A reader sees one committed version (snapshot isolation), and waits for no commit. A writer also needs the write
+//! lock, and must build on the latest version, which may include *pending* commits: those of this node that the log has
+//! not decided yet. Its writes stay private until its commit. `writers/mod.rs` follows the commit from there.
+//!
+//! A writer may show its program a pending row, for example as a duplicate key. The program may then look for that row
+//! through a reader. So the writer first [waits](Connection::settle_reads) for the pending commits.
 //!
 //! # Guarded transactions
 //!
 //! A transaction that will only probably write must not show a row that a failover can lose: no commit of its own may
 //! follow to fail with it. If it waited for all pending commits, each such transaction would need a Raft commit of its
 //! own. So it begins on the pending commits, and waits for them only before it reads bytes that they have changed.
-//! Until its first write, its reads are therefore true both for the committed and for the latest version.
-//!
-//! From its first write on, it *reveals* the pending commits to its program, for example as a duplicate key. The
-//! program may then look for that row through another connection. So a reader is guarded, too: it begins on the
-//! revealed commits, and waits for them only before it reads their bytes. That ends when the revealing transaction
-//! commits, because its program then waits anyway.
+//! Until its first write, its reads are therefore true both for the committed and for the latest version. If those
+//! commits are lost, it can neither read their bytes nor write.
 //!
 //! The caller's own cache is read without a call to us. It needs no guard, because it is kept only for the same
 //! version, and only if the last transaction has awaited the outcome of that version.
@@ -29,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_core::machine::disk::Bookmark;
+use slimcluster_core::situations::{Situation, sometimes_if};
 
 use crate::answer::Answer;
 use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, Piece, ZEROS};
@@ -44,9 +44,6 @@ use crate::{Host, PageError, Pages};
 pub enum Intent {
     /// Reads a committed version. A write fails if another commit comes first.
     Read,
-    /// The same, but that version includes the [revealed](Connection::reveal) commits unless they are lost. The caller
-    /// must ask [`Connection::is_undecided`] before each read.
-    ReadGuarded,
     /// Reads a committed version, and keeps other writers away for a moment.
     MayWrite,
     /// Takes the write lock, waits until this node has no pending commit, and reads the committed version.
@@ -95,16 +92,12 @@ pub struct Connection {
     read_dependency: Option<Answer>,
     /// The version that the caller has seen last. `None` if it has seen writes that were not committed.
     seen: Option<CommitId>,
-    guard: Guard,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Guard {
-    Off,
     /// The view has pending commits, and the transaction has read none of their bytes.
-    On,
-    /// These commits are lost, and the view has fallen back to the committed version.
-    FellBack,
+    is_guarded: bool,
+    /// The caller has read rows from a block of those commits.
+    has_read_pending: bool,
+    /// The transaction has waited for those commits, and they are lost.
+    has_lost_base: bool,
 }
 
 #[derive(Default)]
@@ -132,7 +125,16 @@ struct View {
 impl Connection {
     pub fn new(pages: Arc<Pages>) -> Self {
         let state = TransactionState::Idle;
-        Connection { pages, state, lock: None, read_dependency: None, seen: None, guard: Guard::Off }
+        Connection {
+            pages,
+            state,
+            lock: None,
+            read_dependency: None,
+            seen: None,
+            is_guarded: false,
+            has_read_pending: false,
+            has_lost_base: false,
+        }
     }
 
     /// A connection that has begun to read the current version of this node.
@@ -160,11 +162,6 @@ impl Connection {
         // (`Committed`).
         let view = match intent {
             Intent::Read => None,
-            Intent::ReadGuarded if mutant!(RevealedIgnored) => None,
-            Intent::ReadGuarded => self.pages.revealed_view()?.map(|(pin, tip, outcome)| {
-                self.read_dependency = Some(outcome);
-                View { pin, tip, committed: None }
-            }),
             // Without the lock, this transaction goes on as a plain reader.
             Intent::MayWrite => self.acquire(BaseVersion::CommittedSpeculative, times).await.ok(),
             Intent::WriteSettled => Some(self.acquire(BaseVersion::Committed, times).await?),
@@ -173,31 +170,18 @@ impl Connection {
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
         let id = view.tip.id;
-        let has_shrunk = view.tip.bytes < view.pin.bytes;
         self.state = TransactionState::Reading(view);
         // The caller's cache is valid if it has last seen this very version.
         let is_cache_current = self.seen.replace(id) == Some(id) || mutant!(CacheKept);
-        let is_guarded = matches!(intent, Intent::ReadGuarded | Intent::WriteGuarded) && self.read_dependency.is_some();
-        self.guard = if is_guarded { Guard::On } else { Guard::Off };
-        // The caller remembers the size of the file. After a fall back, it would miss the end of the committed version.
-        if is_guarded && has_shrunk {
-            self.settle().await;
-        }
+        self.is_guarded = intent == Intent::WriteGuarded && self.read_dependency.is_some();
+        self.has_read_pending = false;
+        self.has_lost_base = false;
         Ok(is_cache_current)
-    }
-
-    /// The program may see what this transaction reads before it ends. So each later [`Intent::ReadGuarded`] of this
-    /// process must see its pending commits, too, until it commits. A guarded transaction reveals nothing until its
-    /// first write.
-    pub fn reveal(&self) {
-        if let (Guard::Off, Some(lock), Some(_)) = (self.guard, self.lock, &self.read_dependency) {
-            self.pages.reveal(lock);
-        }
     }
 
     /// Whether a guarded transaction must [settle](Connection::settle) before it reads these bytes.
     pub fn is_undecided(&self, bytes: Range<u64>) -> bool {
-        let (Guard::On, Ok(View { pin, tip, .. })) = (self.guard, self.view()) else { return false };
+        let (true, Ok(View { pin, tip, .. })) = (self.is_guarded, self.view()) else { return false };
         if bytes.is_empty() || mutant!(PendingBytesNotAwaited) {
             return false;
         }
@@ -211,31 +195,53 @@ impl Connection {
         is_new || block::pieces(bytes.start, (bytes.end - bytes.start) as usize).any(is_changed)
     }
 
-    /// Waits for the pending commits of a guarded transaction. Returns false if they are lost. It then goes on as a
-    /// reader of the committed version, which has the same bytes wherever the transaction has asked so far.
-    pub async fn settle(&mut self) -> bool {
-        let (Guard::On, Some(outcome)) = (self.guard, self.read_dependency.clone()) else { return true };
+    /// Waits for the pending commits that the transaction builds on. If they are lost, it has also lost the write lock,
+    /// and each further call fails, too.
+    pub async fn settle(&mut self) -> Result<(), PageError> {
+        let Some(outcome) = self.read_dependency.clone() else { return Ok(()) };
         if let Some(lock) = self.lock {
             self.pages.writers_then(Host::lend_thread_to_sender, |writers, _| writers.await_pending(lock));
         }
-        let is_committed = outcome.wait().await.is_ok();
-        self.read_dependency = None;
-        self.guard = if is_committed { Guard::Off } else { Guard::FellBack };
-        if !is_committed && let TransactionState::Reading(view) = &mut self.state {
-            view.tip = Tip::at(view.pin.head, view.pin.bytes);
-            self.seen = None;
-            self.release();
+        if let Err(error) = outcome.wait().await {
+            sometimes_if(self.is_guarded, Situation::AwaitedCommitLost);
+            self.read_dependency = Some(Answer::given(Err(error)));
+            self.has_lost_base = true;
+            return Err(PageError::BaseLost);
         }
-        is_committed
+        self.read_dependency = None;
+        self.is_guarded = false;
+        Ok(())
+    }
+
+    /// Whether a call of [`Connection::settle`] has failed in this transaction.
+    pub fn has_lost_base(&self) -> bool {
+        self.has_lost_base
+    }
+
+    /// Lets a guarded transaction [settle](Connection::settle), before work that cannot ask for each of its reads.
+    pub async fn lift_guard(&mut self) -> Result<(), PageError> {
+        sometimes_if(self.is_guarded, Situation::WholeFileAwaited);
+        if self.is_guarded { self.settle().await } else { Ok(()) }
+    }
+
+    /// The caller reads rows from these bytes.
+    pub fn note_rows(&mut self, bytes: Range<u64>) {
+        let (Some(_), Ok(View { tip, .. })) = (&self.read_dependency, self.view()) else { return };
+        let mut pieces = block::pieces(bytes.start, (bytes.end - bytes.start) as usize);
+        self.has_read_pending |= pieces.any(|piece| tip.blocks.contains_key(&piece.number));
+    }
+
+    /// Waits until the [rows](Connection::note_rows) that the transaction has read are committed or lost. A writer that
+    /// has met no pending block does not wait, so it can still share a Raft commit.
+    pub async fn settle_reads(&mut self) -> Result<(), PageError> {
+        let must_wait = self.has_read_pending && self.read_dependency.is_some() && !mutant!(PendingRowNotAwaited);
+        sometimes_if(must_wait, Situation::PendingRowAwaited);
+        if must_wait { self.settle().await } else { Ok(()) }
     }
 
     /// Takes the write lock if necessary, and allows writes. Fails with [`PageError::Outdated`] if another commit has
     /// come since the transaction began. After an error, the transaction can still read.
     pub async fn reserve(&mut self, times: LockTimes) -> Result<(), PageError> {
-        // The caller may have read some lost bytes without asking, such as SQLite's count of pages.
-        if self.guard == Guard::FellBack {
-            return Err(PageError::BaseLost);
-        }
         let Tip { id, bytes, .. } = self.view()?.tip;
         // `begin` may have taken the lock on a prediction. `confirm` fails if it was revoked since.
         let holds_lock = self.lock.is_some_and(|lock| self.pages.writers(|writers, _| writers.confirm(lock, times)));
@@ -247,7 +253,7 @@ impl Connection {
             // The connection has kept the lock after a commit. The new view includes that commit.
             self.state = TransactionState::Reading(self.view_of(kept)?);
         }
-        self.guard = Guard::Off;
+        self.is_guarded = false;
         self.enter(|view| TransactionState::Writing(view, Changes::new(bytes)));
         Ok(())
     }
@@ -404,7 +410,7 @@ impl Connection {
     pub async fn roll_back(&mut self) -> bool {
         self.enter(TransactionState::Reading);
         self.release();
-        if self.guard == Guard::On {
+        if self.is_guarded {
             return true;
         }
         let Some(outcome) = self.read_dependency.take() else { return true };
@@ -414,7 +420,7 @@ impl Connection {
     /// Like [`Connection::roll_back`], and ends the reads.
     pub async fn end(&mut self) -> bool {
         self.state = TransactionState::Idle;
-        if std::mem::replace(&mut self.guard, Guard::Off) == Guard::On {
+        if std::mem::take(&mut self.is_guarded) {
             self.read_dependency = None;
             self.seen = None;
         }

@@ -11,7 +11,7 @@ pub enum PageError {
     Busy,
     #[error("another transaction has committed since this one read: run it again, best with BEGIN IMMEDIATE")]
     Outdated,
-    /// A guarded transaction has begun on pending commits that have then failed.
+    /// The transaction has begun on pending commits that have then failed.
     #[error("a commit before this transaction has failed, as in a failover: run the transaction again")]
     BaseLost,
     #[error(

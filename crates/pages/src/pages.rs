@@ -5,7 +5,7 @@
 //!
 //! Lock order: `writers`, and then `versions`. Callers and the sender are woken only after both are released.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use slimcluster_core::Instant;
@@ -53,10 +53,9 @@ pub struct Pages {
     pub(crate) versions: Versions,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) cache_counts: Arc<CacheCounts>,
-    /// A new version appears only under this lock, so that the pending commits always fit the current version.
+    /// A new version appears only under this lock. It may be the commit of another process, while commits of this one
+    /// are still pending on an older version. The write lock is revoked then, so only its holder may combine the two.
     writers: Mutex<Writers>,
-    /// False only if no pending commit is revealed. Readers then need not lock `writers`.
-    may_have_revealed: AtomicBool,
 }
 
 /// The numbers of one process, for its metrics.
@@ -73,6 +72,9 @@ pub struct Figures {
     /// A writer of any process has waited for the present holder of the write lock.
     pub is_lock_awaited: bool,
     pub waiting_writers: u64,
+    pub pending_commits: u64,
+    /// The version on which the next writer of this process would build.
+    pub latest: CommitId,
     pub commits: u64,
     pub failed_commits: u64,
     /// The blocks of this process's large commit that the log has taken so far, and all its blocks.
@@ -91,7 +93,6 @@ impl Pages {
             checkpoints: Checkpoints::default(),
             cache_counts: Arc::default(),
             writers,
-            may_have_revealed: AtomicBool::new(false),
         })
     }
 
@@ -226,24 +227,6 @@ impl Pages {
         let mut writers = lock(&self.writers);
         let pin = self.versions.pin()?;
         writers.read_tip(holder).map(|(tip, outcome)| (pin, tip, outcome))
-    }
-
-    pub(crate) fn reveal(&self, holder: LockId) {
-        let mut writers = lock(&self.writers);
-        writers.reveal(holder);
-        self.may_have_revealed.store(true, Ordering::Release);
-    }
-
-    /// Like `view_of`, but only up to the latest revealed commit. `None` if no such commit is pending.
-    pub(crate) fn revealed_view(&self) -> Result<Option<(Pin, Tip, Answer)>, PageError> {
-        if !self.may_have_revealed.load(Ordering::Acquire) {
-            return Ok(None);
-        }
-        let mut writers = lock(&self.writers);
-        let pin = self.versions.pin()?;
-        let revealed = writers.watch_revealed();
-        self.may_have_revealed.store(revealed.is_some(), Ordering::Release);
-        Ok(revealed.map(|(tip, outcome)| (pin, tip, outcome)))
     }
 
     /// Makes `version` the current one, and tells the writers the *verdicts* of its batch: which commands were

@@ -24,9 +24,7 @@ impl DatabaseFile {
     /// still being replicated), so confirm even background tasks that only read.
     ///
     /// * The first statement is a query that was followed by a write in all of its recent runs (up to eight) on this
-    ///   node. Until its first write, the transaction normally waits for an in-flight commit before it reads a page of
-    ///   that commit. But while any confirmed code, even an unrelated request, runs for the same database on this node,
-    ///   it reads such pages without waiting.
+    ///   node, and any confirmed code runs for the same database on this node, even an unrelated request.
     /// * The first statement is an `INSERT`, `UPDATE` or `DELETE` that the node has not seen before, and turns out to
     ///   write only a temporary table.
     ///
@@ -34,7 +32,7 @@ impl DatabaseFile {
     /// [`Cause::Unknown`](crate::Cause::Unknown) if this node has meanwhile lost a commit that some transaction had
     /// read, or if the cluster has [failed a statement](DatabaseFile::without_failure_check). The result of `work` may
     /// be false then, and its own commits may have happened. With any other cause, the node could not catch up, and
-    /// `work` has not run.
+    /// `work` has not run. A success says nothing about the reads of a transaction whose commit has failed.
     pub async fn confirm<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
         // `run_request` waits for the pending commits. `outage` is set if the cluster has failed a statement meanwhile.
         let (answer, outage) = self.replica.run_request(self.reads, self.replica.watch_outages(work)).await?;

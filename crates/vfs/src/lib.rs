@@ -60,8 +60,11 @@ mod failure;
 mod feed;
 #[allow(unsafe_code)]
 mod ffi;
+#[cfg(test)]
+mod interleavings;
 #[cfg(feature = "http")]
 mod layer;
+mod mutants;
 mod optional_import;
 mod options;
 mod os;

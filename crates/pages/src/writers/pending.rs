@@ -18,8 +18,8 @@ use std::sync::Arc;
 use slimcluster_core::Instant;
 use slimcluster_core::situations::{Situation, sometimes_if};
 
+use super::Answers;
 use super::outgoing::{CommitGroup, PlannedCommand};
-use super::{Answers, LockId};
 use crate::answer::{Answer, Outcome};
 use crate::block::BlockMap;
 use crate::changes::{Blocks, Changes};
@@ -83,8 +83,6 @@ struct PendingTransaction {
     callers: Vec<Answer>,
     /// The transactions that have read it, and have not committed after it.
     readers: u32,
-    /// The file after this commit if a program may have seen it, and the first transaction that has revealed it.
-    revealed: Option<(Tip, LockId)>,
 }
 
 /// The part of the pending commits that one command carries.
@@ -137,8 +135,7 @@ impl PendingCommits {
         if let Some(last) = self.transactions.back_mut() {
             last.readers = last.readers.saturating_sub(1);
         }
-        let mut transaction =
-            PendingTransaction { id, changes, kind, queued: now, callers: Vec::new(), readers: 0, revealed: None };
+        let mut transaction = PendingTransaction { id, changes, kind, queued: now, callers: Vec::new(), readers: 0 };
         let answer = transaction.watch();
         self.transactions.push_back(transaction);
         answer
@@ -150,25 +147,6 @@ impl PendingCommits {
         let last = self.transactions.back_mut().filter(|last| last.id != self.base)?;
         last.readers += 1;
         Some(last.watch())
-    }
-
-    /// A program may see the tip from now on.
-    pub fn reveal(&mut self, holder: LockId) {
-        if let Some(last) = self.transactions.back_mut() {
-            last.revealed.get_or_insert_with(|| (self.tip.clone(), holder));
-        }
-    }
-
-    /// The holder commits, so its program waits for the tip before it goes on. Readers need not wait as well.
-    pub fn end_revealing(&mut self, holder: LockId) {
-        if let Some(last) = self.transactions.back_mut() {
-            last.revealed.take_if(|(_, first)| *first == holder);
-        }
-    }
-
-    /// The latest pending version that a program may have seen, and its future outcome.
-    pub fn watch_revealed(&mut self) -> Option<(Tip, Answer)> {
-        self.transactions.iter_mut().rev().find_map(|it| Some((it.revealed.as_ref()?.0.clone(), it.watch())))
     }
 
     /// The outcome of the last commit with readers.

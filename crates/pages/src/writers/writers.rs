@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use slimcluster_core::Instant;
 use slimcluster_core::health::SqlWrites;
-use slimcluster_core::situations::{Situation, sometimes};
+use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 
 use super::Answers;
 use super::in_flight::{CommandOutcome, InFlight};
@@ -102,17 +102,6 @@ impl Writers {
         self.lock.check(holder).map(|()| (self.latest(), self.pending.add_reader()))
     }
 
-    /// See [`Connection::reveal`](crate::Connection::reveal).
-    pub fn reveal(&mut self, holder: LockId) {
-        if self.lock.check(holder).is_ok() {
-            self.pending.reveal(holder);
-        }
-    }
-
-    pub fn watch_revealed(&mut self) -> Option<(Tip, Answer)> {
-        self.pending.watch_revealed()
-    }
-
     /// See [`Pages::confirm_reads`](crate::Pages::confirm_reads).
     pub fn watch_reads(&mut self) -> Option<Answer> {
         self.pending.watch_reads()
@@ -152,7 +141,6 @@ impl Writers {
             self.lock.release(holder);
         }
         held.inspect_err(|_| self.pending.failures += 1)?;
-        self.pending.end_revealing(holder);
         self.serial += 1;
         // A commit with a mark may combine the writes of several callers.
         self.token.on_shared(changes.mark.map_or(1, |mark| mark.callers));
@@ -245,6 +233,7 @@ impl Writers {
         // flight must wait for its own outcome: a snapshot may already contain it, and "not committed" would be false.
         let awaits_verdict = !matches!(self.in_flight.payload(), Payload::Nothing);
         if self.is_displaced() && awaits_verdict {
+            sometimes_if(ledger.head != self.pending.base, Situation::HeadMovedBesidePending);
             self.lock.revoke(PageError::Displaced);
         } else if self.is_displaced() {
             // This is also how a process without the token follows the head, and so builds on the latest commit later.
@@ -358,6 +347,8 @@ impl Writers {
             is_lock_held: self.lock.is_held(),
             is_lock_awaited: self.lock.is_awaited(),
             waiting_writers: self.lock.waiting() as u64,
+            pending_commits: self.pending.count() as u64,
+            latest: self.pending.tip.id,
             commits: self.pending.commits,
             failed_commits: self.pending.failures,
             staging: self.pending.staging(),

@@ -24,6 +24,7 @@ use super::hooks::Hooks;
 use super::owner::{LockRequester, Owner};
 use super::{pragmas, two_files};
 use crate::direct::DirectFile;
+use crate::mutants::mutant;
 use crate::replica::Replica;
 use crate::session::{Journal, Session, temporary};
 use crate::{Cause, Failure};
@@ -203,14 +204,25 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
         buffer.write_bytes(0, length);
         (File::of(file), slice::from_raw_parts_mut(buffer, length))
     };
-    file.call(SQLITE_IOERR, |content, _| {
+    file.call(SQLITE_IOERR, |content, owner| {
         let found = match content {
-            Content::Database(session) => session.read(offset as u64, buffer)?,
+            Content::Database(session) => read_database(session, owner, offset as u64, buffer)?,
             Content::Direct(file) => file.lock().read(offset as u64, buffer)?,
             Content::Journal(journal) | Content::Temporary(journal) => journal.read(offset as u64, buffer)?,
             Content::SuperJournal(..) => 0,
         };
         Ok(if found == length { SQLITE_OK } else { SQLITE_IOERR_SHORT_READ })
+    })
+}
+
+/// A read fails as `Busy` if its awaited commit is lost, so that a program's retry loop goes on. But after that code,
+/// SQLite may keep half of a write to a temporary table, and a backup tries the same read again. So those get an I/O
+/// error instead.
+fn read_database(session: &mut Session, owner: &Owner, offset: u64, buffer: &mut [u8]) -> Result<usize, Failure> {
+    let has_failed_before = session.has_lost_base();
+    session.read(offset, buffer).map_err(|failure| match failure.cause() {
+        Cause::Busy if has_failed_before || owner.runs_write() => Failure::new(Cause::Interrupted, failure),
+        _ => failure,
     })
 }
 
@@ -288,6 +300,10 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         }
         if needs_lock {
             let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
+            // An open cursor has kept the version of an earlier transaction, which may have pending commits.
+            if !may_read_pending && !hooks.is_in_transaction() && !mutant!(LoneWriteOnPending) {
+                session.settle()?;
+            }
             session.reserve(statement)?;
             hooks.has_failed_write.set(false);
             // An inferred migration is one that only its statements reveal. The trace hook then reports its pauses, in
@@ -309,12 +325,16 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     }
     file.call(SQLITE_IOERR, |content, owner| {
         let Content::Database(session) = content else { return Ok(SQLITE_OK) };
-        // After an early commit (`ffi/early_commit.rs`), a rollback leaves SQLite's cache different from the file. An
-        // error makes SQLite drop its cache, and end its open queries.
-        let code = if session.has_tried_early_commit() && level != SQLITE_LOCK_NONE { SQLITE_IOERR } else { SQLITE_OK };
         // Both calls fail if the transaction has read a pending commit that was then lost, or rolls back after an early
-        // commit.
+        // commit (`ffi/early_commit.rs`).
         let ended = if level == SQLITE_LOCK_NONE { session.end() } else { session.stop_writing() };
+        // In both cases, SQLite's cache differs from the file. An error makes SQLite drop its cache, and end its open
+        // queries.
+        let may_read_on = level != SQLITE_LOCK_NONE && !mutant!(CursorOutlivesLostCommit);
+        let code = match &ended {
+            Err(failure) if may_read_on => failure.code(SQLITE_IOERR),
+            _ => SQLITE_OK,
+        };
         // SQLite ignores the errors of a rollback, so the veto fails the statement instead. A statement that has failed
         // already keeps its cause.
         if let Err(failure) = ended

@@ -33,8 +33,10 @@ use libsqlite3_sys::*;
 use super::early_commit::{self, EarlyCommit};
 use super::file::File;
 use super::owner::{describe, running};
+use super::private_fields::has_violated_constraint;
 use super::veto::{self, Veto};
 use super::vfs::is_ours;
+use crate::mutants::mutant;
 use crate::replica::lock;
 use crate::session::{Session, TransactionTracker, WAIT_MIN, temporary};
 
@@ -66,6 +68,8 @@ pub(super) struct Hooks {
     pub has_failed_write: Cell<bool>,
     /// A file has failed the running statement.
     pub has_failed: Cell<bool>,
+    /// The connection has compiled a pragma about the whole file, which may run at any later time.
+    pub has_whole_file_work: Cell<bool>,
     /// This crate runs statements of its own, which the trace hook must ignore.
     runs_own_sql: Cell<bool>,
     transaction_tracker: RefCell<TransactionTracker>,
@@ -106,6 +110,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             is_migrating: Default::default(),
             has_failed_write: Default::default(),
             has_failed: Default::default(),
+            has_whole_file_work: Default::default(),
             runs_own_sql: Default::default(),
             transaction_tracker: Default::default(),
             adopted_at: Default::default(),
@@ -195,6 +200,11 @@ impl Hooks {
         self.has_trace() == Some(true) && self.veto.is_planned()
     }
 
+    /// Whether a pragma about the whole file could begin unseen, because the trace hook may be the program's.
+    pub fn may_miss_whole_file_work(&self) -> bool {
+        self.has_whole_file_work.get() && self.has_trace() != Some(true) && !mutant!(OwnTraceGuarded)
+    }
+
     /// Whether the trace hook is still this crate's. `None` if the callbacks of this SQLite cannot be read.
     fn has_trace(&self) -> Option<bool> {
         // SAFETY: see `Hooks`.
@@ -261,6 +271,15 @@ impl Hooks {
         self.veto.on_step();
         // SAFETY: the statement runs. These functions only read its fields.
         unsafe {
+            // A trace hook cannot return an error, so it interrupts the statement. Most pragmas never get this far,
+            // because SQLite compiles them again for each run (`ffi/pragmas.rs`).
+            if self.has_whole_file_work.get()
+                && !mutant!(WholeFileRunAtOnce)
+                && describe(statement).is_about_whole_file
+                && self.with_session(Session::before_whole_file_work).is_some_and(|waited| waited.is_err())
+            {
+                sqlite3_interrupt(self.connection);
+            }
             // Triggers, and the statements that SQLite runs within another one, come with a comment as their text.
             if sql != sqlite3_sql(statement) {
                 return;
@@ -332,6 +351,10 @@ impl Hooks {
             self.has_failed_write.set(true);
         }
         self.release_leaked_read_lock(statement);
+        // SAFETY: see `Hooks`. The statement lives during its event.
+        if unsafe { has_violated_constraint(statement) } && !mutant!(ViolationShownAtOnce) {
+            self.with_session(Session::on_violation);
+        }
         // After a failure in an inner statement, the outer one still runs. Its end updates the tracker.
         if !(self.has_failed.get() && self.is_inner(statement)) {
             self.track_transaction();

@@ -24,6 +24,7 @@
 //! |---|---|
 //! | SQLite runs automatic extensions for each connection | `ffi/hooks.rs` |
 //! | A connection stores its callbacks at fixed offsets | `ffi/private_fields.rs` |
+//! | A statement stores its result code at a fixed offset | `ffi/private_fields.rs` |
 //! | SQLite calls the progress handler once more before a step returns | `ffi/veto.rs` |
 //! | SQLite restarts a step if taking a lock returns `SQLITE_SCHEMA` | `ffi/veto.rs` |
 //! | `sqlite3_reset` of a halted statement works inside the progress handler | `ffi/veto.rs` |

@@ -15,7 +15,7 @@ use libsqlite3_sys::*;
 
 use super::hooks::Hooks;
 use super::vfs::is_ours;
-use crate::session::Statement;
+use crate::session::{Statement, StatementKind};
 
 #[derive(Default)]
 pub(super) struct Owner {
@@ -70,7 +70,11 @@ impl Owner {
             // The veto watches a write outside a transaction, to fail it if it reads a commit that is then lost.
             let watcher = self.hooks().filter(|hooks| is_autocommit_write && statement.has_sql() && hooks.can_veto());
             watcher.inspect(|hooks| hooks.veto.watch(requester));
-            LockRequester { statement, may_read_pending: statement.is_of_transaction || watcher.is_some() }
+            let may_read_pending = statement.is_of_transaction || watcher.is_some();
+            // A query could begin a guarded transaction, whose guard must see each start of work on the whole file.
+            let escapes_guard = statement.kind == StatementKind::Query
+                && (statement.is_about_whole_file || self.hooks().is_some_and(Hooks::may_miss_whole_file_work));
+            LockRequester { statement, may_read_pending: may_read_pending && !escapes_guard }
         }
     }
 
@@ -83,6 +87,11 @@ impl Owner {
     pub fn has_open_query(&self) -> bool {
         // SAFETY: the statement lives during this call. These functions only read fields.
         self.running().any(|it| unsafe { sqlite3_data_count(it) > 0 && sqlite3_stmt_readonly(it) != 0 })
+    }
+
+    pub fn runs_write(&self) -> bool {
+        // SAFETY: the statement lives during this call. This function only reads a field.
+        self.running().any(|statement| unsafe { sqlite3_stmt_readonly(statement) == 0 })
     }
 
     /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit. That is so
@@ -138,7 +147,7 @@ pub(super) unsafe fn describe(statement: *mut sqlite3_stmt) -> Statement {
     unsafe {
         let sql = sqlite3_sql(statement);
         if sql.is_null() {
-            return Statement::of_blob();
+            return Statement::default();
         }
         let is_in_transaction = sqlite3_get_autocommit(sqlite3_db_handle(statement)) == 0;
         Statement::new(CStr::from_ptr(sql).to_bytes(), sqlite3_stmt_readonly(statement) != 0, is_in_transaction)

@@ -6,6 +6,9 @@ use std::sync::atomic::Ordering;
 use libsqlite3_sys::*;
 
 use super::file::File;
+use crate::Failure;
+use crate::mutants::mutant;
+use crate::session::{Session, is_whole_file_pragma};
 
 const EXCLUSIVE: &CStr =
     c"locking_mode=EXCLUSIVE cannot work, because other nodes use this database too: remove the pragma";
@@ -30,15 +33,28 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
     if is(*name, c"page_count") && file.owner.hooks().is_some_and(|hooks| hooks.early.wants_first_page.get()) {
         return give(SQLITE_OK, c"1");
     }
+    // SAFETY: see above.
+    if !name.is_null() && is_whole_file_pragma(unsafe { CStr::from_ptr(*name) }.to_bytes()) {
+        file.owner.hooks().inspect(|hooks| hooks.has_whole_file_work.set(true));
+        if let Some(Err(failure)) =
+            file.session().filter(|_| !mutant!(WholeFileCompiledAtOnce)).map(Session::before_whole_file_work)
+        {
+            return give(failure.code(SQLITE_CANTOPEN), &text_of(&failure));
+        }
+    }
     // A pool asks whether it must replace this connection, because the schema has changed since it was opened.
     if is(*name, c"slimcluster_same_schema")
         && let Some(Err(failure)) = file.session().map(|session| session.check_same_schema())
     {
-        return give(failure.code(SQLITE_CANTOPEN), &CString::new(failure.to_string()).unwrap_or_default());
+        return give(failure.code(SQLITE_CANTOPEN), &text_of(&failure));
     }
     // The mode stays the same, but `ffi/wal_answers.rs` will report the one that the program has asked for.
     if is(*name, c"journal_mode") && !value.is_null() {
         file.session().inspect(|session| session.replica.wants_wal.store(is(*value, c"wal"), Ordering::Relaxed));
     }
     SQLITE_NOTFOUND
+}
+
+fn text_of(failure: &Failure) -> CString {
+    CString::new(failure.to_string()).unwrap_or_default()
 }

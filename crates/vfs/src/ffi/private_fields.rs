@@ -10,12 +10,30 @@
 //! The self-test sets each callback, finds it in memory, and verifies that it disappears when unset. If the test fails,
 //! the VFS logs a warning and uses the slow path (see `ffi/mod.rs`).
 //!
+//! # Assumption: a statement stores its result code at a fixed offset
+//!
+//! A statement that violates a constraint must wait before its program sees the error. Only the trace hook runs then,
+//! and SQLite publishes the code after that hook. So the VFS reads `Vdbe::rc` from the statement's private memory.
+//!
+//! The self-test finds the codes of two different violations at the same offset. If it fails, the VFS logs a warning,
+//! and no violation waits. Another connection may then miss the conflicting row until the transaction has ended.
+//!
 //! `ffi/wal_answers.rs` describes the other use of private memory, which changes a result value.
 
 use std::ffi::{CStr, c_int, c_uint, c_void};
 use std::ptr;
+use std::sync::OnceLock;
 
 use libsqlite3_sys::*;
+
+/// `SQLITE_CONSTRAINT_UNIQUE` and `SQLITE_CONSTRAINT_ROWID`, with a statement that gives each in the self-test.
+const VIOLATIONS: [(c_int, &CStr); 2] =
+    [(2067, c"INSERT INTO t VALUES (1)"), (2579, c"INSERT INTO t (rowid) VALUES (1)")];
+/// The search for the result code ends after this many integers. A statement is larger in each version of SQLite.
+const RESULT_CODE_AT_MAX: usize = 40;
+
+/// The offset of the result code within a statement, in integers.
+static RESULT_CODE_AT: OnceLock<usize> = OnceLock::new();
 
 /// The places of three callbacks in a connection, in words. SQLite can set each of them, but cannot tell which one is
 /// set. A program may replace ours at any time, and we must neither rely on a lost one nor replace the program's.
@@ -77,6 +95,42 @@ impl Slot {
         // SAFETY: all connections have the same size.
         unsafe { connection.cast::<usize>().add(self.0).read() }
     }
+}
+
+/// The self-test of [`has_violated_constraint`]. Returns whether it has passed.
+///
+/// # Safety
+/// The connection is open, and no other thread knows it. It has a table `t (a UNIQUE)` whose first row is 1.
+pub(super) unsafe fn find_result_code(connection: *mut sqlite3) -> bool {
+    // SAFETY: see above. The statement lives until the end of the search, which ends at the code.
+    let find = |(code, sql): (c_int, &CStr)| unsafe {
+        let mut statement = ptr::null_mut();
+        sqlite3_prepare_v2(connection, sql.as_ptr(), -1, &mut statement, ptr::null_mut());
+        let has_failed = sqlite3_step(statement) & 0xff == SQLITE_CONSTRAINT;
+        let found = (0..RESULT_CODE_AT_MAX).find(|at| has_failed && integer_of(statement, *at) == code);
+        sqlite3_finalize(statement);
+        found
+    };
+    match VIOLATIONS.map(find) {
+        [Some(first), Some(second)] if first == second => *RESULT_CODE_AT.get_or_init(|| first) == first,
+        _ => false,
+    }
+}
+
+/// Whether the statement ends with `SQLITE_CONSTRAINT`. Always false if the self-test has failed.
+///
+/// # Safety
+/// The caller runs within the trace event of the statement's end.
+pub(super) unsafe fn has_violated_constraint(statement: *mut sqlite3_stmt) -> bool {
+    // SAFETY: see above. All statements have the same layout.
+    RESULT_CODE_AT.get().is_some_and(|at| unsafe { integer_of(statement, *at) } & 0xff == SQLITE_CONSTRAINT)
+}
+
+/// # Safety
+/// The statement lives, and `at` is below `RESULT_CODE_AT_MAX`.
+unsafe fn integer_of(statement: *mut sqlite3_stmt, at: usize) -> c_int {
+    // SAFETY: see above.
+    unsafe { statement.cast::<c_int>().add(at).read() }
 }
 
 /// Replaces the text in the first column of the present row. Returns whether SQLite now gives the new text.

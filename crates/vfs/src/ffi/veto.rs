@@ -41,11 +41,14 @@ use slimcluster::log;
 
 use super::Handle;
 use super::owner::statements;
-use super::private_fields::Callbacks;
+use super::private_fields::{Callbacks, find_result_code};
 
 /// The handler would slow a scan by up to a half. So it gets a long interval, which switches it off for the rest of the
 /// step, after this many instructions without a row.
 const CALLS_MAX: u32 = 2_000;
+
+const NO_RESULT_CODE: &str = "this SQLite hides the result code of a statement, so after a duplicate key, other \
+                              connections may miss that row until the transaction has ended";
 
 /// Set only if the linked SQLite has passed the probe.
 static CALLBACKS: OnceLock<Callbacks> = OnceLock::new();
@@ -72,7 +75,7 @@ pub(super) fn callbacks() -> Option<&'static Callbacks> {
     CALLBACKS.get()
 }
 
-/// Tests on a database in memory that the veto works with the linked SQLite.
+/// Tests on a database in memory that the veto works with the linked SQLite, and that its result codes can be read.
 pub(super) fn probe_linked_sqlite() {
     let probe = || {
         let handle = Handle::open(":memory:".as_ref(), SQLITE_OPEN_READWRITE).ok()?;
@@ -80,6 +83,9 @@ pub(super) fn probe_linked_sqlite() {
         let veto = Veto::new(handle.0);
         // SAFETY: the connection is this function's own, and runs no statement after `veto` is dropped.
         unsafe {
+            if !find_result_code(handle.0) {
+                log!(WARN, "{NO_RESULT_CODE}");
+            }
             let callbacks = Callbacks::find(handle.0)?;
             veto.set_interval(1);
             let is_vetoed = |sql: &CStr| {

@@ -71,6 +71,11 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
         if let Poll::Ready(done) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
             return done;
         }
+        #[cfg(test)]
+        super::seams::before_wait(Box::new({
+            let signal = Arc::clone(&signal);
+            move || *lock(&signal.is_woken)
+        }));
         let woken = signal.changed.wait_while(lock(&signal.is_woken), |is_woken| !*is_woken);
         *woken.unwrap_or_else(PoisonError::into_inner) = false;
     }

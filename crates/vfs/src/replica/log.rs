@@ -58,6 +58,8 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
 
     fn catch_up(&self, reads: Reads) -> Outcome<'_, ReadError> {
         Box::pin(async move {
+            #[cfg(test)]
+            let _catching_up = super::seams::CatchingUp::begin();
             let reader = match reads {
                 Reads::Linearizable | Reads::PerRequest => self.latest().await,
                 Reads::Leased => self.latest_leased().await,
@@ -72,7 +74,11 @@ impl<M: DiskStateMachine<Command: From<Command>>> AnyOnDisk for OnDisk<M> {
     }
 
     fn applied(&self) -> Outcome<'_, ReadError> {
-        Box::pin(async move { self.applied().await.map(drop) })
+        Box::pin(async move {
+            #[cfg(test)]
+            let _catching_up = super::seams::CatchingUp::begin();
+            self.applied().await.map(drop)
+        })
     }
 
     #[cfg(feature = "http")]

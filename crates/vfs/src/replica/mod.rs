@@ -11,7 +11,7 @@
 //!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
 //! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `outages` (the failures that a request
-//! must not hide), `folder`, `rewrite`, `metrics`.
+//! must not hide), `folder`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;
 mod folder;
@@ -23,6 +23,8 @@ mod outages;
 mod replica;
 mod requests;
 mod rewrite;
+#[cfg(test)]
+pub(crate) mod seams;
 mod sender;
 mod signals;
 mod tasks;

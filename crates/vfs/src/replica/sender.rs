@@ -91,6 +91,10 @@ impl Sender {
     }
 
     fn send_next(&self, unpolled: &mut UnpolledSubmissions) {
+        #[cfg(test)]
+        if self.replica.signals.manual_clock.now().is_some() {
+            return;
+        }
         let Some(command) = self.replica.pages.poll_command() else { return };
         // A *marked* command is one that a `Database` of `slimcluster-sqlite` submits with its own function. Its caller
         // needs the result, so it gets a task at once.

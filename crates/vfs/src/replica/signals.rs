@@ -22,6 +22,8 @@ pub(super) struct Signals {
     pub checkpoint: Notify,
     /// The last commit that readers see, for live feeds.
     pub head: watch::Sender<CommitId>,
+    #[cfg(test)]
+    pub manual_clock: super::seams::ManualClock,
 }
 
 impl Signals {
@@ -33,12 +35,18 @@ impl Signals {
             commands: Notify::new(),
             checkpoint: Notify::new(),
             head: Default::default(),
+            #[cfg(test)]
+            manual_clock: Default::default(),
         })
     }
 }
 
 impl Host for Signals {
     fn now(&self) -> Instant {
+        #[cfg(test)]
+        if let Some(now) = self.manual_clock.now() {
+            return now;
+        }
         Instant::ZERO + self.began.elapsed()
     }
 

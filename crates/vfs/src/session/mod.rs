@@ -47,6 +47,7 @@
 //! | `RETURNING` commits before its first row, if it can | the driver ignores the commit's error | `writing` |
 //! | A failed transaction stays failed | its later statements commit one by one | `transaction_tracker` |
 //! | A lost commit empties SQLite's page cache | the connection reads rows that do not exist | `page_file` |
+//! | A violation of a constraint waits for pending rows | another connection misses the row | `session` |
 //! | No writer reads a pending change of the schema | a lost schema stays cached | `writing` |
 //!
 //! The early commit of `RETURNING` is best effort: `ffi/early_commit.rs` has its conditions. Without it, the statement
@@ -78,6 +79,6 @@ pub(crate) use page_file::{Header, PageFile};
 pub(crate) use same_schema::Schemas;
 pub use schema_watch::schema_may_have_changed;
 pub(crate) use session::{Purpose, Session, WAIT_MIN};
-pub(crate) use statement::{Statement, without_comments};
+pub(crate) use statement::{Statement, StatementKind, is_whole_file_pragma, without_comments};
 pub(crate) use transaction_tracker::TransactionTracker;
 pub(crate) use write_predictor::WritePredictor;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use slimcluster_pages::{CachedBlock, CommitId, Connection, Pages};
 
 use super::zero_copy::ZeroCopyPolicy;
+use crate::mutants::mutant;
 use crate::replica::{Replica, Rewrite, TransactionStart, block_on};
 use crate::{Cause, Failure};
 
@@ -21,8 +22,6 @@ const JOURNAL_MODE: Range<usize> = 18..20;
 const CHANGE_COUNTERS: Range<usize> = 24..40;
 const PAGE_COUNT: usize = 28;
 const FREE_PAGES: usize = 36;
-/// The count of pages, and the start and length of the list of free pages.
-const LAYOUT: Range<usize> = PAGE_COUNT..40;
 const SCHEMA_COOKIE: Range<usize> = 40..44;
 /// Not zero with `auto_vacuum`.
 const LAST_ROOT_PAGE: usize = 52;
@@ -46,9 +45,6 @@ pub(crate) struct PageFile {
     zero_copy: ZeroCopyPolicy,
     /// The header that SQLite has last read or written.
     header: Option<[u8; HEADER_BYTES]>,
-    /// The transaction has read the `LAYOUT` of a commit that is lost, and it does not fit the committed pages. A
-    /// backup would be corrupt, and `integrity_check` would raise a false alarm. So all further reads fail.
-    pub has_lost_layout: bool,
 }
 
 impl PageFile {
@@ -61,7 +57,6 @@ impl PageFile {
             rewrite: None,
             zero_copy: ZeroCopyPolicy::NONE,
             header: None,
-            has_lost_layout: false,
         }
     }
 
@@ -80,16 +75,13 @@ impl PageFile {
             return Ok(buffer.len());
         }
         let end = offset + buffer.len() as u64;
-        if CONTENT.iter().any(|part| self.connection.is_undecided(offset.max(part.start)..end.min(part.end))) {
-            let pending = Header::of(&self.connection)?;
-            // If the pending commits are lost, reads go on, and a write gets `BUSY`.
-            if !block_on(self.connection.settle()) && offset > 0 {
-                self.has_lost_layout = Header::of(&self.connection)?.0[LAYOUT] != pending.0[LAYOUT];
-            }
+        let is_undecided = |part: &Range<u64>| self.connection.is_undecided(offset.max(part.start)..end.min(part.end));
+        if CONTENT.iter().any(is_undecided) && !mutant!(PendingPageRead) {
+            block_on(self.connection.settle()).map_err(Failure::of)?;
         }
-        if self.has_lost_layout {
-            let reason = "the transaction began on a commit of this node that has then failed: run it again";
-            return Err(Failure::new(Cause::Interrupted, reason));
+        // Each commit changes the first page. Its only rows are those of the schema, whose changes are hidden.
+        if offset > 0 {
+            self.connection.note_rows(offset..end);
         }
         let length = self.connection.read(offset, buffer).map_err(Failure::of)?;
         if offset == 0 {
@@ -100,7 +92,7 @@ impl PageFile {
 
     /// A block of the shared cache that SQLite may use without a copy, if there is one.
     pub fn lend(&mut self, number: u32) -> Option<Arc<CachedBlock>> {
-        if !self.has_lost_layout && self.zero_copy.allow(number) { self.connection.cached(number) } else { None }
+        if self.zero_copy.allow(number) { self.connection.cached(number) } else { None }
     }
 
     /// Whether this write brings another schema or page size.

@@ -129,7 +129,6 @@ impl Session {
             self.migration = None;
             block_on(self.file.connection.end());
         })?;
-        self.reveal(statement);
         // A transaction that only reads does not keep an inferred migration lock from ending.
         self.migration.iter_mut().for_each(MigrationTransaction::on_reading);
         // For the metric of the oldest open transaction.
@@ -153,7 +152,6 @@ impl Session {
         let attempt = first.unwrap_or_else(|| self.attempt(statement));
         let times = self.times(attempt);
         block_on(self.file.connection.reserve(times)).map_err(|error| self.on_lock_error(attempt, error))?;
-        self.reveal(statement);
         self.file.rewrite = statement.is_vacuum.then(|| self.replica.begin_vacuum());
         self.write_state =
             WriteState::Writing(if self.purpose == Purpose::Import { Kind::Import } else { Kind::Ordinary });
@@ -215,19 +213,37 @@ impl Session {
         let Some(transaction) = self.transaction.take() else { return Ok(()) };
         let stopped = self.stop_writing();
         // The next transaction with the same first statement is predicted by whether this one has written.
-        self.replica.predictor.learn(transaction.first.statement, transaction.writer);
+        // After a lost commit, it may have had no chance to write.
+        if transaction.writer.is_some() || !self.has_lost_base() {
+            self.replica.predictor.learn(transaction.first.statement, transaction.writer);
+        }
         self.file.start.set(None);
         self.file.rewrite = None;
-        self.file.has_lost_layout = false;
         self.migration = None;
         stopped.and(check_reads(block_on(self.file.connection.end())))
     }
 
-    /// A statement outside a transaction reveals nothing, because it returns only after the commits that it has read.
-    fn reveal(&self, statement: Statement) {
-        if statement.is_of_transaction {
-            self.file.connection.reveal();
-        }
+    /// Waits for the pending commits that the transaction builds on. Fails with `BUSY` if they are lost.
+    pub fn settle(&mut self) -> Result<(), Failure> {
+        block_on(self.file.connection.settle()).map_err(Failure::of)
+    }
+
+    /// Whether the transaction has waited for pending commits that are lost.
+    pub fn has_lost_base(&self) -> bool {
+        self.file.connection.has_lost_base()
+    }
+
+    /// A statement has violated a constraint, perhaps because of a pending row. Its program may now look for that row
+    /// through another connection, before it has rolled back.
+    pub fn on_violation(&mut self) {
+        // If the commit is lost, this transaction cannot commit either.
+        let _ = block_on(self.file.connection.settle_reads());
+    }
+
+    /// A guard covers neither the header's counts of pages, nor work that hides the error of a read. So such work waits
+    /// at its start, where it can still fail.
+    pub fn before_whole_file_work(&mut self) -> Result<(), Failure> {
+        block_on(self.file.connection.lift_guard()).map_err(Failure::of)
     }
 
     /// The earlier attempt, if SQLite's busy handler repeats this statement.
@@ -300,12 +316,6 @@ impl Session {
         {
             intent = Intent::WriteSettled;
         }
-        // A local read must not wait for a majority. `integrity_check` would report a failed wait as damage.
-        let is_guarded = self.reads != Reads::Local && statement.may_look_up_rows;
-        let reader = if is_guarded { Intent::ReadGuarded } else { Intent::Read };
-        if intent == Intent::Read {
-            intent = reader;
-        }
         let mut times = self.times(first);
         times.hold_max = times.hold_max.min(HOLD_WITHOUT_WRITE);
         if intent == Intent::MayWrite {
@@ -321,8 +331,8 @@ impl Session {
                 Err(PageError::Unavailable(_)) if self.migration.is_some() && may_wait(&replica, first).await => {}
                 // This node can read, but not write. The prediction may be wrong, so the transaction begins as a
                 // reader. If it does write, it gets the same error then.
-                Err(error) if self.can_only_read(&error) && intent != reader && intent != Intent::Write => {
-                    intent = reader;
+                Err(error) if self.can_only_read(&error) && !matches!(intent, Intent::Read | Intent::Write) => {
+                    intent = Intent::Read;
                 }
                 Err(error) => return Err(self.on_lock_error(first, error)),
             }
@@ -369,7 +379,7 @@ impl Session {
 
     /// After `BUSY`, remembers the attempt for a retry by SQLite's busy handler.
     fn on_lock_error(&mut self, attempt: Attempt, error: PageError) -> Failure {
-        if matches!(error, PageError::Busy | PageError::Outdated | PageError::BaseLost) {
+        if matches!(error, PageError::Busy | PageError::Outdated) {
             self.refused = Some(attempt);
             // If the busy handler now sleeps, that sleep becomes waiting time in the queue.
             busy_handler::expect_sleep();

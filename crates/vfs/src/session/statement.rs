@@ -7,7 +7,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The tables in which sqlx, diesel, sea-orm and refinery record migrations end like this.
 const HISTORY_TABLES: [&str; 2] = ["_migrations", "_schema_history"];
-/// These pragmas describe the whole file, and look up no rows.
+/// These pragmas return the header's counts of pages, or hide the error of a read. `sqlite3_serialize` does both, and
+/// begins with `page_count`.
 const WHOLE_FILE_PRAGMAS: [&str; 4] = ["integrity_check", "quick_check", "page_count", "freelist_count"];
 /// A statement names its table within this many bytes. The rest may be large, and holds the user's data.
 const HEAD_BYTES: usize = 96;
@@ -25,8 +26,8 @@ pub(crate) struct Statement {
     /// Its text has a `*`, so the schema may decide which columns it returns.
     pub has_star: bool,
     pub is_vacuum: bool,
-    /// It is no check, measurement or copy of the whole file.
-    pub may_look_up_rows: bool,
+    /// It is one of the `WHOLE_FILE_PRAGMAS`.
+    pub is_about_whole_file: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +62,6 @@ impl Statement {
         };
         let is_about_migrations =
             if begins(&"pragma") { names(&"user_version") } else { !is_read_only && HISTORY_TABLES.iter().any(names) };
-        let is_pragma = begins(&"pragma") || names(&"pragma_");
         Statement {
             hash: xxh3_64_with_seed(sql, is_in_transaction.into()),
             kind,
@@ -69,13 +69,8 @@ impl Statement {
             is_of_transaction: is_in_transaction || begins(&"begin"),
             has_star: text.contains(&b'*'),
             is_vacuum: kind == StatementKind::Other && begins(&"vacuum"),
-            may_look_up_rows: !(begins(&"vacuum") || is_pragma && WHOLE_FILE_PRAGMAS.iter().any(names)),
+            is_about_whole_file: begins(&"pragma") && WHOLE_FILE_PRAGMAS.iter().any(names),
         }
-    }
-
-    /// The statement behind `sqlite3_blob_open`, which has no SQL.
-    pub fn of_blob() -> Self {
-        Statement { may_look_up_rows: true, ..Statement::default() }
     }
 
     pub fn has_sql(self) -> bool {
@@ -86,6 +81,10 @@ impl Statement {
     pub fn records_migration(self) -> bool {
         self.is_about_migrations && matches!(self.kind, StatementKind::Change | StatementKind::Other)
     }
+}
+
+pub(crate) fn is_whole_file_pragma(name: &[u8]) -> bool {
+    WHOLE_FILE_PRAGMAS.iter().any(|pragma| name.eq_ignore_ascii_case(pragma.as_bytes()))
 }
 
 /// Skips everything at the beginning that SQLite skips: spaces, comments, semicolons and a byte order mark.
@@ -126,20 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn only_work_on_the_whole_file_looks_up_no_rows() {
-        for (sql, may_look_up_rows) in [
-            ("SELECT page_count FROM quick_checkouts", true),
-            ("PRAGMA table_list", true),
-            ("PRAGMA main.integrity_check", false),
-            ("PRAGMA \"main\".page_count", false),
-            ("SELECT * FROM pragma_quick_check", false),
-            ("VACUUM INTO 'copy'", false),
+    fn only_some_pragmas_are_about_the_whole_file() {
+        for (sql, is_about_whole_file) in [
+            ("SELECT page_count FROM quick_checkouts", false),
+            ("PRAGMA table_list", false),
+            ("/* check */ pragma main.Integrity_Check", true),
+            ("PRAGMA \"main\".page_count", true),
         ] {
-            for is_in_transaction in [false, true] {
-                let statement = Statement::new(sql.as_bytes(), !sql.starts_with("VACUUM"), is_in_transaction);
-                assert_eq!(statement.may_look_up_rows, may_look_up_rows, "{sql}");
-            }
+            assert_eq!(Statement::new(sql.as_bytes(), true, true).is_about_whole_file, is_about_whole_file, "{sql}");
         }
-        assert!(!Statement::default().may_look_up_rows);
     }
 }

@@ -54,11 +54,6 @@ impl Session {
         !matches!(self.write_state, WriteState::Reading)
     }
 
-    /// Whether the cache of SQLite may differ from the file after a rollback.
-    pub fn has_tried_early_commit(&self) -> bool {
-        !matches!(self.write_state, WriteState::Reading | WriteState::Writing(_))
-    }
-
     /// Whether a failure can no longer lose a write of the program: the early commit has succeeded, and none has
     /// followed.
     pub fn has_committed_all(&mut self) -> bool {

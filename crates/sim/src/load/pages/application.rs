@@ -13,7 +13,6 @@ use slimcluster_core::io::RequestId;
 use slimcluster_core::{Instant, LogId};
 use slimcluster_pages::{BLOCK_BYTES, BlockCache, Host, PageError, Pages};
 
-use super::model::Header;
 use super::{Model, PageParameters};
 
 pub(super) struct Application {
@@ -35,8 +34,8 @@ pub(super) struct Application {
     /// When the last commit and the last linearizable read began that have succeeded.
     pub served: [Cell<Option<u64>>; 2],
     pub open_transactions: Cell<usize>,
-    /// The last version that a writer has revealed since the last commit, and the number of failed commits then.
-    pub revealed: Cell<Option<(Header, u64)>>,
+    /// The transactions that wait for a pending commit on which they build.
+    pub settling: Cell<usize>,
     /// The rounds of linearizable reads, by their callers.
     pub rounds: RefCell<BTreeMap<usize, Round>>,
     /// Since when each caller has waited for the write lock.
@@ -68,6 +67,13 @@ impl Application {
             Poll::Pending
         })
         .await;
+    }
+
+    pub async fn settle<T>(&self, wait: impl Future<Output = T>) -> T {
+        self.settling.update(|count| count + 1);
+        let outcome = wait.await;
+        self.settling.update(|count| count - 1);
+        outcome
     }
 
     /// Waits until the replica has every commit that was acknowledged before.

@@ -19,12 +19,13 @@ use crate::run::parameters::log_uniform;
 
 /// The writers look at their deadlines every 25 ms.
 const HOLD_PRECISION: Duration = Duration::from_millis(25);
-const INTENTS: [Intent; 10] = [
+const INTENTS: [Intent; 11] = [
     Intent::Read,
-    Intent::ReadGuarded,
+    Intent::Read,
     Intent::MayWrite,
     Intent::WriteSettled,
     Intent::WriteCaughtUp,
+    Intent::WriteGuarded,
     Intent::WriteGuarded,
     Intent::WriteGuarded,
     Intent::Write,
@@ -43,7 +44,7 @@ pub(super) struct Caller {
     header: Header,
     /// The file as the transaction must see it.
     expected: Content,
-    /// Set until the first write of a guarded transaction.
+    /// Set until the first write of a guarded transaction, or until it lifts its guard.
     guard: Option<Guard>,
 }
 
@@ -51,7 +52,6 @@ pub(super) struct Caller {
 struct Guard {
     /// The oldest commit that the transaction may read.
     floor: usize,
-    has_fallen_back: bool,
 }
 
 /// The early end of a transaction.
@@ -143,8 +143,11 @@ impl Caller {
         let lost_before = self.application.pages.lost_reads();
         self.begin(intent, is_linearizable).await?;
         self.read().await?;
-        let is_reader = matches!(intent, Intent::Read | Intent::ReadGuarded);
+        let is_reader = intent == Intent::Read;
         self.linger(if is_reader { 6 } else { 100 }).await?;
+        if self.rng.chance(1, 4) {
+            self.work_on_whole_file().await?;
+        }
         if self.rng.chance(1, if is_reader || intent == Intent::MayWrite { 2 } else { 6 }) {
             return self.answer_without_commit(lost_before).await;
         }
@@ -158,6 +161,21 @@ impl Caller {
             }
         }
         Ok(())
+    }
+
+    /// A guarded transaction reads everything without asking, the header included.
+    async fn work_on_whole_file(&mut self) -> Result<(), Abort> {
+        let Some(Guard { floor }) = self.guard else { return Ok(()) };
+        self.application.settle(self.connection.lift_guard()).await?;
+        self.guard = None;
+        self.application.model.borrow_mut().on_read(self.header, Some(floor))?;
+        compare(&self.connection, &self.expected)
+    }
+
+    /// A writer shows its program the rows that it has read, as a duplicate key does. Readers must then find them.
+    async fn show_rows(&mut self) -> Result<(), Abort> {
+        self.application.settle(self.connection.settle_reads()).await?;
+        Ok(self.application.model.borrow().on_certain_read("a shown row is committed", &self.cache, 0)?)
     }
 
     /// The program acts on its reads: after a rollback, or while the transaction is still open.
@@ -182,7 +200,6 @@ impl Caller {
         let number = self.number;
         let began = application.now.get();
         let floor = application.model.borrow().floor;
-        let revealed = application.revealed.get();
         let catch_up = async { if is_linearizable { application.catch_up(number).await } else { Ok(()) } };
         if intent == Intent::Write {
             application.waiters.borrow_mut().insert(number, times.since);
@@ -194,6 +211,13 @@ impl Caller {
         if must_refuse && intent == Intent::Write && (begun.is_ok() || application.now.get() > began) {
             return Err(Violation::of("a slow writer is refused at once", format!("it gets {begun:?}")).into());
         }
+        if intent == Intent::Read && !is_linearizable && application.now.get() > began {
+            return Err(Violation::of("a reader waits for no commit", format!("it gets {begun:?}")).into());
+        }
+        sometimes_if(
+            intent == Intent::Read && application.pages.figures().pending_commits > 0,
+            Situation::ReadBesidePending,
+        );
         if !begun? {
             self.cache.clear();
         }
@@ -204,19 +228,8 @@ impl Caller {
         }
         let mut model = application.model.borrow_mut();
         self.expected = model.content(header)?;
-        let guard = Guard { floor: if is_linearizable { floor } else { 0 }, has_fallen_back: false };
-        self.guard = if matches!(intent, Intent::ReadGuarded | Intent::WriteGuarded) { Some(guard) } else { None };
-        // The promise ends if the revealing transaction commits while the reader still catches up.
-        if let (Intent::ReadGuarded, Some((seen, failures))) = (intent, revealed)
-            && application.revealed.get() == revealed
-            && header.counter < seen.counter
-            && failures == application.pages.figures().failed_commits
-        {
-            return Err(Violation::of("a reader sees revealed commits", format!("{header:?} after {seen:?}")).into());
-        }
-        if intent == Intent::WriteCaughtUp {
-            self.reveal();
-        }
+        let guard = Guard { floor: if is_linearizable { floor } else { 0 } };
+        self.guard = if intent == Intent::WriteGuarded { Some(guard) } else { None };
         if self.guard.is_some() || matches!(intent, Intent::Write | Intent::WriteCaughtUp) {
             return Ok(model.on_built_upon(header)?);
         }
@@ -227,26 +240,22 @@ impl Caller {
     async fn reserve(&mut self) -> Result<(), Abort> {
         let times = self.times();
         let reserved = self.connection.reserve(times).await;
-        if reserved.is_ok()
-            && let Some(guard) = self.guard.take()
-        {
-            if guard.has_fallen_back {
-                return Err(Violation::of("no write on a lost header", format!("at {:?}", self.header)).into());
-            }
-            self.reveal();
+        if reserved.is_ok() {
+            self.guard = None;
+        }
+        // The log may still have accepted a commit that this process had given up.
+        if reserved.is_ok() && self.connection.has_lost_base() {
+            self.application.model.borrow_mut().on_read(self.header, None)?;
         }
         self.read().await?;
         Ok(reserved?)
     }
 
-    fn reveal(&self) {
-        self.connection.reveal();
-        let pages = &self.application.pages;
-        self.application.revealed.set(Some((self.header, pages.figures().failed_commits)));
-    }
-
     async fn write(&mut self) -> Result<(), Abort> {
         self.reserve().await?;
+        if self.rng.chance(1, 6) {
+            self.show_rows().await?;
+        }
         let reserved = self.application.host.now();
         let before = self.expected.clone();
         let is_empty = self.rng.chance(1, 8);
@@ -346,7 +355,6 @@ impl Caller {
 
     /// A mark hides a commit, too. Its note may leave no room for the blocks.
     async fn commit_as(&mut self, kind: Kind) -> Result<(), PageError> {
-        self.application.revealed.set(None);
         if kind != Kind::Hidden || self.rng.chance(1, 2) {
             return self.connection.commit_and(kind, self.rng.chance(1, 5)).await;
         }
@@ -368,19 +376,18 @@ impl Caller {
 
     /// Like `read_some`, for a transaction that may be guarded.
     async fn read(&mut self) -> Result<(), Abort> {
-        let Some(Guard { floor, .. }) = self.guard else { return self.read_some() };
+        let Some(Guard { floor }) = self.guard else { return self.read_some() };
         let number = self.below(self.expected.len() + 1);
         let start = number * self.page_bytes();
         let bytes = start.max(Header::BYTES) as u64..(start + self.page_bytes()) as u64;
         // SQLite does not ask the file for a page that it has.
-        if !self.cache.contains_key(&number) && self.connection.is_undecided(bytes) && !self.connection.settle().await {
-            self.guard = Some(Guard { floor, has_fallen_back: true });
-            self.header = read_header(&self.connection)?;
-            self.expected = self.application.model.borrow().content(self.header)?;
-            self.cache.remove(&0);
+        let must_settle = !self.cache.contains_key(&number) && self.connection.is_undecided(bytes);
+        // A program may go on after a failed read.
+        if !must_settle || self.application.settle(self.connection.settle()).await.is_ok() {
+            self.read_page(number)?;
         }
-        self.read_page(number)?;
-        Ok(self.application.model.borrow().on_guarded_read(&self.cache, floor)?)
+        let property = "committed reads before the first write";
+        Ok(self.application.model.borrow().on_certain_read(property, &self.cache, floor)?)
     }
 
     /// Reads a random page, and looks at all cached ones.
@@ -391,9 +398,11 @@ impl Caller {
 
     fn read_page(&mut self, number: usize) -> Result<(), Abort> {
         let mut page = vec![1; self.page_bytes()];
-        let is_within = self.connection.read((number * page.len()) as u64, &mut page)? == page.len();
-        if is_within {
-            self.cache.entry(number).or_insert_with(|| page.into());
+        let start = (number * page.len()) as u64;
+        let is_within = self.connection.read(start, &mut page)? == page.len();
+        if is_within && !self.cache.contains_key(&number) {
+            self.connection.note_rows(start..start + page.len() as u64);
+            self.cache.insert(number, page.into());
         }
         let wrong = self.cache.iter().find(|(number, page)| self.expected.get(**number) != Some(page));
         match wrong.map(|(number, _)| *number).or((is_within != (number < self.expected.len())).then_some(number)) {

@@ -109,9 +109,14 @@ impl Model {
         Ok(())
     }
 
-    /// A guarded transaction has not written, and knows these pages, whether from the store or from its own cache.
-    /// Apart from the header, one committed version from `floor` on must have them all.
-    pub(super) fn on_guarded_read(&self, pages: &BTreeMap<usize, Page>, floor: usize) -> Verdict {
+    /// A transaction has not written, and shows these pages, whether from the store or from its own cache. Apart from
+    /// the header, one committed version from `floor` on must have them all.
+    pub(super) fn on_certain_read(
+        &self,
+        property: &'static str,
+        pages: &BTreeMap<usize, Page>,
+        floor: usize,
+    ) -> Verdict {
         let has_pages = |header: &Header| {
             let content = &self.versions[header.id].content;
             pages.iter().all(|(number, page)| {
@@ -123,7 +128,7 @@ impl Model {
             return Ok(());
         }
         let detail = format!("no committed version from {floor} on has the pages {:?}", pages.keys());
-        Err(Violation::of("committed reads before the first write", detail))
+        Err(Violation::of(property, detail))
     }
 
     /// A writer builds on a version that may be pending.

@@ -74,10 +74,10 @@ impl Program {
             wakes_at: Cell::default(),
             has_load: Cell::default(),
             writes: Cell::default(),
-            revealed: Cell::default(),
             asked_since: Cell::default(),
             served: Default::default(),
             open_transactions: Cell::default(),
+            settling: Cell::default(),
             rounds: RefCell::default(),
             waiters: RefCell::default(),
         });

@@ -67,7 +67,9 @@ impl World {
         }
         let request = program.next_request();
         program.sender.submitted.insert(request, Submitted { serial, is_repeated: false });
-        let Program { sender, rng, .. } = program;
+        let Program { application, sender, rng, .. } = program;
+        // Chance alone would hardly ever lose a commit for which a transaction waits.
+        let rate = if rate > 0 && application.settling.get() > 0 { rate.max(50) } else { rate };
         let input = Input::Submit { request, commands };
         if sender.late.is_none() && rng.chance(rate, 100) {
             sender.late = Some(input);

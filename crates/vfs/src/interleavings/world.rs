@@ -1,0 +1,403 @@
+//! Three nodes with their connections. The seed chooses each event: a step, the fate of a command, or a jump in time.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use libsqlite3_sys::SQLITE_BUSY;
+use slimcluster::testing::TestCluster;
+use slimcluster_pages::{Command, Connection, Instant, Intent, Kind, LockTimes, PageError, Pages};
+
+use super::checks::Observer;
+use super::client::{Client, Order, Report};
+use super::model::Model;
+use super::program::{Plan, Program, SCHEMA};
+use super::sqlite::{OwnHook, Sqlite, State, Step, is_violation};
+use super::{Counts, HANG, Random, Verdict};
+use crate::DatabaseFile;
+use crate::mutants::Mutant;
+use crate::replica::seams::IsWoken;
+
+const NODES: usize = 3;
+const CONNECTIONS_PER_NODE: usize = 6;
+const EVENTS: usize = 1_000;
+/// A connection hangs if it still waits after this many turns without a fault. Together, they pass all timeouts.
+const TURNS_MAX: usize = 2_000;
+/// This ends the wait of a commit for further ones.
+const MOMENT: Duration = Duration::from_millis(3);
+const TURN: Duration = Duration::from_millis(100);
+
+struct World<'a> {
+    random: Random,
+    program: Program,
+    model: Model,
+    now: Instant,
+    nodes: Vec<Node>,
+    leader: usize,
+    /// Most steps run on this node. Otherwise its transactions would hardly ever meet.
+    busy_node: usize,
+    odds: Odds,
+    connections: Vec<Actor>,
+    counts: &'a mut Counts,
+    is_traced: bool,
+}
+
+/// One in this many commits is lost, or meets a pause of its node.
+#[derive(Clone, Copy)]
+struct Odds {
+    loss: u64,
+    pause: u64,
+    /// The most events for which a commit is held back.
+    hold_max: u64,
+}
+
+struct Node {
+    db: DatabaseFile,
+    /// The commands that are sent, and have not reached the log.
+    in_flight: VecDeque<Command>,
+    /// None of them reaches the log for this many events.
+    held_for: u64,
+}
+
+struct Actor {
+    client: Client,
+    observer: Observer,
+    plan: Plan,
+    /// The order within which the connection waits.
+    waiting: Option<(Order, IsWoken)>,
+}
+
+pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, counts: &mut Counts) -> Verdict {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let attach = |node| async move { Ok(crate::attach(&node, "shop").await?) };
+    let cluster = runtime.block_on(TestCluster::start(NODES, attach)).unwrap();
+    let leader = runtime.block_on(cluster.ready()).unwrap();
+    let mut random = Random(seed << 32);
+    let program = Program::draw(&mut random);
+    let nodes = cluster.iter().map(|db| Node { db: db.clone(), in_flight: VecDeque::new(), held_for: 0 }).collect();
+    let model = Model::new(Default::default(), Vec::new());
+    let now = Instant::ZERO + HANG;
+    let odds =
+        Odds { loss: random.pick(&[2, 5, 20]), pause: random.pick(&[5, 12, 50]), hold_max: random.pick(&[40, 100]) };
+    let connections = Vec::new();
+    let mut world =
+        World { random, program, model, now, nodes, leader, busy_node: 0, odds, connections, counts, is_traced };
+    world.set_up(mutant);
+    for _ in 0..EVENTS {
+        world.next_event()?;
+    }
+    (0..world.connections.len()).try_for_each(|number| world.finish(number, None))?;
+    *world.counts.entry("committed versions").or_default() += world.model.chain.len() as u64 - 1;
+    Ok(())
+}
+
+impl Actor {
+    fn is_free(&self) -> bool {
+        let Observer { state, has_failed, .. } = self.observer;
+        self.waiting.is_none() && !state.is_in_transaction && !state.has_version && !has_failed
+    }
+}
+
+/// One connection of each node only reads. Otherwise all of them would often wait for the same commit.
+fn is_reader(number: usize) -> bool {
+    number.is_multiple_of(CONNECTIONS_PER_NODE)
+}
+
+impl World<'_> {
+    fn set_up(&mut self, mutant: Option<Mutant>) {
+        self.pass(Duration::ZERO);
+        let Program { page_bytes, auto_vacuum, .. } = self.program;
+        let plain = Sqlite::open(":memory:");
+        plain
+            .script(&format!("PRAGMA page_size = {page_bytes}; PRAGMA auto_vacuum = {auto_vacuum}; {SCHEMA}"))
+            .unwrap();
+        let image = plain.image().unwrap();
+        self.write_first_version(&image);
+        self.model = Model::new(self.pages(0).head().unwrap(), image);
+        let hooks = [OwnHook::Trace, OwnHook::Trace, OwnHook::Progress, OwnHook::Commit];
+        let own_hook = hooks.get(self.random.below(8) as usize).copied();
+        for number in 0..NODES * CONNECTIONS_PER_NODE {
+            let node = number / CONNECTIONS_PER_NODE;
+            let db = &self.nodes[node].db;
+            let db = if self.random.one_in(4) { db.per_request() } else { db.clone() };
+            let hook = if self.random.one_in(2) { own_hook } else { None };
+            let client = Client::start(db, hook, mutant);
+            self.connections.push(Actor {
+                client,
+                observer: Observer::new(node, hook),
+                plan: Plan::new(),
+                waiting: None,
+            });
+        }
+    }
+
+    /// The image goes into the file as it is, so that both databases have the same pages.
+    fn write_first_version(&self, image: &[u8]) {
+        let mut connection = Connection::new(Arc::clone(self.pages(0)));
+        let times = LockTimes { since: self.now, deadline: self.now + HANG, hold_max: HANG, is_essential: true };
+        let mut commit = pin!(async {
+            connection.begin(Intent::Write, times, async { Ok(()) }).await?;
+            connection.reserve(times).await?;
+            connection.write(0, image)?;
+            connection.commit(Kind::Import).await
+        });
+        while commit.as_mut().now_or_never().map(Result::unwrap).is_none() {
+            self.append(self.pages(0).poll_command().unwrap());
+        }
+    }
+
+    fn next_event(&mut self) -> Verdict {
+        match self.random.below(1_000) {
+            0 => self.busy_node = self.random.below(NODES as u64) as usize,
+            // The write token of a silent node expires after a second, and a wait for the write lock after five.
+            1 | 2 => {
+                let milliseconds = self.random.pick(&[450, 450, 1_100, 5_500]);
+                self.pass(Duration::from_millis(milliseconds));
+            }
+            3..=99 => self.pass(MOMENT),
+            _ => self.take_turn()?,
+        }
+        (0..NODES).try_for_each(|node| self.advance_commands(node))
+    }
+
+    /// A commit is held back, so that other transactions build on it. Then the seed chooses its fate.
+    fn advance_commands(&mut self, node: usize) -> Verdict {
+        let has_commits = self.pages(node).figures().pending_commits > 0;
+        let was_idle = self.nodes[node].in_flight.is_empty();
+        if self.send(node) && has_commits && was_idle {
+            self.nodes[node].held_for = self.random.below(self.odds.hold_max);
+        }
+        if self.nodes[node].held_for > 0 || self.nodes[node].in_flight.is_empty() {
+            self.nodes[node].held_for = self.nodes[node].held_for.saturating_sub(1);
+            return Ok(());
+        }
+        self.nodes[node].held_for = if has_commits { self.random.below(8) } else { 0 };
+        let Odds { loss, pause, .. } = self.odds;
+        if has_commits && self.random.one_in(pause) {
+            return self.commit_elsewhere(node);
+        }
+        if self.random.one_in(if has_commits { loss } else { 8 * loss }) {
+            self.lose(node);
+            return Ok(());
+        }
+        self.deliver(node)
+    }
+
+    /// Runs one connection. Writers that have begun get the most turns, because all other writers wait for them.
+    fn take_turn(&mut self) -> Verdict {
+        let turns = |(number, actor): (usize, &Actor)| match actor {
+            Actor { waiting: Some((_, is_woken)), .. } => 24 * usize::from(is_woken()),
+            _ if is_reader(number) => 1,
+            Actor { observer, .. } if observer.state.is_in_transaction || observer.state.has_cursor => 24,
+            Actor { observer, .. } => 12 * usize::from(observer.node == self.busy_node),
+        };
+        let numbered = self.connections.iter().enumerate();
+        let lots: Vec<usize> = numbered.flat_map(|it| vec![it.0; turns(it)]).collect();
+        if self.random.below(12) >= lots.len() as u64 {
+            // All writers wait.
+            self.nodes[self.busy_node].held_for /= 2;
+            self.pass(MOMENT);
+            return Ok(());
+        }
+        let number = self.random.pick(&lots);
+        let Actor { observer, plan, waiting: None, .. } = &mut self.connections[number] else {
+            return self.resume(number);
+        };
+        let order = self.program.next(&mut self.random, observer, plan, !is_reader(number));
+        self.begin(number, order)
+    }
+
+    fn begin(&mut self, number: usize, order: Order) -> Verdict {
+        if let Order::Perform(step) = &order {
+            let node = self.connections[number].observer.node;
+            let has_confirmed_code =
+                self.connections.iter().any(|it| it.observer.node == node && it.observer.is_confirmed());
+            self.connections[number].observer.on_begin(step, &self.model, has_confirmed_code);
+        }
+        self.run(number, order.clone(), order)
+    }
+
+    /// Lets a connection go on if its wait has ended.
+    fn resume(&mut self, number: usize) -> Verdict {
+        match self.connections[number].waiting.take_if(|(_, is_woken)| is_woken()) {
+            Some((order, _)) => self.run(number, order, Order::Resume),
+            None => Ok(()),
+        }
+    }
+
+    /// Sends `message` to a connection that works on `order`, and checks its report.
+    fn run(&mut self, number: usize, order: Order, message: Order) -> Verdict {
+        let Actor { client, observer, waiting, .. } = &mut self.connections[number];
+        let pages = &self.nodes[observer.node].db.replica.pages;
+        let has_waited = message == Order::Resume;
+        let before = pages.figures().latest;
+        let is_beside_pending = pages.head() != Ok(before);
+        let report = client.run(message)?;
+        let latest = pages.figures().latest;
+        if self.is_traced {
+            let outcome = if let Report::Done(outcome, _) = &report { format!("{outcome:?}") } else { "waits".into() };
+            println!("node {}, connection {number}, {:?}: {order:?}: {outcome}", observer.node, observer.hook);
+        }
+        let mut count = |name, has_happened| *self.counts.entry(name).or_default() += u64::from(has_happened);
+        if let Order::Perform(step) = &order
+            && latest != before
+        {
+            count("commits on top of a pending commit", is_beside_pending);
+            observer.on_proposal(step, latest, before, &mut self.model)?;
+        }
+        match (report, order) {
+            (Report::Waits(is_woken), order) => {
+                let verdict = if let Order::Perform(step) = &order { observer.on_wait(step) } else { Ok(()) };
+                *waiting = Some((order, is_woken));
+                verdict
+            }
+            (Report::Done(outcome, state), Order::Perform(step)) => {
+                let State { has_version, is_writing, .. } = observer.state;
+                let has_awaited_commit = has_waited && has_version && !is_writing && step.is_read();
+                count("successful steps", outcome.is_ok());
+                count("failed steps", outcome.is_err() && !is_violation(&outcome));
+                count("reads beside a pending commit", outcome.is_ok() && step.is_read() && is_beside_pending);
+                count("reads that have awaited a commit", has_awaited_commit && outcome.is_ok());
+                count("reads whose awaited commit was lost", has_awaited_commit && outcome.is_err());
+                count("violations that have awaited a commit", has_waited && is_writing && is_violation(&outcome));
+                let is_query = matches!(step, Step::Run(_) | Step::Open(_) | Step::Fetch);
+                if has_awaited_commit && is_query && outcome.as_ref().is_err_and(|code| *code != SQLITE_BUSY) {
+                    return Err(format!("a lost commit gives SQLITE_BUSY: {step:?} gives {outcome:?}"));
+                }
+                let (node, must_be_found) = (observer.node, is_violation(&outcome));
+                observer.on_end(step, outcome, state, &mut self.model)?;
+                if must_be_found { self.look_around(node) } else { Ok(()) }
+            }
+            (Report::Done(Ok(_), _), Order::BeginConfirmed) => {
+                observer.begin_confirmed();
+                Ok(())
+            }
+            (Report::Done(outcome, _), _) => {
+                count("confirmations", outcome.is_ok());
+                observer.end_confirmed(&outcome, &self.model)
+            }
+        }
+    }
+
+    /// Lets a connection finish its order, with no fault but the silence of `paused`.
+    fn finish(&mut self, number: usize, paused: Option<usize>) -> Verdict {
+        for _ in 0..TURNS_MAX {
+            self.resume(number)?;
+            if self.connections[number].waiting.is_none() {
+                return Ok(());
+            }
+            let mut is_quiet = true;
+            for node in (0..NODES).filter(|node| Some(*node) != paused) {
+                self.send(node);
+                is_quiet &= self.nodes[node].in_flight.is_empty();
+                self.deliver(node)?;
+            }
+            if is_quiet {
+                self.pass(TURN);
+            }
+        }
+        Err(format!("no hang: connection {number} still waits"))
+    }
+
+    /// This node stands still with its commands. Another one takes the write token from it, and commits.
+    fn commit_elsewhere(&mut self, paused: usize) -> Verdict {
+        let is_elsewhere = |it: &Actor| it.observer.node != paused && it.is_free();
+        let Some(number) = self.connections.iter().rposition(is_elsewhere) else { return Ok(()) };
+        *self.counts.entry("commits beside a paused node").or_default() += 1;
+        self.nodes[paused].held_for = 40;
+        let transfer = self.program.transfer();
+        self.begin(number, Order::Perform(transfer))?;
+        self.finish(number, Some(paused))?;
+        self.look_around(paused)
+    }
+
+    /// Programs act on news. So the free connections of this node run a query, and so do a few of other nodes.
+    fn look_around(&mut self, node: usize) -> Verdict {
+        for number in 0..self.connections.len() {
+            let actor = &self.connections[number];
+            if actor.is_free() && (actor.observer.node == node || self.random.one_in(12)) {
+                let lookup = self.program.lookup();
+                self.begin(number, Order::Perform(lookup))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the node had a command.
+    fn send(&mut self, node: usize) -> bool {
+        let Some(command) = self.pages(node).poll_command() else { return false };
+        self.trace(format_args!("node {node} sends {}", command.serial));
+        self.nodes[node].in_flight.push_back(command);
+        true
+    }
+
+    /// A command reaches the log, usually the oldest one.
+    fn deliver(&mut self, node: usize) -> Verdict {
+        let Some(command) = self.take_command(node) else { return Ok(()) };
+        let serial = command.serial;
+        self.append(command);
+        let pages = Arc::clone(self.pages(node));
+        let image = || {
+            let reader = Connection::reader(Arc::clone(&pages)).unwrap();
+            let mut image = vec![0; reader.bytes() as usize];
+            reader.read(0, &mut image).unwrap();
+            image
+        };
+        self.model.on_applied(pages.head().unwrap(), image)?;
+        self.trace(format_args!("the log has {serial} of node {node}, and version {:?}", self.model.chain.last()));
+        self.note_losses();
+        Ok(())
+    }
+
+    /// The node gives a command up. With an unknown outcome, the command may still reach the log.
+    fn lose(&mut self, node: usize) {
+        let Some(command) = self.take_command(node) else { return };
+        let is_unknown = self.random.one_in(2);
+        let error = if is_unknown { PageError::Unknown(String::new()) } else { PageError::Unavailable(String::new()) };
+        self.trace(format_args!("node {node} gives {} up: {error:?}", command.serial));
+        self.pages(node).on_failure(command.serial, &error);
+        if is_unknown && self.random.one_in(2) {
+            self.nodes[node].in_flight.push_back(command);
+        }
+        self.note_losses();
+    }
+
+    fn take_command(&mut self, node: usize) -> Option<Command> {
+        let in_flight = &mut self.nodes[node].in_flight;
+        let is_reordered = in_flight.len() > 1 && self.random.one_in(8);
+        in_flight.remove(is_reordered.into())
+    }
+
+    /// Returns when all nodes have applied the command.
+    fn append(&self, command: Command) {
+        self.nodes[self.leader].db.replica.append(command, HANG);
+        for node in &self.nodes {
+            slimcluster_harness::until(HANG, "a node catches up", || node.db.replica.has_caught_up());
+        }
+    }
+
+    fn note_losses(&mut self) {
+        for node in 0..NODES {
+            self.model.on_latest(node, self.pages(node).figures().latest);
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now = self.now + time;
+        for node in &self.nodes {
+            node.db.replica.set_time(self.now);
+        }
+    }
+
+    fn pages(&self, node: usize) -> &Arc<Pages> {
+        &self.nodes[node].db.replica.pages
+    }
+
+    fn trace(&self, event: std::fmt::Arguments<'_>) {
+        if self.is_traced {
+            println!("{event}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The places at which the test in `interleavings` takes over: the clock, the sender, and the waits of connections.
+
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use slimcluster_pages::{Command, Instant};
+
+use super::Replica;
+use crate::address::Reads;
+
+/// Tells whether a waiting thread has been woken.
+pub(crate) type IsWoken = Box<dyn Fn() -> bool + Send>;
+type OnWait = Box<dyn Fn(IsWoken)>;
+
+thread_local! {
+    static ON_WAIT: RefCell<Option<OnWait>> = const { RefCell::new(None) };
+    static IS_CATCHING_UP: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The time of a replica whose test has taken over, in microseconds. Its sender then sends nothing.
+#[derive(Default)]
+pub(super) struct ManualClock(AtomicU64);
+
+impl ManualClock {
+    pub fn now(&self) -> Option<Instant> {
+        let micros = self.0.load(Ordering::SeqCst);
+        if micros == 0 { None } else { Some(Instant::from_micros(micros)) }
+    }
+}
+
+/// While this value exists, the thread waits for a linearizable read. That wait ends without the help of the test.
+pub(super) struct CatchingUp;
+
+impl CatchingUp {
+    pub fn begin() -> Self {
+        IS_CATCHING_UP.set(true);
+        CatchingUp
+    }
+}
+
+impl Drop for CatchingUp {
+    fn drop(&mut self) {
+        IS_CATCHING_UP.set(false);
+    }
+}
+
+/// From now on, this thread calls `on_wait` before it blocks for the write lock or for the outcome of a commit.
+pub(crate) fn report_waits(on_wait: impl Fn(IsWoken) + 'static) {
+    ON_WAIT.set(Some(Box::new(on_wait)));
+}
+
+pub(super) fn before_wait(is_woken: IsWoken) {
+    if !IS_CATCHING_UP.get() {
+        let _ = ON_WAIT.try_with(|on_wait| on_wait.borrow().as_ref().map(|on_wait| on_wait(is_woken)));
+    }
+}
+
+impl Replica {
+    /// Stops the clock at this time, and ends the waits whose time is up.
+    pub fn set_time(&self, now: Instant) {
+        self.signals.manual_clock.0.store(now.as_micros(), Ordering::SeqCst);
+        self.pages.poll_timeout();
+    }
+
+    /// Brings the command of any node into the log.
+    pub fn append(&self, command: Command, hang: Duration) {
+        self.background.block_on(self.machine.submit_within(hang, command)).expect("the log takes the command");
+    }
+
+    /// Whether this node has applied the whole log.
+    pub fn has_caught_up(&self) -> bool {
+        self.background.block_on(self.machine.catch_up(Reads::Linearizable)).is_ok()
+    }
+}
