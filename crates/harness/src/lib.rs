@@ -14,7 +14,7 @@ mod wait;
 pub use files::overwrite;
 pub use http::{Answer, Client, Failure};
 pub use nodes::{Node, Nodes};
-pub use os::{KILL, Signal, TERMINATE, limit_descriptors, stop_command};
+pub use os::{KILL, Signal, TERMINATE, die_of_sigpipe, limit_descriptors, stop_command};
 pub use ports::{free_address, free_port, free_ports};
 pub use process::{Process, command};
 pub use this_test::{leave_out, ran_in_own_process, ran_with_variables};

@@ -12,6 +12,7 @@ use http::Uri;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
 use prost::Message;
+use slimcluster::transport::NoSigpipeStream;
 use slimcluster::{BoxError, settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -90,7 +91,10 @@ impl Endpoint {
                     .connect_with_connector(tower::service_fn(move |_| connect_tls(tls.clone(), url.clone())))
                     .await?
             }
-            None => endpoint.connect().await?,
+            None => {
+                let connect = move |url: Uri| async move { connect_tcp(&url, 80).await.map(TokioIo::new) };
+                endpoint.connect_with_connector(tower::service_fn(connect)).await?
+            }
         });
         // A page of keys may exceed tonic's default limit of 4 MiB.
         let mut client = Client { grpc: grpc.max_decoding_message_size(usize::MAX), token: None };
@@ -106,16 +110,21 @@ impl Endpoint {
     }
 }
 
+/// A URL has an IPv6 address in brackets.
+fn host_of(url: &Uri) -> &str {
+    url.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+async fn connect_tcp(url: &Uri, default_port: u16) -> io::Result<NoSigpipeStream> {
+    let stream = TcpStream::connect((host_of(url), url.port_u16().unwrap_or(default_port))).await?;
+    stream.set_nodelay(true)?;
+    Ok(NoSigpipeStream::new(stream))
+}
+
 /// Opens a TLS connection. An error names the cause of a failed handshake.
-async fn connect_tls(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
-    // A URL has an IPv6 address in brackets.
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let name = ServerName::try_from(host.to_owned())?;
-    let connect = || async {
-        let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
-        stream.set_nodelay(true)?;
-        tls.connect(name.clone(), stream).await
-    };
+async fn connect_tls(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<NoSigpipeStream>>, BoxError> {
+    let name = ServerName::try_from(host_of(&url).to_owned())?;
+    let connect = || async { tls.connect(name.clone(), connect_tcp(&url, 443).await?).await };
     // An I/O error may wrap an error of rustls, for which `explain` gives the cause and the remedy.
     let cause = |error: io::Error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it));
     // In TLS 1.3, a server refuses our certificate only after the handshake, and tonic would report just a broken pipe.

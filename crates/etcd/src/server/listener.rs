@@ -14,6 +14,7 @@ use futures_util::FutureExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use slimcluster::transport::NoSigpipeStream;
 use slimcluster::{Cluster, log};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
@@ -162,6 +163,7 @@ async fn handle_connection(
     // TCP keepalive detects a host that has disappeared. Its watches would otherwise stay open forever.
     SockRef::from(&stream)
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(IDLE_TIMEOUT).with_interval(KEEPALIVE_INTERVAL))?;
+    let stream = NoSigpipeStream::new(stream);
     match tls {
         None => serve_http(routes, Socket::new(stream), client).await,
         Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await? {

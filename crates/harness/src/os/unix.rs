@@ -26,6 +26,15 @@ pub fn limit_descriptors(wanted: u64) -> u64 {
     limit
 }
 
+/// Lets SIGPIPE end this process, as it ends a program in C.
+///
+/// # Panics
+/// If the system refuses.
+pub fn die_of_sigpipe() {
+    let always = std::sync::Arc::new(true.into());
+    signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, always).expect("a signal handler");
+}
+
 /// A command for the shell that ends these processes, and deletes their data.
 pub fn stop_command(ids: &[String], data: &Path) -> String {
     format!("kill {} && rm -r {}", ids.join(" "), data.display())

@@ -20,6 +20,8 @@ pub fn limit_descriptors(wanted: u64) -> u64 {
     wanted
 }
 
+pub fn die_of_sigpipe() {}
+
 /// A command for PowerShell that ends these processes, and deletes their data.
 pub fn stop_command(ids: &[String], data: &Path) -> String {
     format!("Stop-Process -Id {} -PassThru | Wait-Process; rm -r '{}'", ids.join(","), data.display())

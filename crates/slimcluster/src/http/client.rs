@@ -32,7 +32,7 @@ use super::sealed::{EncryptedStream, confirm_server_id};
 use crate::base::spawn::boxed;
 use crate::driver::{Carrier, ForwardedStream};
 use crate::os::descriptors;
-use crate::transport::Stream;
+use crate::transport::{NoSigpipeStream, Stream};
 use crate::{Cluster, NodeId};
 
 /// How this node reaches the HTTP server of another node.
@@ -271,7 +271,7 @@ fn prepare_stream(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         return Err(io::Error::other("no file descriptor is left for a connection"));
     }
     set_socket_options(&stream, KEEPALIVE_TIME);
-    Ok(Box::new(stream))
+    Ok(Box::new(NoSigpipeStream::new(stream)))
 }
 
 /// Sets `TCP_NODELAY`, and starts TCP keepalive probes after the connection was idle for `silence`.
@@ -328,3 +328,18 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIME: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_RETRIES: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::no_sigpipe::tests::{assert_no_sigpipe, connected_pair};
+
+    #[tokio::test]
+    async fn a_forwarded_request_raises_no_sigpipe() {
+        if slimcluster_harness::ran_in_own_process() {
+            return;
+        }
+        let (stream, _peer) = connected_pair().await;
+        assert_no_sigpipe(prepare_stream(stream).unwrap()).await;
+    }
+}

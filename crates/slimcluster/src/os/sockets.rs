@@ -1,15 +1,16 @@
-//! The socket options that not every system has. Where one is missing, its function does nothing.
+//! The socket options and calls that differ between the systems. Where an option is missing, its function does nothing.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::Socket;
 use tokio::io::ReadBuf;
-use tokio::net::UdpSocket;
+use tokio::net::{TcpStream, UdpSocket};
 
 type Received = Poll<io::Result<(usize, SocketAddr)>>;
+type Sent = Poll<io::Result<usize>>;
 
 /// Limits the bytes that wait unsent in the kernel (`TCP_NOTSENT_LOWAT`).
 pub(crate) fn limit_unsent(_socket: &Socket, _bytes: u32) -> io::Result<()> {
@@ -23,6 +24,35 @@ pub(crate) fn limit_unacknowledged(_socket: &Socket, _time: Option<Duration>) ->
     #[cfg(target_os = "linux")]
     _socket.set_tcp_user_timeout(_time)?;
     Ok(())
+}
+
+/// Sets `SO_NOSIGPIPE` on macOS. Linux has a flag for each call instead, and Windows has no such signal.
+pub(crate) fn forbid_sigpipe(_stream: &TcpStream) {
+    // This fails once the peer has reset the connection. But std, mio and socket2 have set the option on each socket
+    // that they have made, and an accepted one inherits it.
+    #[cfg(target_os = "macos")]
+    let _ = socket2::SockRef::from(_stream).set_nosigpipe(true);
+}
+
+/// Writes with one `sendmsg`. tokio calls `writev`, which takes no `MSG_NOSIGNAL`.
+#[cfg(target_os = "linux")]
+pub(crate) fn poll_send_vectored(stream: &mut TcpStream, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Sent {
+    // The kernel refuses more parts.
+    let parts = &parts[..parts.len().min(libc::UIO_MAXIOV as usize)];
+    let send = || socket2::SockRef::from(&*stream).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL);
+    loop {
+        std::task::ready!(stream.poll_write_ready(cx))?;
+        match stream.try_io(tokio::io::Interest::WRITABLE, send) {
+            // `try_io` has cleared the readiness, so the next poll waits.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            sent => return Poll::Ready(sent),
+        }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn poll_send_vectored(stream: &mut TcpStream, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Sent {
+    tokio::io::AsyncWrite::poll_write_vectored(std::pin::Pin::new(stream), cx, parts)
 }
 
 /// Lets all nodes of the host receive the multicast datagrams of one port.

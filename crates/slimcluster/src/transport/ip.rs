@@ -11,7 +11,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
 use super::address_wait::{AddressWait, Missing, is_absent};
 use super::multicast::{self, Group};
-use super::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
+use super::{
+    BindOptions, DatagramSocket, Endpoint, MulticastSocket, NoSigpipeStream, Stream, StreamListener, Transport,
+};
 use crate::discovery::BoxFuture;
 use crate::error::StartError;
 use crate::log;
@@ -301,7 +303,7 @@ impl StreamListener for Streams {
             // The last file descriptors are reserved for the log, and for the connections that this node opens.
             if descriptors::nodes_may_keep(&stream) {
                 tune(&stream)?;
-                return Poll::Ready(Ok((Box::new(stream), canonical(from))));
+                return Poll::Ready(Ok((Box::new(NoSigpipeStream::new(stream)), canonical(from))));
             }
             // The other node tries again.
             log!(DEBUG, "a connection from {from} was refused: too few file descriptors are left");
@@ -313,7 +315,7 @@ impl StreamListener for Streams {
             let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
             let stream = socket.connect(to).await?;
             tune(&stream)?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
+            Ok(Box::new(NoSigpipeStream::new(stream)) as Box<dyn Stream>)
         })
     }
 }

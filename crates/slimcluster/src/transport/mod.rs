@@ -9,7 +9,9 @@ pub(crate) mod interfaces;
 pub(crate) mod ip;
 mod memory;
 mod multicast;
+pub(crate) mod no_sigpipe;
 
 pub use contract::{BindOptions, DatagramSocket, Endpoint, MulticastSocket, Stream, StreamListener, Transport};
 pub use ip::{IpTransport, UdpEndpoint};
 pub use memory::{MemoryNetwork, MemoryTransport};
+pub use no_sigpipe::NoSigpipeStream;

@@ -14,13 +14,14 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use slimcluster_seal::{Purpose, Session};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::encryption::{Encryption, EstablishedStream};
 use crate::base::spawn::spawn_local;
 use crate::transport::ip::KEEPALIVE;
-use crate::transport::{Stream, StreamListener};
+use crate::transport::{NoSigpipeStream, Stream, StreamListener};
 
 /// A connection after its handshake, with the keys of its session.
 pub(crate) struct ForwardedStream {
@@ -104,19 +105,23 @@ impl ForwardedStreams {
     ) -> io::Result<ForwardedStream> {
         let session = session.ok_or_else(|| io::Error::other("this node has no key"))?;
         // Only a TCP socket can move to another runtime. Any other stream is passed on as it is.
-        if !(&*stream as &dyn Any).is::<tokio::net::TcpStream>() {
+        let any = &*stream as &dyn Any;
+        if !any.is::<NoSigpipeStream>() && !any.is::<TcpStream>() {
             let permit = Arc::clone(&self.non_tcp_permits).try_acquire_owned();
             let permit = permit
                 .map_err(|_| io::Error::other(format!("{NON_TCP_STREAMS_MAX} connections forward requests already")))?;
             return Ok(ForwardedStream { carrier: Carrier::Other(Mutex::new(stream), permit), session, peer });
         }
-        let tcp =
-            (stream as Box<dyn Any>).downcast::<tokio::net::TcpStream>().map_err(|_| io::ErrorKind::Unsupported)?;
+        let tcp = match (stream as Box<dyn Any>).downcast::<NoSigpipeStream>() {
+            Ok(wrapped) => wrapped.0,
+            // A custom transport may give a bare socket.
+            Err(bare) => *bare.downcast::<TcpStream>().map_err(|_| io::ErrorKind::Unsupported)?,
+        };
         // Remove the timeout that suits links. A link ends if its peer takes no bytes for 10 s, but an HTTP client may
         // pause a download for longer.
-        crate::os::sockets::limit_unacknowledged(&socket2::SockRef::from(&*tcp), None)?;
+        crate::os::sockets::limit_unacknowledged(&socket2::SockRef::from(&tcp), None)?;
         // Unlike a link, this stream has no pings of its own, so TCP keepalive must notice a dead peer.
-        socket2::SockRef::from(&*tcp).set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE))?;
+        socket2::SockRef::from(&tcp).set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE))?;
         Ok(ForwardedStream { carrier: Carrier::Tcp(tcp.into_std()?), session, peer })
     }
 }

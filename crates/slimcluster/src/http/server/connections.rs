@@ -31,7 +31,7 @@ use crate::http::client;
 use crate::http::sealed::EncryptedStream;
 use crate::log;
 use crate::os::descriptors;
-use crate::transport::Stream;
+use crate::transport::{NoSigpipeStream, Stream};
 
 #[derive(Default)]
 pub(super) struct Connections {
@@ -51,7 +51,7 @@ impl Connections {
     pub async fn admit(&mut self, carrier: Carrier, session: Option<Session>) -> io::Result<Socket> {
         // A stream of another transport, such as QUIC, needs no file descriptor. It brings a permit of its own limit.
         let (mut stream, permit): (Box<dyn Stream>, _) = match carrier {
-            Carrier::Tcp(stream) => (Box::new(self.find_room(stream).await?), None),
+            Carrier::Tcp(stream) => (Box::new(NoSigpipeStream::new(self.find_room(stream).await?)), None),
             Carrier::Other(stream, permit) => {
                 (stream.into_inner().unwrap_or_else(PoisonError::into_inner), Some(permit))
             }
@@ -232,3 +232,19 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// Most requests fit, so that telling the protocol costs no further read.
 const FIRST_READ_BYTES: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::no_sigpipe::tests::{assert_no_sigpipe, connected_pair};
+
+    #[tokio::test]
+    async fn a_response_raises_no_sigpipe() {
+        if slimcluster_harness::ran_in_own_process() {
+            return;
+        }
+        let (stream, _peer) = connected_pair().await;
+        let socket = Connections::default().admit(Carrier::Tcp(stream.into_std().unwrap()), None).await;
+        assert_no_sigpipe(socket.unwrap()).await;
+    }
+}
