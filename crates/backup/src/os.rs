@@ -50,3 +50,21 @@ pub(crate) fn lower_priority() {
         let _ = rustix::process::nice(10);
     }
 }
+
+/// Blocks SIGPIPE on this thread and on those that it starts. The S3 client writes with `writev`, which raises that
+/// signal if the server has gone. Linux sends it to the writing thread, where it then stays pending without effect.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "neither the standard library nor rustix changes the signal mask")]
+pub(crate) fn block_sigpipe() {
+    let mut signals = std::mem::MaybeUninit::uninit();
+    // SAFETY: The first call initialises the set. The calls fail only for an invalid signal or action.
+    unsafe {
+        libc::sigemptyset(signals.as_mut_ptr());
+        libc::sigaddset(signals.as_mut_ptr(), libc::SIGPIPE);
+        libc::pthread_sigmask(libc::SIG_BLOCK, signals.as_ptr(), std::ptr::null_mut());
+    }
+}
+
+/// On macOS, the sockets of the S3 client have `SO_NOSIGPIPE`. Windows has no such signal.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn block_sigpipe() {}
