@@ -95,8 +95,12 @@ fn read_zone(variable: &str, name: &str) -> Result<TimeZone, String> {
 fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     // Days and months begin at 1, so the parser would refuse `0/8` there.
     let from_start = |part: &str| part.strip_prefix("0/").map_or(part.to_owned(), |step| format!("*/{step}"));
-    let fields: Vec<String> =
-        fields.iter().map(|field| field.split(',').map(from_start).collect::<Vec<_>>().join(",")).collect();
+    let rewrite = |field: &str, part: fn(&str) -> String| field.split(',').map(part).collect::<Vec<_>>().join(",");
+    let mut fields: Vec<String> = fields.iter().map(|field| rewrite(field, from_start)).collect();
+    let weekday_at = if fields.len() == 5 { 4 } else { 5 };
+    if let Some(weekdays) = fields.get_mut(weekday_at) {
+        *weekdays = rewrite(weekdays, explicit_weekdays);
+    }
     // With six fields, the seconds come first, so the hour is one place later.
     let hour = fields.get(if fields.len() == 5 { 1 } else { 2 });
     // At a daylight saving change, an hourly job keeps running every hour. Any other time runs exactly once, even if
@@ -107,6 +111,27 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let rule = if is_hourly { FixedTimeRule::SingleValue } else { FixedTimeRule::All };
     // Sloppy ranges also accept a step without a range before it, such as `/10`.
     CronParser::builder().sloppy_ranges(true).fixed_time_rule(rule).build().parse(&fields.join(" "))
+}
+
+/// Spells one part of the day of the week so that all versions of croner read it alike. Otherwise `cargo update` could
+/// change a schedule, or keep a program from starting.
+fn explicit_weekdays(part: &str) -> String {
+    let mut part = part.to_ascii_uppercase();
+    // A step ends at Sunday (7), so `MON/2` includes that day. From croner 5.1.3 on, it would end at Saturday.
+    if let Some((start, step)) = part.split_once('/')
+        && start.ends_with(|last: char| last.is_ascii_alphanumeric())
+        && !start.contains('-')
+    {
+        part = format!("{start}-7/{step}");
+    }
+    // A final `L` means the last such day of the month. croner refuses `5-6L` before 5.1.3, and `5#2L` from 5.1.2 on.
+    if let Some(at) = part.find(['#', 'L'])
+        && part.ends_with('L')
+        && part[at..].chars().all(|it| it.is_ascii_digit() || "#L".contains(it))
+    {
+        part.replace_range(at.., "#L");
+    }
+    part
 }
 
 /// Returns a warning if Vixie cron would read the expression differently. It requires both day fields to match if one
@@ -196,6 +221,33 @@ mod tests {
             assert_eq!(zero, star, "field {field}");
         }
         assert_eq!(runs(" \"0 5/8  * * *\"\r\n", after, 2), ["01-01T05:00+00:00", "01-01T13:00+00:00"]);
+    }
+
+    /// Cargo.lock has the newest version of croner, and `.ci/floors` runs this with the oldest.
+    #[test]
+    fn the_days_of_the_week_do_not_depend_on_the_version_of_croner() {
+        // The first of January is a Friday.
+        for (weekdays, expected) in [
+            ("MON/2", ["01-03", "01-04", "01-06"]),
+            ("1/1", ["01-02", "01-03", "01-04"]),
+            ("+fri/2", ["01-03", "01-08", "01-10"]),
+            ("TUE,4/3", ["01-03", "01-05", "01-07"]),
+            ("SUN/3", ["01-02", "01-03", "01-06"]),
+            ("7/2", ["01-03", "01-10", "01-17"]),
+            ("/4", ["01-03", "01-07", "01-10"]),
+            ("1-6/2", ["01-04", "01-06", "01-08"]),
+            ("5/2#2", ["01-08", "01-10", "02-12"]),
+            ("5/2#L", ["01-29", "01-31", "02-26"]),
+            ("5/2L", ["01-29", "01-31", "02-26"]),
+            ("FRI-SATL", ["01-29", "01-30", "02-26"]),
+            ("5#2L", ["01-29", "02-26", "03-26"]),
+            ("5LL", ["01-29", "02-26", "03-26"]),
+        ] {
+            for fields in ["0 0 * * {}", "0 0 0 * * {}", "0 0 0 * * {} 2027"].map(|it| it.replace("{}", weekdays)) {
+                let expected = expected.map(|day| format!("{day}T00:00+00:00"));
+                assert_eq!(runs(&fields, "2027-01-01T00:00:00Z", 3), expected, "{fields}");
+            }
+        }
     }
 
     #[test]
