@@ -191,8 +191,9 @@ impl Incoming for IncomingFile {
         self.with(|file| read_up_to(file, offset, length))
     }
 
-    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8> {
-        self.similar.as_ref().and_then(|file| read_up_to(file, offset, length).ok()).unwrap_or_default()
+    fn read_similar(&mut self, offset: u64, length: usize) -> Option<Vec<u8>> {
+        let Some(file) = &self.similar else { return Some(Vec::new()) };
+        read_up_to(file, offset, length).ok()
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

@@ -180,7 +180,7 @@ impl Fleet {
         let sender = process.app.on_disk.as_ref().map(|copy| Arc::clone(&copy.backlog));
         let copy = self.places[pod].process.as_mut().and_then(|process| process.app.on_disk.as_mut());
         let (true, Some(sender), Some(copy)) = (is_reached, sender, copy) else { return };
-        while let Ok(Some(request)) = copy.fetch.request()
+        while let Ok(Some(request)) = copy.fetch.request(|| time)
             && let Ok(Fetched::Piece { .. }) = copy.fetch.on_response(|| time, &sender.serve(|| time, &request))
         {
         }

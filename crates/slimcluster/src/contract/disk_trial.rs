@@ -136,7 +136,7 @@ impl<M: DiskStateMachine> Trial<M> {
         // An odd size shows that any part of an image can be read.
         let mut fetch = Fetch::new(Arc::clone(&self.process().backlog), Box::new(self.files().incoming()), 10_007);
         let mut meanwhile = Some(meanwhile);
-        while let Some(request) = fetch.request().expect("the temporary folder works") {
+        while let Some(request) = fetch.request(|| Instant::ZERO).expect("the temporary folder works") {
             let fetched =
                 fetch.on_response(|| Instant::ZERO, &source.serve(&request)).expect("the temporary folder works");
             assert_ne!(fetched, Fetched::Nothing, "the machine gives no image, or cannot read it");

@@ -162,7 +162,7 @@ impl ImageFetcher {
             // Store the last response, and get the next request. That writes to disk, so it runs on a blocking thread.
             let step = move || {
                 let fetched = fetch.on_response(|| clock.now(), &response);
-                let next = fetched.and_then(|fetched| Ok((fetched, fetch.request()?)));
+                let next = fetched.and_then(|fetched| Ok((fetched, fetch.request(|| clock.now())?)));
                 next.map(|(fetched, request)| (fetch, fetched, request)).map_err(|error| error.to_string())
             };
             let (fetched, request);

@@ -3,9 +3,14 @@
 //! A piece has three possible sources. The *incoming* file may have it from an interrupted transfer. The *similar*
 //! file, which is the node's old or damaged state, may have it at the same offset. Otherwise a peer sends it. Whatever
 //! the source is, the bytes count only if they have the hash that the peer has named.
+//!
+//! The similar file only saves traffic, and its disk may be failing. A read of a bad sector can take so long that the
+//! sender's image expires, and the transfer begins again. So a piece whose read has failed or was slow is never read
+//! again, and after three such pieces, the peer sends the rest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -15,6 +20,12 @@ use super::transfer::{COMPARE_FOR, ImageRecord, PIECE_BYTES_MAX, PieceRequest, P
 use crate::mutants::mutant;
 use crate::situations::{Situation, sometimes, sometimes_if};
 use crate::{Index, Instant, LogId, Term};
+
+/// A read of the similar file is slow from this time on. Two faster ones, and `COMPARE_FOR`, fit between two requests
+/// without letting the sender's image expire.
+const SLOW_READ: Duration = Duration::from_secs(1);
+/// The similar file is given up after this many failed or slow reads.
+const BAD_READS_MAX: usize = 3;
 
 /// The receiving side. Its methods use the disk.
 pub struct Fetch {
@@ -26,6 +37,8 @@ pub struct Fetch {
     offset: u64,
     /// The hashes of the image's pieces from `offset` on, as far as the peer has listed them.
     hashes: VecDeque<u64>,
+    /// The offsets at which a read of the similar file has failed or was slow. They outlast a change of the image.
+    bad_reads: Vec<u64>,
 }
 
 /// The result of one response.
@@ -42,21 +55,21 @@ pub enum Fetched {
 impl Fetch {
     pub fn new(backlog: Arc<Backlog>, incoming: Box<dyn Incoming>, piece_bytes: usize) -> Self {
         let piece_bytes = piece_bytes.min(PIECE_BYTES_MAX);
-        Fetch { backlog, incoming, piece_bytes, image: None, offset: 0, hashes: VecDeque::new() }
+        Fetch { backlog, incoming, piece_bytes, image: None, offset: 0, hashes: VecDeque::new(), bad_reads: Vec::new() }
     }
 
     /// The next request. `None` if this node needs no image.
-    pub fn request(&mut self) -> Result<Option<PieceRequest>, DiskError> {
+    pub fn request(&mut self, mut clock: impl FnMut() -> Instant) -> Result<Option<PieceRequest>, DiskError> {
         let image_must_include = self.backlog.wanted();
         let Some(LogId { term, index }) = image_must_include else {
-            self.begin_anew();
+            self.end();
             return Ok(None);
         };
         let offset = self.offset;
         let length = self.piece_bytes;
         let mut own = self.incoming.read(offset, length).inspect_err(|_| self.begin_anew())?;
         if own.is_empty() {
-            own = self.incoming.read_similar(offset, length);
+            own = self.read_similar(&mut clock, length);
         }
         // The peer reads a piece for each hash, so a node that has nothing to compare asks for none.
         let wants_hashes = own.len() == length && self.hashes.len() <= 1;
@@ -100,7 +113,7 @@ impl Fetch {
         if response.piece.len() == length && xxh3_64(&response.piece) == response.hash {
             self.incoming.write(self.offset, &response.piece)?;
             self.advance(length);
-        } else if !self.take_own_piece(image, response.hash)? {
+        } else if !self.take_own_piece(&mut clock, image, response.hash)? {
             // The piece is corrupt, or the similar file has changed since the request. It is requested again.
             return Ok(Fetched::Nothing);
         }
@@ -109,25 +122,30 @@ impl Fetch {
         }
         while let Some(&hash) = self.hashes.front()
             && clock().since(began) < COMPARE_FOR
-            && self.take_own_piece(image, hash)?
+            && self.take_own_piece(&mut clock, image, hash)?
         {}
         if self.offset < image.bytes {
             return Ok(Fetched::Piece { index: Index(image.index), bytes: self.offset, of: image.bytes });
         }
         self.incoming.finish(image.bytes)?;
-        self.begin_anew();
+        self.end();
         self.backlog.change(|state| state.received_image = Some(LogId::new(Term(image.term), Index(image.index))));
         Ok(Fetched::Whole)
     }
 
     /// Takes the next piece from a file of this node. Returns false if none has it.
-    fn take_own_piece(&mut self, image: ImageRecord, hash: u64) -> Result<bool, DiskError> {
+    fn take_own_piece(
+        &mut self,
+        clock: &mut impl FnMut() -> Instant,
+        image: ImageRecord,
+        hash: u64,
+    ) -> Result<bool, DiskError> {
         let length = piece_length(image.bytes, self.offset, self.piece_bytes);
         let is_right = |piece: &[u8]| piece.len() == length && xxh3_64(piece) == hash;
         if is_right(&self.incoming.read(self.offset, length)?) {
             sometimes_if(length > 0, Situation::PieceOfImageKept);
         } else {
-            let similar = self.incoming.read_similar(self.offset, length);
+            let similar = self.read_similar(clock, length);
             if !is_right(&similar) {
                 return Ok(false);
             }
@@ -136,6 +154,21 @@ impl Fetch {
         }
         self.advance(length);
         Ok(true)
+    }
+
+    /// Reads the next piece from the similar file. Returns no bytes after a bad read.
+    fn read_similar(&mut self, clock: &mut impl FnMut() -> Instant, length: usize) -> Vec<u8> {
+        if self.bad_reads.len() >= BAD_READS_MAX || self.bad_reads.contains(&self.offset) {
+            return Vec::new();
+        }
+        let began = clock();
+        match self.incoming.read_similar(self.offset, length) {
+            Some(piece) if clock().since(began) < SLOW_READ => piece,
+            _ => {
+                self.bad_reads.push(self.offset);
+                Vec::new()
+            }
+        }
     }
 
     fn advance(&mut self, length: usize) {
@@ -147,5 +180,11 @@ impl Fetch {
         self.image = None;
         self.offset = 0;
         self.hashes.clear();
+    }
+
+    /// The next transfer may have another similar file.
+    fn end(&mut self) {
+        self.begin_anew();
+        self.bad_reads.clear();
     }
 }

@@ -80,8 +80,8 @@ pub trait Incoming: Send {
     /// Reads up to `length` bytes. Returns fewer at the end of the file.
     fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError>;
 
-    /// Like `read`, from the node's old state. That only saves traffic, so any failure gives no bytes.
-    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8>;
+    /// Like `read`, from the node's old state. Returns no bytes if there is none, and `None` if the read fails.
+    fn read_similar(&mut self, offset: u64, length: usize) -> Option<Vec<u8>>;
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 

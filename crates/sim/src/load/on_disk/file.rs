@@ -98,9 +98,9 @@ impl Incoming for IncomingFile {
     }
 
     /// Only the page store has such a file.
-    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8> {
+    fn read_similar(&mut self, offset: u64, length: usize) -> Option<Vec<u8>> {
         let file = self.is_cut.then(|| self.disk.open_file(slimcluster_pages::MAIN_FILE).ok()).flatten();
-        file.and_then(|file| File(file).read(offset, length).ok()).unwrap_or_default()
+        file.map_or(Some(Vec::new()), |file| File(file).read(offset, length).ok())
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

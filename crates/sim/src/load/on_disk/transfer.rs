@@ -39,7 +39,7 @@ impl World {
     /// `peer` has answered `asks` requests in a row without an image. `begun` is the index of an image in transfer.
     fn ask_for_piece(&mut self, endpoint: Endpoint, peer: usize, asks: u32, begun: Option<Index>) {
         let Some(copy) = self.copy(endpoint) else { return };
-        let Ok(Some(request)) = copy.fetch.request() else {
+        let Ok(Some(request)) = copy.fetch.request(slow_clock(Instant::ZERO, endpoint)) else {
             copy.is_fetching = false;
             return;
         };

@@ -13,6 +13,18 @@ const PIECE: usize = 4;
 struct Files {
     incoming: Arc<Mutex<Vec<u8>>>,
     similar: Arc<Mutex<Vec<u8>>>,
+    disk: Arc<Mutex<Disk>>,
+}
+
+/// The disk of the similar file.
+#[derive(Default)]
+struct Disk {
+    bad_offsets: Vec<u64>,
+    /// The time of a read at one of them, and whether that read fails.
+    delay: Duration,
+    fails: bool,
+    bad_reads: Vec<u64>,
+    busy_for: Duration,
 }
 
 fn part(file: &Mutex<Vec<u8>>, offset: u64, length: usize) -> Vec<u8> {
@@ -24,8 +36,16 @@ impl Incoming for Files {
         Ok(part(&self.incoming, offset, length))
     }
 
-    fn read_similar(&mut self, offset: u64, length: usize) -> Vec<u8> {
-        part(&self.similar, offset, length)
+    fn read_similar(&mut self, offset: u64, length: usize) -> Option<Vec<u8>> {
+        let disk = &mut *self.disk.lock().unwrap();
+        if disk.bad_offsets.contains(&offset) {
+            disk.bad_reads.push(offset);
+            disk.busy_for += disk.delay;
+            if disk.fails {
+                return None;
+            }
+        }
+        Some(part(&self.similar, offset, length))
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
@@ -63,6 +83,7 @@ fn state(changed: &[u32]) -> Vec<u8> {
 
 struct Pair {
     sender: Backlog,
+    receiver: Arc<Backlog>,
     fetch: Fetch,
     files: Files,
     has_old_release: bool,
@@ -78,9 +99,11 @@ impl Pair {
         let [sender, receiver] = [(); 2].map(|()| Backlog::new(1, Box::new(|| {})));
         receiver.lock().image_must_include = Some(LogId::default());
         let files = Files { similar: Arc::new(similar.into()), ..Files::default() };
-        let fetch = Fetch::new(Arc::new(receiver), Box::new(files.clone()), PIECE);
+        let receiver = Arc::new(receiver);
+        let fetch = Fetch::new(Arc::clone(&receiver), Box::new(files.clone()), PIECE);
         let delays = Default::default();
-        let pair = Pair { sender, fetch, files, has_old_release: false, delays, requests: 0, pieces: 0, hashes: 0 };
+        let pair =
+            Pair { sender, receiver, fetch, files, has_old_release: false, delays, requests: 0, pieces: 0, hashes: 0 };
         pair.offer(1, state(&[]));
         pair
     }
@@ -92,11 +115,11 @@ impl Pair {
     }
 
     fn exchange(&mut self) -> Fetched {
-        let [sending, receiving] = self.delays.map(|delay| {
-            let mut readings = 0..;
-            move || Instant::ZERO + delay * readings.next().unwrap()
+        let [sending, mut receiving] = self.delays.map(|delay| {
+            let (mut readings, disk) = (0.., Arc::clone(&self.files.disk));
+            move || Instant::ZERO + delay * readings.next().unwrap() + disk.lock().unwrap().busy_for
         });
-        let mut request = self.fetch.request().unwrap().unwrap();
+        let mut request = self.fetch.request(&mut receiving).unwrap().unwrap();
         if self.has_old_release {
             (request.wants_hashes, request.continued_id) = (false, None);
         }
@@ -207,8 +230,8 @@ fn the_hashes_of_an_earlier_image_do_not_count() {
 
 #[test]
 fn a_slow_disk_on_either_side_takes_one_piece_for_each_request() {
-    for seconds in [[1, 0], [0, 1]] {
-        let mut pair = Pair { delays: seconds.map(Duration::from_secs), ..Pair::new(state(&[])) };
+    for millis in [[900, 0], [0, 900]] {
+        let mut pair = Pair { delays: millis.map(Duration::from_millis), ..Pair::new(state(&[])) };
         assert_eq!(pair.finish(), state(&[]));
         assert_eq!((pair.requests, pair.pieces), (100, 0));
     }
@@ -217,8 +240,39 @@ fn a_slow_disk_on_either_side_takes_one_piece_for_each_request() {
 #[test]
 fn the_old_state_may_change_during_a_request() {
     let mut pair = Pair::new(state(&[]));
-    let response = pair.sender.serve(|| Instant::ZERO, &pair.fetch.request().unwrap().unwrap());
+    let response = pair.sender.serve(|| Instant::ZERO, &pair.fetch.request(|| Instant::ZERO).unwrap().unwrap());
     *pair.files.similar.lock().unwrap() = state(&[0, 1]);
     assert_eq!(pair.fetch.on_response(|| Instant::ZERO, &response), Ok(Fetched::Nothing));
     assert_eq!(pair.finish(), state(&[]));
+}
+
+/// Repairs a file with these bad pieces. Each bad read lets the image expire. Returns the pieces of the bad reads, and
+/// the number of pieces that were sent.
+fn repair(pair: &mut Pair, bad_pieces: &[u64], seconds: u64, fails: bool) -> (Vec<u64>, usize) {
+    let bad_offsets = bad_pieces.iter().map(|piece| piece * PIECE as u64).collect();
+    let disk = Arc::clone(&pair.files.disk);
+    *disk.lock().unwrap() = Disk { bad_offsets, delay: Duration::from_secs(seconds), fails, ..Disk::default() };
+    pair.files.incoming.lock().unwrap().clear();
+    pair.receiver.lock().received_image = None;
+    pair.pieces = 0;
+    let is_whole = (0..1_000).any(|_| {
+        pair.offer(1 + disk.lock().unwrap().bad_reads.len() as u64, state(&[]));
+        pair.exchange() == Fetched::Whole
+    });
+    assert!(is_whole, "the transfer never ends");
+    assert_eq!(*pair.files.incoming.lock().unwrap(), state(&[]));
+    (disk.lock().unwrap().bad_reads.iter().map(|offset| offset / PIECE as u64).collect(), pair.pieces)
+}
+
+#[test]
+fn a_bad_piece_of_the_old_state_is_read_once_and_the_third_gives_the_file_up() {
+    for has_old_release in [false, true] {
+        for (seconds, fails) in [(5, true), (0, true), (1, false)] {
+            // Each transfer begins without the bad reads of the last one.
+            let mut pair = Pair { has_old_release, ..Pair::new(state(&[])) };
+            assert_eq!(repair(&mut pair, &[10, 20, 30, 40], seconds, fails), (vec![10, 20, 30], 2 + 70));
+            assert_eq!(repair(&mut pair, &[0, 99], seconds, fails), (vec![0, 99], 2));
+            assert_eq!(repair(&mut pair, &[50], seconds, fails), (vec![50], 1));
+        }
+    }
 }
