@@ -1,6 +1,7 @@
 //! Databases on running nodes.
 
 mod archive;
+mod error_log;
 mod files;
 mod hazards;
 mod memory;

@@ -1,6 +1,6 @@
 //! The metrics of a database, which are also its row on the dashboard.
 
-use std::ffi::CStr;
+use std::ffi::CString;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -18,15 +18,14 @@ use crate::ffi::Handle;
 
 /// The interval between reads of the last migration's number. Each read parses the schema.
 const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
-/// The queries for the last migration of `slimcluster-sqlite`, sqlx, diesel, refinery, sea-orm and
-/// `rusqlite_migration`. The first result counts.
-const LAST_MIGRATION: [&CStr; 6] = [
-    c"SELECT max(number) FROM _slimcluster_migrations",
-    c"SELECT max(version) FROM _sqlx_migrations",
-    c"SELECT max(CAST(version AS INTEGER)) FROM __diesel_schema_migrations",
-    c"SELECT max(version) FROM refinery_schema_history",
-    c"SELECT max(CAST(replace(substr(version, 2, 15), '_', '') AS INTEGER)) FROM seaql_migrations",
-    c"PRAGMA user_version",
+/// The tables of `slimcluster-sqlite`, sqlx, diesel, refinery and sea-orm, each with the number of a migration in it.
+/// The first result counts. Without one, `user_version` counts, which `rusqlite_migration` sets.
+const MIGRATION_TABLES: [(&str, &str); 5] = [
+    ("_slimcluster_migrations", "number"),
+    ("_sqlx_migrations", "version"),
+    ("__diesel_schema_migrations", "CAST(version AS INTEGER)"),
+    ("refinery_schema_history", "version"),
+    ("seaql_migrations", "CAST(replace(substr(version, 2, 15), '_', '') AS INTEGER)"),
 ];
 const NO_TRANSACTION: u64 = u64::MAX;
 
@@ -121,8 +120,14 @@ fn last_migration(file: &DirectFile) -> Option<u64> {
     file.begin(Intent::Read, Duration::ZERO, false).ok()?;
     let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), VFS.to_string_lossy());
     let connection = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
-    let number = LAST_MIGRATION.iter().find_map(|query| connection.run(query).ok()?.parse().ok());
-    // A missing table also fails a query. Only a failure of the file leaves a `Failure` on the thread.
+    let number_of = |query: &str| -> Option<u64> { connection.run(&CString::new(query).ok()?).ok()?.parse().ok() };
+    let number = MIGRATION_TABLES.iter().find_map(|(table, number)| {
+        // A query of a missing table would write into SQLite's error log, which belongs to the program.
+        number_of(&format!("SELECT 1 FROM sqlite_master WHERE name = '{table}' COLLATE NOCASE"))?;
+        number_of(&format!("SELECT max({number}) FROM {table}"))
+    });
+    let number = number.or_else(|| number_of("PRAGMA user_version"));
+    // A table with other columns also fails a query. Only a failure of the file leaves a `Failure` on the thread.
     let has_file_failed = Failure::take_from_thread().is_some();
     if has_file_failed { None } else { Some(number.unwrap_or(0)) }
 }

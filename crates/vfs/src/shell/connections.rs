@@ -52,8 +52,8 @@ impl Shells {
 
     /// Rolls back, and keeps the connection for the next request of its shell.
     pub(super) fn keep(self: &Arc<Self>, number: u64, mode: Mode, handle: Handle) {
-        // This fails if no transaction is open, which is the usual case.
-        let _ = handle.run(c"ROLLBACK");
+        // Usually no transaction is open, and a lone `ROLLBACK` would write its failure into SQLite's error log.
+        let _ = handle.run(c"SAVEPOINT idle; ROLLBACK");
         // `BEGIN` shows that no transaction is left. The pragmas end any editing of the schema, and free the cache.
         if handle.run(c"BEGIN; ROLLBACK; PRAGMA writable_schema = RESET; PRAGMA shrink_memory").is_err() {
             return;
