@@ -94,6 +94,10 @@ impl std::fmt::Debug for Error {
 /// | 413 | is too large |
 /// | 500 | has any other error, such as a duplicate key |
 ///
+/// A [`slimcluster::Error`] gives 504 if its [outcome is unknown](slimcluster::Error::is_unknown). Convert the error of a
+/// queue or of the key-value store with `slimcluster::Error::from`. A refused push gives 500, and not 503: the handler
+/// may have committed before it, so a retry could write twice.
+///
 /// diesel hides SQLite's codes, so pass the result of [`Failure::take_from_thread`] instead.
 #[cfg(feature = "http")]
 pub fn http_status(error: &(dyn std::error::Error + 'static)) -> StatusCode {
@@ -103,8 +107,12 @@ pub fn http_status(error: &(dyn std::error::Error + 'static)) -> StatusCode {
 
 #[cfg(feature = "http")]
 fn cause_of(error: &(dyn std::error::Error + 'static)) -> Option<Cause> {
+    let general = error.downcast_ref::<slimcluster::Error>();
+    if general.is_some_and(slimcluster::Error::is_unknown) {
+        return Some(Cause::Unknown);
+    }
     // A `Failure` may be the error itself, or lie within this crate's `Error`, which a `slimcluster::Error` may wrap.
-    let own = error.downcast_ref().or_else(|| error.downcast_ref::<slimcluster::Error>()?.downcast_ref());
+    let own = error.downcast_ref().or_else(|| general?.downcast_ref());
     let failure = if let Some(Error::Failed(failure)) = own { Some(failure) } else { error.downcast_ref() };
     if let Some(failure) = failure {
         return Some(failure.cause());

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use slimcluster_core::peers::topics::Unanswered;
 use slimcluster_core::swim::TagError;
 
 use super::{
@@ -85,6 +86,23 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the outcome is unknown, so that a retry could apply the operation twice. The HTTP response of such an
+    /// error has the header `slimcluster-outcome: unknown`.
+    pub fn is_unknown(&self) -> bool {
+        match self {
+            Error::Submit(error) | Error::Write(WriteError::Submit(error)) => {
+                !matches!(error, SubmitError::NotCommitted(_) | SubmitError::Reply(_))
+            }
+            Error::Message(MessageError::Unanswered { reason, .. }) => {
+                matches!(reason, Unanswered::Gone | Unanswered::Timeout)
+            }
+            Error::Transfer(TransferError::Unknown { .. }) | Error::Lost(_) => true,
+            Error::Change(error) => error.is_unknown(),
+            Error::Extension(error) => error.outcome == Some("unknown"),
+            _ => false,
+        }
+    }
+
     /// The original of an [`Error::Extension`], if it has the type `E`: `QueueError`, `slimcluster_sqlite::Error` or
     /// `slimcluster_vfs::Error`.
     pub fn downcast_ref<E: std::error::Error + 'static>(&self) -> Option<&E> {

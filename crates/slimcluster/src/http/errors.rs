@@ -177,6 +177,39 @@ mod tests {
     }
 
     #[test]
+    fn an_error_is_unknown_exactly_if_its_response_says_so() {
+        use slimcluster_core::io::Unchanged;
+
+        let id = CommandId { session: SessionId(1), number: 2 };
+        let unanswered = |reason| MessageError::Unanswered { member: "a".into(), topic: "b".into(), reason }.into();
+        let errors: [(Error, bool); _] = [
+            (SubmitError::Unknown { id }.into(), true),
+            (SubmitError::Forgotten { id }.into(), true),
+            (SubmitError::NotCommitted(Refused::Overloaded).into(), false),
+            (SubmitError::Reply("x".into()).into(), false),
+            (WriteError::Submit(SubmitError::NodeStopped).into(), true),
+            (WriteError::Lost.into(), false),
+            (crate::Lost.into(), true),
+            (unanswered(Unanswered::Gone), true),
+            (unanswered(Unanswered::Timeout), true),
+            (unanswered(Unanswered::NoHandler), false),
+            (TransferError::Unknown { name: "a".into(), reason: "b".into() }.into(), true),
+            (crate::ChangeError::new(Unchanged::Unknown("late".into())).into(), true),
+            (crate::ChangeError::new(Unchanged::Refused("no".into())).into(), false),
+            (ExtensionError::unknown(500, "x").into(), true),
+            (ExtensionError::not_applied(504, "x").into(), false),
+            (ExtensionError::internal("x").into(), false),
+            (ReadError::Behind.into(), false),
+        ];
+        for (error, is_unknown) in errors {
+            let text = error.to_string();
+            assert_eq!(error.is_unknown(), is_unknown, "{text}");
+            let outcome = error.into_response().headers().get("slimcluster-outcome").cloned();
+            assert_eq!(outcome.is_some_and(|it| it == "unknown"), is_unknown, "{text}");
+        }
+    }
+
+    #[test]
     fn the_status_says_what_became_of_the_command() {
         let id = CommandId { session: SessionId(1), number: 2 };
         for (error, status, outcome) in [

@@ -160,3 +160,20 @@ fn the_errors_of_sea_orm_have_their_status() {
     ];
     assert_eq!(texts.map(|text| slimcluster_vfs::http_status(&std::io::Error::other(text))), [504, 503, 503, 500, 500]);
 }
+
+#[test]
+fn another_error_of_the_cluster_is_a_504_if_its_outcome_is_unknown_and_never_a_503() {
+    use slimcluster::{BoxError, Error, ExtensionError, Refused, SubmitError};
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("the order has failed")]
+    struct Order(#[source] Error);
+
+    let errors: [BoxError; _] = [
+        Error::from(SubmitError::NodeStopped).into(),
+        Order(ExtensionError::unknown(500, "no reply").into()).into(),
+        Error::from(SubmitError::NotCommitted(Refused::Overloaded)).into(),
+        Error::from(ExtensionError::not_applied(429, "the queue is full")).into(),
+    ];
+    assert_eq!(errors.map(|error| slimcluster_vfs::http_status(&*error)), [504, 504, 500, 500]);
+}
