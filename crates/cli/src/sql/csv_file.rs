@@ -80,9 +80,9 @@ pub fn add(request: &mut Request, remote: &mut Remote, source: &Source, before: 
             continue;
         }
         if fields.len() != head.len() || filled > columns.len() {
-            return Err(
-                format!("line {line} has {} cells, but the first line names {}", fields.len(), columns.len()).into()
-            );
+            let (found, named) = (fields.len(), columns.len());
+            let hint = title_hint(&head);
+            return Err(format!("line {line} has {found} cells, but the first line names {named}{hint}").into());
         }
         // The shell's own CSV output marks a row of only `NULL`s in this way.
         if filled == 1 && fields[0].text == NULL_ROW && !fields[0].is_quoted {
@@ -202,6 +202,11 @@ fn by_name(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, Stri
         }
         let role = if name.is_empty() { Role::RowNumber } else { Role::Plain };
         let found = table_columns.iter().find(is_meant).cloned();
+        // A title hides the separator of the file, so its rows may seem to have one cell, too.
+        let is_rowid = ["rowid", "oid", "_rowid_"].iter().any(|it| it.eq_ignore_ascii_case(&name));
+        if count == 1 && found.is_none() && !table_columns.is_empty() && !is_rowid {
+            return Err(format!("the table has no column named {name:?}{}", title_hint(head)));
+        }
         columns.push(found.unwrap_or(Column { name, kind: ColumnType::Text, role }));
     }
     Ok(columns)
@@ -210,7 +215,15 @@ fn by_name(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, Stri
 fn by_position(head: &[Field], table_columns: &[Column]) -> Result<Vec<Column>, String> {
     let columns: Vec<_> = table_columns.iter().filter(|it| it.is_stored()).cloned().collect();
     let misfit = format!("--skip 1 needs a table with {} columns: leave it out to match them by name", head.len());
-    if columns.len() == head.len() { Ok(columns) } else { Err(misfit) }
+    if columns.len() == head.len() { Ok(columns) } else { Err(misfit + title_hint(head)) }
+}
+
+/// The likely cause of a refusal, if the first line has one cell. Reports and spreadsheets often begin with a title.
+fn title_hint(head: &[Field]) -> &'static str {
+    match filled_length(head, true) {
+        1 => ". The first line is probably a title above the header: if so, delete it",
+        _ => "",
+    }
 }
 
 /// Checks that the unnamed first column counts up from 0 or 1. Other values may be data, which must not be dropped
