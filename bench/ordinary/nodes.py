@@ -119,7 +119,8 @@ def cluster(command: list[str], folder: Path, first_port: int, settings: list[di
                 "SEEDS": ",".join(f"127.0.0.1:{first_port + 2 * other}" for other in range(3)),
             }
             prefixed = {f"SLIMCLUSTER_{name}": value for name, value in (variables | own).items()}
-            nodes.append(Node(command, prefixed | {"PATH": os.defpath}))
+            of_allocator = {name: value for name, value in os.environ.items() if name.startswith("MALLOC_")}
+            nodes.append(Node(command, prefixed | of_allocator | {"PATH": os.defpath}))
         for node in nodes:
             node.await_ready()
         wait_for("a healthy cluster", lambda: is_healthy(nodes))
