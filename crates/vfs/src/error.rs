@@ -94,9 +94,9 @@ impl std::fmt::Debug for Error {
 /// | 413 | is too large |
 /// | 500 | has any other error, such as a duplicate key |
 ///
-/// A [`slimcluster::Error`] gives 504 if its [outcome is unknown](slimcluster::Error::is_unknown). Convert the error of a
-/// queue or of the key-value store with `slimcluster::Error::from`. A refused push gives 500, and not 503: the handler
-/// may have committed before it, so a retry could write twice.
+/// A [`slimcluster::Error`] gives 504 if its [outcome is unknown](slimcluster::Error::is_unknown). Convert the error of
+/// a queue or of the key-value store with `slimcluster::Error::from`. A refused push gives 500, and not 503: the
+/// handler may have committed before it, so a retry could write twice.
 ///
 /// diesel hides SQLite's codes, so pass the result of [`Failure::take_from_thread`] instead.
 #[cfg(feature = "http")]

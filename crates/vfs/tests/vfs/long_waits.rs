@@ -32,3 +32,14 @@ async fn a_repeated_statement_reports_no_duplicate_of_a_lost_row() {
     let answer = second.join().unwrap();
     assert!(!format!("{answer:?}").contains("UNIQUE"), "{answer:?}");
 }
+
+#[tokio::test]
+async fn a_try_waits_five_seconds_before_it_calls_the_busy_handler_of_the_program() {
+    let copies = copies(1).await;
+    let [first, mut second] = [(); 2].map(|()| connect(&copies[0]));
+    run(&first, "CREATE TABLE t (a); BEGIN IMMEDIATE");
+    second.busy_handler(Some(|_| false)).unwrap();
+    let began = Instant::now();
+    assert_eq!(cause(second.execute_batch("BEGIN IMMEDIATE")), Some(Cause::Busy));
+    assert!(began.elapsed() >= Duration::from_secs(5));
+}
