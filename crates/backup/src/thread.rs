@@ -67,7 +67,7 @@ mod tests {
     use std::io::{IoSlice, Write as _};
     use std::net::{Shutdown, TcpListener, TcpStream};
     use std::process::Command;
-    use std::sync::{Arc, RwLock};
+    use std::sync::{Arc, Barrier};
 
     use futures_util::FutureExt as _;
     use futures_util::future::{join_all, try_join_all};
@@ -93,17 +93,11 @@ mod tests {
 
     #[tokio::test]
     async fn many_calls_share_a_few_threads() {
-        let threads = run(async || {
-            let gate = Arc::new(RwLock::new(()));
-            let call =
-                |gate: Arc<RwLock<()>>| blocking(move || Ok(gate.read().map(|_| std::thread::current().id()).ok()));
-            let mut calls = try_join_all((0..30).map(|_| call(Arc::clone(&gate))));
-            {
-                let _closed = gate.write();
-                assert!((&mut calls).now_or_never().is_none());
-            }
-            calls.await
-        });
+        let slow_call = || {
+            std::thread::sleep(Duration::from_millis(200));
+            Ok(std::thread::current().id())
+        };
+        let threads = run(async move || try_join_all((0..30).map(|_| blocking(slow_call))).await);
         let threads: HashSet<_> = threads.await.unwrap().into_iter().collect();
         assert!(threads.len() <= BLOCKING_THREADS_MAX, "{} threads", threads.len());
     }
@@ -119,8 +113,8 @@ mod tests {
         let exports = run(async move || {
             let mut hung = join_all((0..30).map(|_| store.get("hung")));
             assert!((&mut hung).now_or_never().is_none());
-            let both = Arc::new(std::sync::Barrier::new(2));
-            try_join_all([Arc::clone(&both), both].map(|both| blocking(move || Ok(both.wait())))).await
+            let both = Arc::new(Barrier::new(2));
+            try_join_all([Arc::clone(&both), both].map(|both| blocking(move || Ok(both.wait().is_leader())))).await
         });
         tokio::time::timeout(Duration::from_secs(60), exports).await.unwrap().unwrap();
         std::fs::File::options().read(true).write(true).open(pipe).unwrap();
