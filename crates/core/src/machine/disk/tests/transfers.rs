@@ -266,11 +266,12 @@ fn repair(pair: &mut Pair, bad_pieces: &[u64], seconds: u64, fails: bool) -> (Ve
 
 #[test]
 fn a_bad_piece_of_the_old_state_is_read_once_and_the_third_gives_the_file_up() {
-    for has_old_release in [false, true] {
+    // An old sender also sends a piece with the news that its image has changed.
+    for (has_old_release, wasted) in [(false, 0), (true, 1)] {
         for (seconds, fails) in [(5, true), (0, true), (1, false)] {
             // Each transfer begins without the bad reads of the last one.
             let mut pair = Pair { has_old_release, ..Pair::new(state(&[])) };
-            assert_eq!(repair(&mut pair, &[10, 20, 30, 40], seconds, fails), (vec![10, 20, 30], 2 + 70));
+            assert_eq!(repair(&mut pair, &[10, 20, 30, 40], seconds, fails), (vec![10, 20, 30], 2 + 70 + wasted));
             assert_eq!(repair(&mut pair, &[0, 99], seconds, fails), (vec![0, 99], 2));
             assert_eq!(repair(&mut pair, &[50], seconds, fails), (vec![50], 1));
         }
