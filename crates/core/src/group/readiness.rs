@@ -4,6 +4,8 @@
 //! tell an operator why there is no leader. A *namesake* is another node with the same name, usually the same host
 //! after it has lost its data.
 
+use std::time::Duration;
+
 use super::state::State;
 use crate::context::{Activity, Context};
 use crate::io::{MemberState, Refused, Role, Stage};
@@ -15,6 +17,9 @@ use crate::{Instant, NodeId};
 
 /// A node that has run for this time knows which members are alive. Instants count from the start of the node.
 const MEMBERS_KNOWN: Instant = Instant::from_micros(10_000_000);
+/// The time without a leader after which a node suggests `recover`, which can lose writes. Voters that have all
+/// returned at new addresses are missing until DNS has caught up, and Kubernetes caches its answers for 30 s.
+const SUGGEST_RECOVERY_AFTER: Duration = Duration::from_secs(60);
 
 /// Why this node takes no commands of its application now.
 pub(super) fn refusal(cx: &Context, state: &State) -> Option<Refused> {
@@ -139,8 +144,10 @@ pub(super) fn missing_voters(cx: &Context, state: &State, raft: &Raft) -> String
         (true, true) => {
             ". Their data was in memory. If they have crashed, an empty cluster forms once new nodes run. If it does not, restart this node too"
         }
-        (true, false) => ". If their data is lost permanently, see `slimcluster recover --help`",
-        (false, _) => "",
+        (true, false) if cx.now().since(state.leaderless_since) >= SUGGEST_RECOVERY_AFTER => {
+            ". If their data is lost permanently, see `slimcluster recover --help`"
+        }
+        _ => "",
     };
     format!("{reached} of {} voters in contact; missing: {missing}{remedy}", voters.len())
 }

@@ -23,6 +23,8 @@ pub(crate) struct State {
     /// `None` before the cluster has formed, and after consensus has stopped.
     pub(super) raft: Option<Raft>,
     pub(super) leader: Option<LeaderInfo>,
+    /// While `leader` is `None`: when this node lost its last leader, or when it started.
+    pub(super) leaderless_since: Instant,
     /// Since when this node has applied everything that its leader had committed before.
     pub(super) caught_up_at: Option<Instant>,
     /// Why consensus has stopped.
@@ -59,6 +61,7 @@ impl State {
             id,
             raft: None,
             leader: None,
+            leaderless_since: Instant::ZERO,
             caught_up_at: None,
             failure: None,
             full: None,

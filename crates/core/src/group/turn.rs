@@ -144,6 +144,9 @@ impl Group {
 
     /// All open requests must be repeated, because only the previous leader got them.
     pub(super) fn on_leader_changed(&mut self, now: Instant, leader: Option<LeaderInfo>) -> GroupEvent {
+        if self.state.leader.is_some() {
+            self.state.leaderless_since = now;
+        }
         self.state.leader = leader;
         self.state.caught_up_at = None;
         self.changes.on_leader_changed(now);

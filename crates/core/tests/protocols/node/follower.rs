@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::support::{Host, SECOND, hello, turn};
 use crate::samples::{command, formed_by, header};
 use bytes::Bytes;
-use slimcluster_core::io::{Input, Output, Receiving};
+use slimcluster_core::io::{Input, Output, Receiving, Stage};
 use slimcluster_core::peers::message::{PeerMessage, Report};
 use slimcluster_core::raft::{AppendEntries, Configuration, ConfiguredNode, Message, RequestVote, Standing};
 use slimcluster_core::snapshots::Received;
@@ -44,6 +44,25 @@ fn the_log_does_not_keep_the_buffers_in_which_its_entries_arrived() {
     assert_eq!(host.node.status().applied, Index(2));
     assert_eq!(host.written.drain(..).map(|write| write.runs.len()).sum::<usize>(), 1, "it is written once");
     assert_eq!(Arc::strong_count(&references), 1, "somebody still holds the buffer");
+}
+
+/// After a restart of all nodes at new addresses, DNS may hide the other voters for half a minute.
+#[test]
+fn a_node_suggests_a_recovery_only_after_a_minute_without_a_leader() {
+    let suggests_after = |host: &mut Host, seconds: u32| {
+        host.wait(seconds * SECOND);
+        let Stage::WaitingForLeader { waiting } = host.node.status().stage else { panic!("it has no majority") };
+        assert!(waiting.contains("missing: n2"), "{waiting}");
+        waiting.contains("slimcluster recover")
+    };
+    let mut host = Host::formed();
+    assert_eq!([15, 44, 10].map(|seconds| suggests_after(&mut host, seconds)), [false, false, true]);
+
+    let link = host.greet(hello());
+    host.say(link, &append(LogId::new(Term(1), Index(1)), Index(1), 1, Vec::new()));
+    assert!(host.node.status().leader.is_some());
+    host.hang_up(link);
+    assert_eq!([15, 44, 10].map(|seconds| suggests_after(&mut host, seconds)), [false, false, true]);
 }
 
 /// A deployment restarts the next node once this one is ready.
