@@ -86,6 +86,13 @@ async fn the_variable_that_health_asks_for_gets_no_warning() {
 }
 
 #[tokio::test]
+async fn the_queue_size_of_the_kubernetes_manifests_gets_no_warning() {
+    if has_variable("SLIMCLUSTER_QUEUE_BYTES_MAX", "128Mi") {
+        assert_eq!(warnings(node()).await, "");
+    }
+}
+
+#[tokio::test]
 async fn a_variable_that_the_source_does_not_pass_on_gets_a_warning() {
     if has_variable("SLIMCLUSTER_ELECTION_TIMEOUT", "5s") {
         let given = ["SLIMCLUSTER_CLUSTER", "SLIMCLUSTER_NODES", "SLIMCLUSTER_EPHEMERAL"];

@@ -10,8 +10,10 @@ pub(super) const PREFIX: &str = "SLIMCLUSTER_";
 /// If nothing reads this variable, the node also reports a health problem, because the data is then at risk.
 pub(super) const BACKUP: &str = "SLIMCLUSTER_BACKUP";
 /// The variables of other crates that never cause a warning. A database reads the first two after the start. The others
-/// belong to the command `slimcluster`, which may share the environment.
-const READ_ELSEWHERE: [&str; 5] = ["SQL_SKIP", "SQL_TRANSACTION_BYTES", "ETCD_FROM_USER", "TOKEN", "URL"];
+/// belong to the command `slimcluster`, which may share the environment. The manifests for Kubernetes set the last one
+/// for any program, in case it is the agent.
+const READ_ELSEWHERE: [&str; 6] =
+    ["SQL_SKIP", "SQL_TRANSACTION_BYTES", "ETCD_FROM_USER", "TOKEN", "URL", "QUEUE_BYTES_MAX"];
 /// Prefixes of documented variables, each with what a program must do to read them, for the warning.
 const READERS: [(&str, &str); 3] = [
     ("BACKUP", "calls slimcluster_backup::start, with a target in SLIMCLUSTER_BACKUP"),
