@@ -225,7 +225,8 @@ fn with_remedy(path: &Path, error: &io::Error) -> BackupError {
         ErrorKind::NotFound => "create the folder of the backups, or mount it",
         ErrorKind::NotADirectory => "name a folder for the backups",
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room for one more backup",
-        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => "let this user read and write the folder",
+        ErrorKind::PermissionDenied => "let this user read and write the folder",
+        ErrorKind::ReadOnlyFilesystem => "mount the folder for writing or, under systemd, add it to ReadWritePaths",
         _ => "check the disk or the file server",
     };
     BackupError::Place(format!("{}: {error}; {remedy}", path.display()))
@@ -234,6 +235,13 @@ fn with_remedy(path: &Path, error: &io::Error) -> BackupError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn permissions_are_no_remedy_for_a_read_only_folder() {
+        let said = |kind: ErrorKind| with_remedy(Path::new("backups"), &kind.into()).to_string();
+        assert!(said(ErrorKind::ReadOnlyFilesystem).contains("ReadWritePaths"));
+        assert!(said(ErrorKind::PermissionDenied).contains("this user"));
+    }
 
     #[test]
     fn a_missing_root_is_not_created_for_its_subfolders() {

@@ -88,6 +88,7 @@ impl Storage for Wal {
 fn remedy(error: &io::Error) -> &'static str {
     descriptors::remedy(error).unwrap_or(match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free some space on its volume",
+        ErrorKind::ReadOnlyFilesystem => "name one on a writable volume or, under systemd, add it to ReadWritePaths",
         _ => "name one that this user may write",
     })
 }
@@ -112,9 +113,13 @@ mod tests {
     fn the_remedy_fits_the_error() {
         use rustix::io::Errno;
 
-        for (code, words) in
-            [(Errno::MFILE, "ulimit -n"), (Errno::NFILE, "system"), (Errno::NOSPC, "space"), (Errno::ACCESS, "write")]
-        {
+        for (code, words) in [
+            (Errno::MFILE, "ulimit -n"),
+            (Errno::NFILE, "system"),
+            (Errno::NOSPC, "space"),
+            (Errno::ROFS, "ReadWritePaths"),
+            (Errno::ACCESS, "write"),
+        ] {
             assert!(super::remedy(&code.into()).contains(words), "{code}");
         }
     }
