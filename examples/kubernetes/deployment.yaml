@@ -1,6 +1,6 @@
 # Three pods of `counter` without disks: the state is lost if most pods stop at the same time.
 # docs/operate/kubernetes.md of SlimCluster explains it.
-# It needs Kubernetes 1.30 or later.
+# It needs Kubernetes 1.30 or later, for the `sleep` of `preStop`.
 # First create the key: kubectl create secret generic counter-key --from-literal=key="$(openssl rand -hex 32)"
 # For clients. It leads only to pods that are ready.
 apiVersion: v1
@@ -40,6 +40,8 @@ kind: PodDisruptionBudget
 metadata:
   name: counter
 spec:
+  # Do not add `unhealthyPodEvictionPolicy: AlwaysAllow`. A pod that is not ready may still vote, and has no disk. So a
+  # drain could take most voters, and the state with them.
   maxUnavailable: 1
   selector:
     matchLabels:
@@ -141,7 +143,7 @@ spec:
             # The image may name a data directory, which would contradict the line above.
             - name: SLIMCLUSTER_DATA
               value: ""
-            # For `slimcluster agent`, so that one queue cannot take all memory.
+            # Only `slimcluster agent` reads this. It keeps one queue from taking all memory.
             - name: SLIMCLUSTER_QUEUE_BYTES_MAX
               value: 64Mi
           ports:

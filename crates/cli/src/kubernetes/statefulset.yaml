@@ -1,5 +1,5 @@
 # Three pods of `counter`, each with a disk. docs/operate/kubernetes.md of SlimCluster explains it.
-# It needs Kubernetes 1.30 or later.
+# It needs Kubernetes 1.30 or later, for the `sleep` of `preStop`.
 # First create the key: kubectl create secret generic counter-key --from-literal=key="$(openssl rand -hex 32)"
 # For clients. It leads only to pods that are ready.
 apiVersion: v1
@@ -40,6 +40,9 @@ metadata:
   name: counter
 spec:
   maxUnavailable: 1
+  # Otherwise two pods that run but are not ready could never be evicted, not even to fix them. The price: such a pod
+  # may still vote, and a drain takes it although another pod is down.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app: counter
@@ -50,11 +53,12 @@ metadata:
   name: counter
 spec:
   serviceName: counter-nodes
+  # Change the number here. The next `kubectl apply` would undo a `kubectl scale`, and could delete voters.
   replicas: 3
   # The first pod is ready only when the others run, so all must start at the same time.
   podManagementPolicy: Parallel
-  # A rolling update would stop a second pod while one is down. So a change of this file replaces no pod by itself:
-  # run the script examples/kubernetes/roll-out of SlimCluster after each one.
+  # A rolling update ignores the budget, and would stop a second pod while one is down. So a change of this file
+  # replaces no pod by itself: run the script examples/kubernetes/roll-out of SlimCluster after each one.
   updateStrategy:
     type: OnDelete
   selector:
@@ -135,7 +139,7 @@ spec:
               value: "[::]:8081"
             - name: SLIMCLUSTER_DATA
               value: /data
-            # For `slimcluster agent`, so that one queue cannot take all memory.
+            # Only `slimcluster agent` reads this. It keeps one queue from taking all memory.
             - name: SLIMCLUSTER_QUEUE_BYTES_MAX
               value: 128Mi
           ports:
