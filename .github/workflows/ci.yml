@@ -145,6 +145,18 @@ jobs:
           name: endurance-logs
           path: /tmp/endure-*/*.log
 
+  kubernetes:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    # The runner has Docker, kind and kubectl.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: Swatinem/rust-cache@v2
+      - run: .ci/kind start
+      - run: DISPOSABLE_KUBERNETES=.ci/kind .ci/kubernetes
+
   # A new advisory can appear on any day, so this check is not part of the gate.
   advisories:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
