@@ -42,8 +42,7 @@ def measure(operator: Operator, operation: Operation) -> str:
     return line
 
 
-def run(cluster: Cluster, names: list[str]) -> None:
-    operator = Operator(cluster)
+def run(operator: Operator, names: list[str]) -> None:
     began = time.monotonic()
     operator.start()
     table = [f"{'operation':24}     time  requests  failed   longest pause"]
@@ -58,12 +57,12 @@ def run(cluster: Cluster, names: list[str]) -> None:
     require(names or not unused, "no operation runs these commands of the book:\n" + "\n".join(unused))
 
 
-def main(controller: str, programs: str, *names: str) -> None:
+def main(controller: str, programs: str, tag: str, *names: str) -> None:
     known = [operation.__name__ for operation in ALL]
     require(set(names) <= set(known), f"the operations are: {' '.join(known)}")
     cluster = Cluster(controller, programs, Path(tempfile.mkdtemp(prefix="runbook-")))
     try:
-        run(cluster, list(names))
+        run(Operator(cluster, tag), list(names))
     except Failure:
         cluster.describe()
         raise

@@ -18,12 +18,15 @@ WATCH_SECONDS = 10
 
 
 class Operator:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, tag: str) -> None:
         self.cluster = cluster
+        self.tag = tag
         self.page = Page("docs/operate/kubernetes.md", "# Kubernetes", {})
-        replacements = {"s3://backups/shop": "/backups/counter", "shop": "counter", ":latest": ":1"}
+        replacements = {"s3://backups/shop": "/backups/counter", "shop": "counter", ":latest": f":{tag}"}
         self.backups = Page("docs/operate/backups.md", "## In Kubernetes", replacements)
-        self.image = "counter:latest"
+        self.image = "counter"
+        for file in [SET, "deployment.yaml", "recover.yaml"]:
+            cluster.edit(file, ":latest", f":{tag}")
         self.has_backups = False
         # A folder that all hosts share takes the place of the bucket.
         (cluster.folder / "backups/counter").mkdir(parents=True)
@@ -47,7 +50,7 @@ class Operator:
         self.cluster.shell(self.page.block("Use the CLI") + connected + lines)
 
     def set_image(self, image: str) -> None:
-        self.cluster.edit(SET, f"image: {self.image}", f"image: {image}")
+        self.cluster.edit(SET, f"image: {self.image}:", f"image: {image}:")
         self.image = image
 
     def make_leader(self, pod: str) -> None:
@@ -86,7 +89,6 @@ class Operator:
         until("the table", is_created)
 
     def start(self) -> None:
-        self.set_image("counter:1")
         self.cluster.edit(SET, "  volumes:\n", f"  volumes:\n        - {self.volume}\n")
         self.cluster.edit(SET, "  volumeMounts:\n", f"  volumeMounts:\n            - {self.mount}\n")
         self.follow("Kubernetes")
@@ -98,7 +100,7 @@ class Operator:
         self.require_new_pods(self.page.block("Kubernetes", 1))
 
     def update(self) -> None:
-        self.set_image("counter:2")
+        self.set_image("next")
         require("warning" not in self.require_new_pods(self.page.block("Updates")), "the voters are unknown")
 
     def new_key(self) -> None:
@@ -158,7 +160,7 @@ class Operator:
 
     def broken_build(self) -> None:
         working = self.image
-        self.set_image("counter:broken")
+        self.set_image("broken")
         before = self.cluster.running()
         self.require_waiting(self.page.block("Updates"), "to become ready")
         require(len(before & self.cluster.running()) == 2, "the broken build has reached a second pod")
@@ -227,7 +229,6 @@ class Operator:
         self.cluster.kubectl("delete", "pod", "counter-1")
         until("the advice to recover", lambda: "slimcluster recover" in self.cluster.kubectl("logs", "counter-1"))
         require(time.monotonic() - began >= 60, "a node has suggested a recovery within a minute")
-        self.cluster.edit("recover.yaml", "slimcluster:latest", "slimcluster:1")
         self.follow("A lost majority", POD="counter-1")
 
     def lost_host(self) -> None:
@@ -242,13 +243,12 @@ class Operator:
     def start_without_disks(self) -> None:
         self.cluster.kubectl("delete", "--cascade=foreground", "-f", f"examples/kubernetes/{SET}")
         self.load.writes.clear()
-        self.cluster.edit("deployment.yaml", "counter:latest", "counter:1")
         self.cluster.kubectl("apply", "-f", "examples/kubernetes/deployment.yaml")
         self.create_table()
 
     def update_without_disks(self) -> None:
-        self.require_new_pods("""
-            kubectl set image deployment/counter counter=counter:2
+        self.require_new_pods(f"""
+            kubectl set image deployment/counter counter=next:{self.tag}
             kubectl rollout status deployment/counter""")
 
 
