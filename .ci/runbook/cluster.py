@@ -144,7 +144,9 @@ class Cluster:
         until(f"the return of {host}", lambda: self.kubectl("wait", "--for=condition=Ready", f"node/{host}"))
 
     def describe(self) -> None:
-        self.shell("kubectl get pods,pvc,jobs -o wide; kubectl logs --prefix --tail=30 --ignore-errors -l app || true")
+        self.shell("""
+            kubectl get pods,pvc,jobs -o wide
+            for pod in $(kubectl get pods -o name); do kubectl logs --prefix --tail=30 "$pod" || true; done""")
 
     def clean_up(self) -> None:
         for host in sorted(self.crashed):

@@ -195,9 +195,15 @@ class Operator:
             self.with_cli("slimcluster backup --now")
             self.has_backups = True
 
-    def restore(self) -> None:
+    def await_shipping(self) -> None:
+        """After a restart of all pods, the cluster may need a while to ship its log again."""
         self.enable_backups()
-        time.sleep(3)
+        now = time.time()
+        log = self.cluster.folder / "backups/counter/log"
+        until("the shipped log", lambda: any(file.stat().st_mtime > now + 2 for file in log.glob("*/*")))
+
+    def restore(self) -> None:
+        self.await_shipping()
         at = math.floor(time.time())
         time.sleep(5)
         self.stop_all()
@@ -214,7 +220,7 @@ class Operator:
         require(later and not later & self.load.stored(), "the restore has kept later writes")
 
     def all_volumes_lost(self) -> None:
-        self.enable_backups()
+        self.await_shipping()
         self.stop_all()
         self.cluster.kubectl("delete", "pvc", "--all")
         self.cluster.kubectl("scale", "statefulset/counter", "--replicas=3")
