@@ -35,10 +35,15 @@ class Operator:
         self.mount = "{ name: backups, mountPath: /backups }"
         # A restore has taken back the writes that ended between these times.
         self.taken_back = (0.0, 0.0)
-        service = {"type": "NodePort", "selector": {"app": "counter"}, "ports": [{"port": 80, "targetPort": "http"}]}
-        entrance = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "entrance"}, "spec": service}
-        cluster.kubectl("create", "-f", "-", given=json.dumps(entrance))
-        self.load = Load(f"{cluster.entrance}:{cluster.get('service/entrance')['spec']['ports'][0]['nodePort']}")
+        self.load = self.new_load("with-disks")
+
+    def new_load(self, name: str) -> Load:
+        """Each load has its own port. A host remembers an unanswered connection for two minutes, and would send a new
+        one between the same ports to the same crashed pod."""
+        spec = {"type": "NodePort", "selector": {"app": "counter"}, "ports": [{"port": 80, "targetPort": "http"}]}
+        service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
+        self.cluster.kubectl("create", "-f", "-", given=json.dumps(service))
+        return Load(f"{self.cluster.entrance}:{self.cluster.get('service', name)['spec']['ports'][0]['nodePort']}")
 
     def follow(self, heading: str, number: int = 0, **variables: str) -> str:
         return self.cluster.shell(self.page.block(heading, number), **variables)
@@ -196,7 +201,7 @@ class Operator:
             self.has_backups = True
 
     def await_shipping(self) -> None:
-        """After a restart of all pods, the cluster may need a while to ship its log again."""
+        """At new addresses, the cluster first rules out that it is a copy of one that still writes heartbeats."""
         self.enable_backups()
         now = time.time()
         log = self.cluster.folder / "backups/counter/log"
@@ -248,7 +253,7 @@ class Operator:
 
     def start_without_disks(self) -> None:
         self.cluster.kubectl("delete", "--cascade=foreground", "-f", f"examples/kubernetes/{SET}")
-        self.load.writes.clear()
+        self.load = self.new_load("without-disks")
         self.cluster.kubectl("apply", "-f", "examples/kubernetes/deployment.yaml")
         self.create_table()
 
