@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::node::{Failure, Node, encode};
-use crate::text::{age, line, mebibytes, number, table};
+use crate::text::{age, line, mebibytes, number, printable, table};
 
 #[derive(Subcommand)]
 pub enum QueueCommand {
@@ -128,6 +128,10 @@ pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<
         Clear { filter, .. } => {
             let path = path(queue, &format!("/clear?{}", filter.query()));
             let body = node.confirmed(&node.send("POST", &path, b"")?, &path, "cleared")?;
+            // An outbox holds only jobs that are still to run.
+            if filter.state.as_deref() != Some("dead") {
+                eprintln!("{}", outbox_advice(queue, filter.key.as_deref()));
+            }
             Ok(counted("cleared", body["cleared"].as_u64().unwrap_or_default(), as_json))
         }
         Jobs { filter, after, limit, .. } => {
@@ -138,6 +142,17 @@ pub fn run(node: &Node, command: Option<QueueCommand>, as_json: bool) -> Result<
         Retry(jobs) => jobs.change(node, ["POST", "/retry", "retried"], as_json),
         Delete(jobs) => jobs.change(node, ["DELETE", "", "deleted"], as_json),
     }
+}
+
+/// Jobs from SQL transactions wait in a table while their queue is full, and arrive after it was cleared.
+fn outbox_advice(queue: &str, key: Option<&str>) -> String {
+    let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
+    let of_key = key.map(|key| format!(" AND options ->> '$[0].key' = {}", literal(key))).unwrap_or_default();
+    printable(&format!(
+        "An outbox may have more jobs for this queue. Delete them with `slimcluster sql --write`, and clear again: \
+         DELETE FROM slimcluster_outbox WHERE queue = {}{of_key};",
+        literal(queue)
+    ))
 }
 
 fn path(queue: &str, rest: &str) -> String {

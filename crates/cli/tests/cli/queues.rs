@@ -266,6 +266,10 @@ fn an_operator_pages_releases_retries_and_clears() {
         assert!(printed.ends_with(end), "{line}: {printed}");
     }
     assert!(user.fails(1, "queues release mails 1").contains("job 1 does not run"));
+    let advice = |line: &str| String::from_utf8(user.run(0, line).stderr).unwrap();
+    let of_key = advice("queues clear mails --key o'hara");
+    assert!(of_key.ends_with("slimcluster_outbox WHERE queue = 'mails' AND options ->> '$[0].key' = 'o''hara';\n"));
+    assert_eq!(advice("queues clear mails --state dead"), "");
 }
 
 /// Joins the words by single spaces. Each age becomes `N`, because it depends on the speed of the machine.
