@@ -53,6 +53,9 @@ pub enum KeyCommand {
         #[arg(long, value_name = "REVISION")]
         from: Option<u64>,
     },
+    /// Forgets the history of all keys, so that later backups lack the deleted, replaced and expired values. Upgrade
+    /// all nodes first. Afterwards, you cannot downgrade to release 0.1.7 or earlier.
+    Compact,
 }
 
 #[derive(Deserialize)]
@@ -128,7 +131,19 @@ pub fn run(node: &Node, command: KeyCommand, as_json: bool) -> Result<Vec<u8>, F
             Ok(table(["KEY", "REVISION", "VALUE"], rows).into_bytes())
         }
         KeyCommand::Watch { prefix, from } => watch(node, &prefix, from, as_json),
+        KeyCommand::Compact => compact(node, as_json),
     }
+}
+
+fn compact(node: &Node, as_json: bool) -> Result<Vec<u8>, Failure> {
+    let path = "/admin/compact";
+    let body = node.confirmed(&node.send("POST", path, b"")?, path, "compacted")?;
+    eprintln!(
+        "Earlier backups and the log still have the old values. A downgrade to release 0.1.7 or earlier is no longer \
+         possible."
+    );
+    let done = format!("the history is forgotten up to revision {}\n", body["compacted"]);
+    Ok(if as_json { line(&body) } else { done.into_bytes() })
 }
 
 fn condition(revision: Option<String>) -> Option<String> {

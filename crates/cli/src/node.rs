@@ -129,6 +129,9 @@ impl Node {
                     "{url} lacks this route of queues: upgrade the agent, or merge queues.api_router() into the router"
                 )
             }
+            404 if path == "/admin/compact" => {
+                format!("{url} lacks this route: upgrade it to release 0.1.8, or merge cluster.admin_router()")
+            }
             404 if text.is_empty() => {
                 let router = if path.starts_with("/v1") { "api_router" } else { "admin_router" };
                 format!("{url} does not serve this: its program must merge cluster.{router}() into its router")

@@ -50,9 +50,9 @@
 //!
 //! # Versions
 //!
-//! The files have the same layout in format versions 1 to 8. The version says what the log and the snapshots may
+//! The files have the same layout in format versions 1 to 9. The version says what the log and the snapshots may
 //! contain, so that an older release refuses data that it cannot read. Opening a store fails, and changes nothing, if
-//! any frame, segment or run has a valid checksum and a version above 8. `docs/upgrade/compatibility.md` says which
+//! any frame, segment or run has a valid checksum and a version above 9. `docs/upgrade/compatibility.md` says which
 //! release reads which version.
 //!
 //! * **Version 2** marks a log that release 0.1.0 created and a later release continued. Release 0.1.0 encoded commands
@@ -80,6 +80,9 @@
 //! * **Version 8** begins with a machine entry whose field 4 has the value 8. Commands and replies may then have codec
 //!   id 7: MessagePack in serde's human-readable mode, with a `Vec<u8>` as an array. A state in that encoding begins
 //!   with the bytes `c1 07`. A build shows that it reads version 8 by listing id 7 for the built-in state machine.
+//! * **Version 9** begins with a machine entry whose field 4 has the value 9. The built-in state machine may then have
+//!   the command `Compact`, which forgets the history of the keys. A build shows that it reads version 9 by announcing
+//!   that command.
 //!
 //! Versions are recorded in these places:
 //!

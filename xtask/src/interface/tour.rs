@@ -110,6 +110,8 @@ fn agent(session: &mut Session<'_>, paths: &BTreeSet<String>) -> Result<()> {
     session
         .first_line("slimcluster doctor --json", &[url[0], ("SLIMCLUSTER_PORT", &port), ("SLIMCLUSTER_HTTP", &http)])?;
     session.command("a working node", "slimcluster backup saved", &url)?;
+    session.request(&node, "POST /admin/compact", "")?;
+    session.command("a working node", "slimcluster kv compact --json", &url)?;
     session.request(&node, "POST /v1/locks/a/release", &lease)?;
     session.request(&node, "POST /admin/drain?name=n1", "")?;
     session.command("the only voter", "slimcluster drain", &url)

@@ -67,6 +67,9 @@ fn every_node_answers_every_command() {
     user.prints(0, "kv delete limits/up");
     assert!(seen.next().unwrap().unwrap().starts_with("delete limits/up "));
     drop(watch);
+    let compacted = user.run(1, "kv compact");
+    assert!(compacted.status.success() && compacted.stdout.starts_with(b"the history is forgotten up to revision "));
+    assert!(String::from_utf8_lossy(&compacted.stderr).contains("A downgrade to release 0.1.7"));
 
     assert!(user.prints(1, "snapshot").contains("saved"));
     assert!(user.fails(0, "remove n9").contains("n9"));

@@ -78,6 +78,8 @@ pub enum Command {
     EndOlder { owner: Owner },
     /// Stores a secret, unless one of this name exists. Only a log of format 7 may hold this command.
     KeepSecret { name: String, value: Hidden },
+    /// Forgets the history of all keys, which holds their earlier values. Only a log of format 9 may hold this command.
+    Compact,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +152,7 @@ pub enum Reply {
     Busy,
     /// There are too many waiters in all queues, or too many budgets, or the keys and values take too much memory.
     Full,
-    /// The keys were written with this revision.
+    /// The keys were written with this revision. After [`Command::Compact`], it is the last forgotten one.
     Written(Index),
     /// The condition on this key has failed. The key has this revision, or does not exist.
     Conflict(String, Option<Index>),

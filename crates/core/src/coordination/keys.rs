@@ -141,6 +141,16 @@ impl Keys {
         }
     }
 
+    /// Forgets all changes, and returns the revision of the last one. A watcher that has seen it can continue.
+    ///
+    /// This is one step, although it may free [`CHANGES_MAX`] changes, so that the next snapshot has none of them.
+    pub(super) fn compact(&mut self) -> Index {
+        self.forgotten = self.position();
+        self.changes = RedBlackTreeMapSync::default();
+        self.changes_bytes = 0;
+        self.forgotten.revision
+    }
+
     pub(super) fn bytes_of(key: &str, value: &Bytes) -> usize {
         KEY_OVERHEAD_BYTES + key.len() + value.len()
     }

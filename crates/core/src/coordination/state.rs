@@ -130,6 +130,7 @@ impl StateMachine for Coordination {
             Command::Return { lock, owner, token } => return self.release_for_client(cx, &lock, &owner, token),
             Command::GiveUp { lock, owner, since } => self.give_up(cx, &lock, &owner, since),
             Command::KeepSecret { name, value } => return self.keep_secret(name, value),
+            Command::Compact => return Reply::Written(self.keys.compact()),
             Command::TellTime => return Reply::Time(cx.log_time()),
             Command::EndOlder { owner } => {
                 // `predecessor` finds a presence of the same node from an earlier process start.

@@ -384,6 +384,23 @@ mod tests {
     }
 
     #[test]
+    fn a_compaction_concerns_only_watchers_that_are_behind() {
+        let mut keys = Keys::default();
+        put(&mut keys, 3, "kept");
+        put(&mut keys, 4, "deleted");
+        keys.remove(Index(5), "deleted", KeyEvent::Delete);
+        assert_eq!([keys.compact(), keys.compact()], [Index(5); 2]);
+        let saved = rmp_serde::to_vec(&keys).unwrap();
+        assert!(!String::from_utf8_lossy(&saved).contains("deleted"));
+        put(&mut keys, 8, "new");
+        for (from, is_behind) in [(0, true), (4, true), (5, false)] {
+            let (mut watcher, mut copy) = (Watcher::new("").after(Index(from)), [("kept".to_owned(), Index(3))].into());
+            assert_eq!(read_page(&mut watcher, &keys, 8, &mut copy), is_behind, "from {from}");
+            assert_eq!(copy, all(&keys), "from {from}");
+        }
+    }
+
+    #[test]
     fn a_watcher_misses_nothing() {
         assert!(a_revision_counts_once_all_its_changes_were_returned());
         assert!(a_quiet_watcher_is_not_left_behind());

@@ -28,7 +28,7 @@ use super::readable::{MARK_RAISED, ReadableCommands};
 use super::replicated::{BUILT_IN, MachineInfo, REGISTERS_WITHIN};
 use super::usage::CommandUsage;
 use super::versions::Versions;
-use crate::format::{Era, FORMAT_HUMAN_READABLE, FORMAT_SECRETS};
+use crate::format::{Era, FORMAT_COMPACTED, FORMAT_HUMAN_READABLE, FORMAT_SECRETS};
 use crate::sorted::VecMap;
 use crate::{LogTime, MachineId, NodeId};
 
@@ -247,11 +247,12 @@ impl Builds {
     /// for version 8.
     fn reads_format(&self, node: NodeId, version: u32) -> bool {
         let Some(build) = self.built_in.build_of(node) else { return false };
-        // The builds that read version 7 are those that know its command.
-        let knows_secrets = || build.variants.iter().any(|variant| variant == "KeepSecret");
+        // The builds that read version 7 or 9 are those that know its command.
+        let knows = |command: &str| build.variants.iter().any(|variant| variant == command);
         build.codecs.contains(&MARK_RAISED)
-            && (version < FORMAT_SECRETS || knows_secrets())
+            && (version < FORMAT_SECRETS || knows("KeepSecret"))
             && (version < FORMAT_HUMAN_READABLE || build.codecs.contains(&CODEC_HUMAN_READABLE))
+            && (version < FORMAT_COMPACTED || knows("Compact"))
     }
 
     /// The entry by which `own` raises the log to `version`. Returns `None` if that is needless or too early.

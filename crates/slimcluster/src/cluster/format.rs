@@ -2,7 +2,7 @@
 //!
 //! An older release cannot read a newer format. So the cluster raises the version only when a feature needs it, and
 //! only if all nodes support it. Version 6 has the offset that keeps ids unique after `slimcluster recover`, 7 has
-//! secrets, and 8 has human-readable MessagePack.
+//! secrets, 8 has human-readable MessagePack, and 9 has the compaction of keys.
 
 use std::time::{Duration, Instant};
 

@@ -186,3 +186,31 @@ async fn a_watch_from_a_revision_of_the_future_begins_anew() {
     assert_eq!([next(&mut watch).await, next(&mut watch).await], ["Compacted", "k=1"]);
     assert_eq!(watch.revision(), last);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_after_a_compaction_has_no_earlier_value() {
+    let nodes = three_patient::<Counter>().await;
+    let kv = nodes.node(0).kv();
+    let exported = async |node: usize| {
+        let pieces = nodes.node(node).export().await.unwrap().into_sections().into_iter().flatten();
+        String::from_utf8_lossy(&pieces.flat_map(Result::unwrap).collect::<Vec<u8>>()).into_owned()
+    };
+    let first = kv.put("stays", "replaced value").put("goes", "deleted value").await.unwrap();
+    let last = kv.put("stays", "present value").delete("goes").await.unwrap();
+    let mut current = kv.watch("");
+    assert_eq!(next(&mut current).await, "stays=present value");
+    assert!(exported(1).await.contains("deleted value"));
+
+    assert_eq!(kv.compact().await, Ok(last));
+    for node in 0..3 {
+        let backup = exported(node).await;
+        assert_eq!(
+            ["present value", "replaced value", "deleted value"].map(|it| backup.contains(it)),
+            [true, false, false]
+        );
+    }
+    let mut behind = kv.watch("").from(first);
+    assert_eq!([next(&mut behind).await, next(&mut behind).await], ["Compacted", "stays=present value"]);
+    kv.put("new", "1").await.unwrap();
+    assert_eq!([next(&mut current).await, next(&mut kv.watch("").from(last)).await], ["new=1"; 2]);
+}

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::*;
 use crate::Instant;
-use crate::format::FORMAT_HUMAN_READABLE;
+use crate::format::{FORMAT_COMPACTED, FORMAT_HUMAN_READABLE};
 use crate::machine::readable::MARK_RAISED;
 use crate::machine::sample::SMALL_BYTES_MAX;
 
@@ -151,6 +151,26 @@ fn the_human_readable_encoding_waits_for_the_last_node_of_an_earlier_release() {
     let raised_at = log.single(RunKind::Machine, raising.encode());
     assert_eq!(follow(&mut host, &log), (None, true));
     assert_eq!(host.changed_at(), Index(raised_at), "digests of the two encodings must not be compared");
+}
+
+#[test]
+fn the_format_of_a_compaction_waits_for_the_last_node_of_an_earlier_release() {
+    let (mut log, mut host) = (log_of::<Hosts<false>>([]), host_of::<Hosts<false>>());
+    let present = Typed::<crate::coordination::Coordination>::new().readable();
+    let present = ReadableCommands { codecs: vec![MARK_RAISED, CODEC_HUMAN_READABLE], ..present };
+    let mut earlier = present.clone();
+    earlier.variants.retain(|variant| variant != "Compact");
+    log.configure(&[OWNER, NodeId(2)]);
+    log.announce("hosts", NodeId(2), Some(Typed::<Hosts<false>>::new().readable()));
+    log.announce(BUILT_IN, OWNER, Some(present.clone()));
+    for (build, older) in [(earlier, vec![NodeId(2)]), (present, Vec::new())] {
+        log.announce(BUILT_IN, NodeId(2), Some(build));
+        host.apply(log.runs.clone());
+        let builds = host.step(ALL).unwrap().builds.unwrap();
+        assert_eq!(builds.without_format(FORMAT_HUMAN_READABLE), []);
+        assert_eq!(builds.without_format(FORMAT_COMPACTED), older);
+        assert_eq!(builds.raising_entry(OWNER, FORMAT_COMPACTED).is_some(), older.is_empty());
+    }
 }
 
 #[test]

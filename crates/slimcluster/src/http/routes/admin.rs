@@ -23,7 +23,8 @@ use crate::base::excerpt::Excerpt;
 use crate::http::answers;
 use crate::http::client::{SendError, request_once};
 use crate::http::headers::strip_hop_by_hop;
-use crate::{ChangeError, Cluster, Error, ProblemKind};
+use crate::http::input::NoParameters;
+use crate::{ChangeError, Cluster, Error, ProblemKind, Refused, SubmitError, WriteError};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,6 +60,8 @@ impl Cluster {
     ///   504 if it is unknown whether the transfer happened.
     /// * `POST /admin/run?name=NAME`: the leader runs that [schedule](Cluster::schedule) now. 200, 503 or 504, or 409
     ///   if the node that received the request has no schedule with that name.
+    /// * `POST /admin/compact`: like [`Kv::compact`](crate::Kv::compact). 200 with the last forgotten revision, 503 or
+    ///   504, or 409 with the nodes of an older release.
     /// * `POST /admin/convert?name=DATABASE`: moves a database of release 0.1.2 to the present engine, with no way
     ///   back. 200 when that is done, 202 while it runs, and 503 or 504 if the database is unavailable. 409 means that
     ///   the conversion was rejected, or that the node that received the request has no such database. It is safe to
@@ -86,8 +89,8 @@ impl Cluster {
 
     fn admin_routes(&self) -> Router {
         // Each route needs its own handle of the cluster.
-        let [resized, removed, moved, drained, saved, copied, scheduled, converted, compared] =
-            [(); 9].map(|()| self.clone());
+        let [resized, removed, moved, drained, saved, copied, scheduled, converted, compared, compacted] =
+            [(); 10].map(|()| self.clone());
         let resize = |Query(pairs): Query<Vec<(String, String)>>| async move { voters(&resized, &pairs).await };
         let remove = |Query(Name { name }): Query<Name>| async move {
             removed.remove(&name).await.map(|()| Json(json!({ "removed": name })))
@@ -106,6 +109,7 @@ impl Cluster {
             .route_layer(from_fn(move |request, next| forward_to_named_node(this.clone(), request, next)))
             .route("/admin/voters", post(resize))
             .route("/admin/run", post(|Query(Name { name })| async move { run(&scheduled, &name).await }))
+            .route("/admin/compact", post(|_: NoParameters| compact(compacted)))
             .route("/admin/convert", post(|Query(Name { name })| convert(converted, name)))
             .route("/admin/backup", get(|| backup(copied)))
             .route("/admin/slimcluster/{table}/{action}", post(action))
@@ -196,6 +200,21 @@ async fn run(cluster: &Cluster, name: &str) -> Response {
         return answers::text(StatusCode::CONFLICT, text);
     }
     cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()
+}
+
+async fn compact(cluster: Cluster) -> Response {
+    match cluster.kv().compact().await {
+        Ok(revision) => Json(json!({ "compacted": revision })).into_response(),
+        Err(WriteError::Submit(SubmitError::NotCommitted(Refused::Unreadable { nodes }))) => {
+            let reason = format!(
+                "nothing was compacted: upgrade {} to release 0.1.8 or later first. A compaction then ends downgrades \
+                 to 0.1.7",
+                nodes.join(", ")
+            );
+            answers::text(StatusCode::CONFLICT, reason)
+        }
+        Err(error) => Error::from(error).into_response(),
+    }
 }
 
 async fn compare(cluster: Cluster) -> Response {

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slimcluster_core::coordination::{self, Command, Condition, Coordination, Fence, KeyWrite, Lifetime, Owner, Reply};
+use slimcluster_core::format::FORMAT_COMPACTED;
 use slimcluster_core::{CommandId, Generation, Index, NodeId};
 
 use super::watch::Watch;
+use crate::base::boxed::SyncBoxFuture;
 use crate::base::excerpt::Excerpt;
 use crate::cluster::Cluster;
 use crate::driver::StopPhase;
@@ -191,6 +193,29 @@ impl Kv {
     /// Like those of the write itself.
     pub async fn resubmit(&self, id: CommandId) -> Result<u64, WriteError> {
         outcome(self.state().map_err(|_| no_consensus())?.resubmit(id).await?)
+    }
+
+    /// Forgets the history of all keys, so that later snapshots and backups lack every value that was deleted, was
+    /// replaced or has expired. Earlier backups and the log keep those values; `docs/use/keys.md` says for how long.
+    ///
+    /// Returns the revision of the last forgotten change. A [watch](Kv::watch) that has not reached it gets
+    /// [`Change::Compacted`](crate::Change::Compacted). The present keys stay as they are, so no hold fences the call.
+    ///
+    /// **After the first compaction, a downgrade to release 0.1.7 or earlier is impossible.**
+    ///
+    /// # Errors
+    /// [`Refused::Unreadable`] names the nodes of an older release, and nothing has changed. It is safe to repeat the
+    /// call after any error.
+    pub async fn compact(&self) -> Result<u64, WriteError> {
+        self.compact_boxed().await
+    }
+
+    fn compact_boxed(&self) -> SyncBoxFuture<'_, Result<u64, WriteError>> {
+        Box::pin(async move {
+            let state = self.state.as_ref().ok_or_else(no_consensus)?;
+            state.cluster().use_format(FORMAT_COMPACTED).await.map_err(SubmitError::from)?;
+            outcome(state.submit(Command::Compact).await?)
+        })
     }
 
     /// The size of all keys and values, as this node knows it.

@@ -82,8 +82,9 @@ pub enum Change {
         /// The revision that deleted it.
         revision: u64,
     },
-    /// Some changes are missing, because this watch was too far behind, or because the cluster has gone back to a
-    /// backup. The present keys follow, and all others are deleted.
+    /// Some changes are missing, because this watch was too far behind, or was behind at a
+    /// [compaction](crate::Kv::compact), or because the cluster has gone back to a backup. The present keys follow, and
+    /// all others are deleted.
     Compacted,
     /// The keys may change unnoticed, because this node has not reached a majority for some seconds.
     Stale {

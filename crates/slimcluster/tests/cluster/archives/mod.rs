@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 use slimcluster::disk::OnDisk;
-use slimcluster::{Cluster, ClusterBuilder, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
+use slimcluster::{Change, Cluster, ClusterBuilder, MemoryNetwork, NodeId, Raft, Replicated, Serialization, WallTime};
 use slimcluster_core::format::{FORMAT_FENCED, FORMAT_FIRST, FORMAT_MAX, FORMAT_RAISED};
 use slimcluster_core::types::StoreId;
 use slimcluster_harness::{eventually, limit_descriptors, ran_in_own_process};
@@ -117,6 +117,10 @@ impl Archive {
         }
         if let Ok(expected) = fs::read(self.path("secret")) {
             assert_eq!(cluster.secret("cookies").await.unwrap().as_bytes(), expected, "{place}");
+        }
+        if let Some(revision) = self.expected("compacted.json") {
+            let mut behind = cluster.kv().watch("").from(revision.as_u64().unwrap() - 1);
+            assert_eq!(within("a change", behind.next()).await, Some(Change::Compacted), "{place}");
         }
         let Some(expected) = self.expected("services.json") else { return };
         assert_eq!(services::state(cluster).await, expected, "{place}");

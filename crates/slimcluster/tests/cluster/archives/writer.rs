@@ -70,6 +70,12 @@ async fn main() {
     }
     save("devices.json", &all[0].read(serde_json::to_vec).await.unwrap().unwrap());
 
+    // The backup gets a history again, with the changes of a key that no longer exists.
+    let kv = nodes[0].0.kv();
+    save("compacted.json", kv.compact().await.unwrap().to_string().as_bytes());
+    kv.put("after the compaction", "x").await.unwrap();
+    kv.delete("after the compaction").await.unwrap();
+
     shop::trade(&nodes).await;
     save("shop.json", shop::state(&nodes[0].1).await.to_string().as_bytes());
     save("backup", &services::call(&nodes[0].0, "GET", "/admin/backup", String::new()).await);
