@@ -73,3 +73,15 @@ tests:
         exp_samples:
           - { labels: '{backup_log="late"}', value: 1 }
           - { labels: '{backup_log="gap"}', value: 1 }
+  - name: a schedule is late, but not because of a deployment or of one node that is cut off
+    interval: 1m
+    input_series:
+      - { series: 'slimcluster_task_overdue_seconds{instance="n1", task="late"}', values: 0+60x25 }
+      - { series: 'slimcluster_task_overdue_seconds{instance="n1", task="new"}', values: 0x15 0+60x10 }
+      - { series: 'slimcluster_task_overdue_seconds{instance="n1", task="good"}', values: 0x25 }
+      - { series: 'slimcluster_task_overdue_seconds{instance="n2", task="good"}', values: 0+60x25 }
+    promql_expr_test:
+      - expr: count by (task) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{task="late"}', value: 1 }

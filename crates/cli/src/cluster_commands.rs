@@ -168,12 +168,7 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
             Ok(text::line(&view::tasks_as_json(&ClusterView::fetch(&node)?.fetch_others())))
         }
         ClusterCommand::Tasks(request) => show_views(&request, &view::tasks),
-        ClusterCommand::Run { name, request } => change(
-            &request,
-            &with_name("/admin/run", Some(name)),
-            "requested",
-            "the leader runs it as soon as possible",
-        ),
+        ClusterCommand::Run { name, request } => run_schedule(&request, &name),
         ClusterCommand::Voters { only, request, .. } if !only.is_empty() => {
             let names: Vec<String> = only.iter().map(|name| format!("name={}", encode(name.trim()))).collect();
             let done = format!("the voters are now {}", only.join(", "));
@@ -211,6 +206,18 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
     };
     print(&text?);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Stores the request for a run. Only then does it ask the nodes, so that a silent one cannot delay the run.
+fn run_schedule(RequestOptions { node, json }: &RequestOptions, name: &str) -> Result<Vec<u8>, Failure> {
+    let path = format!("/admin/run?name={}", encode(name));
+    let body = node.confirmed(&node.send("POST", &path, b"")?, &path, "requested")?;
+    if *json {
+        return Ok(text::line(&body));
+    }
+    // The program may serve only the routes under `/admin`.
+    let all = ClusterView::fetch(node).map(ClusterView::fetch_others).unwrap_or_default();
+    Ok(format!("{}\n", view::outlook_of_run(&all, name)).into_bytes())
 }
 
 /// Adds the name of the target to a path, if there is one.

@@ -6,6 +6,8 @@
 //!
 //! The values never grow, so backups go on when the key-value store or the memory is full.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use slimcluster::metrics::Table;
 use slimcluster::{Entry, Kv, ReadError, WriteError};
@@ -170,10 +172,11 @@ impl Progress {
             .gauge("running_percent", "The progress of the backup that this node is making, or 0.")
     }
 
-    /// The values for [`Progress::table`], in the order of its columns.
-    pub fn row(&self, running_percent: u64) -> Vec<u64> {
+    /// The values for [`Progress::table`], in the order of its columns. `overdue` is that of the schedule, whose due
+    /// time becomes a request only on a leader that has backups.
+    pub fn row(&self, overdue: Duration, running_percent: u64) -> Vec<u64> {
         let age = |time| unix_seconds().saturating_sub(time);
-        let due = self.due_since().map_or(0, age);
+        let due = self.due_since().map_or(0, age).max(overdue.as_secs());
         match &self.record.last {
             Some(last) => vec![age(last.time), due, last.kept, last.bytes, last.sent_bytes, running_percent],
             None => vec![due, due, 0, 0, 0, running_percent],

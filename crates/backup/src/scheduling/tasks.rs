@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use slimcluster::{Cluster, ProblemKind, log};
+use slimcluster::{Cluster, ProblemKind, Task, log};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +52,7 @@ pub(crate) fn start(settings: Backups, cluster: &Cluster) -> slimcluster::Result
         running_percent: Arc::default(),
     };
     let of_schedule = context.clone();
-    cluster.schedule(NAME, &context.settings.schedule, move |tick| {
+    let schedule = cluster.schedule(NAME, &context.settings.schedule, move |tick| {
         let context = of_schedule.clone();
         // An operator can trigger the schedule with `slimcluster run`.
         let cause = if tick.is_requested() { Cause::Operator } else { Cause::Schedule };
@@ -60,18 +60,20 @@ pub(crate) fn start(settings: Backups, cluster: &Cluster) -> slimcluster::Result
         async move { Ok(context.request(&tick.kv(), cause).await.map(drop)?) }
     })?;
     let tasks = Tasks { context: context.clone(), repository, failures: RefCell::default() };
-    thread::spawn(async move || tasks.run().await)?;
+    thread::spawn(async move || tasks.run(schedule).await)?;
     Ok(context)
 }
 
 impl Tasks {
-    async fn run(self) {
+    async fn run(self, schedule: Task) {
         crate::os::lower_priority();
         let Context { cluster, settings, .. } = &self.context;
         let (keys, kv, target) =
             (self.context.progress_keys(Series::Backups), cluster.kv(), self.repository.address.clone());
         let percent = Arc::clone(&self.context.running_percent);
-        let rows = move || vec![(target.clone(), keys.read_local(&kv).row(percent.load(Ordering::Relaxed)))];
+        let rows = move || {
+            vec![(target.clone(), keys.read_local(&kv).row(schedule.overdue(), percent.load(Ordering::Relaxed)))]
+        };
         // Publish the metrics, and serve `slimcluster backup --now`, as long as the guard lives.
         let shown = cluster.show_table(Progress::table(), rows);
         let context = self.context.clone();

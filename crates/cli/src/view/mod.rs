@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::deployment::MachineView;
 use crate::node::{Failure, Node, ask_all};
 use crate::tables::Tables;
-pub use tasks::{tasks, tasks_as_json};
+pub use tasks::{outlook_of_run, tasks, tasks_as_json};
 
 /// The answer to `GET /cluster`. Fields that a later version adds are ignored.
 #[derive(Debug, Deserialize)]
@@ -118,6 +118,14 @@ struct ScheduleView {
     next_run: Option<String>,
     /// How far the node's clock has jumped backwards since the last run.
     set_back_seconds: Option<u64>,
+    late: Option<LateView>,
+}
+
+/// How long a due time has waited for its run, and why, as far as the node can tell.
+#[derive(Debug, Deserialize, Serialize)]
+struct LateView {
+    seconds: u64,
+    reason: String,
 }
 
 /// The leader's automatic choice of the voters.
@@ -429,5 +437,50 @@ report  runs   n1    1         no disk
         assert_eq!(tasks(&all), table);
         let listed = tasks_as_json(&all);
         assert_eq!([&listed[0]["node"], &listed[1]["node"], &listed[1]["state"]], ["n2", "n1", "runs"]);
+    }
+
+    /// The view of a node with these tasks. The leader is n2.
+    fn with_tasks(node: &str, tasks: serde_json::Value) -> ClusterView {
+        let mut view: serde_json::Value = serde_json::from_str(ANSWER).expect("an answer");
+        view["node"]["name"] = node.into();
+        view["role"] = if node == "n2" { "leader" } else { "follower" }.into();
+        view["tasks"] = tasks;
+        serde_json::from_value(view).expect("an answer")
+    }
+
+    #[test]
+    fn a_late_schedule_is_shown_with_the_best_known_reason() {
+        use serde_json::{Value, json};
+        let report = |state: &str, late: Value| {
+            let schedule = json!({ "cron": "@daily", "next_run": "tomorrow", "late": late });
+            json!([{ "name": "report", "state": state, "failures": 0, "schedule": schedule }])
+        };
+        let late = |reason: &str| json!({ "seconds": 130, "reason": reason });
+        let follower = || with_tasks("n1", report("waits", late("a guess")));
+        let leader = |tasks| with_tasks("n2", tasks);
+        for (all, line, run) in [
+            (vec![follower()], "report is 2m late: a guess\n", "it runs once a leader has this job"),
+            (
+                vec![follower(), leader(json!([]))],
+                "report is 2m late: the leader n2 has no such job\n",
+                "but the leader n2 has no such job",
+            ),
+            (
+                vec![follower(), leader(report("runs", late("it hangs")))],
+                "report is 2m late: it hangs\n",
+                "but the job is late: it hangs",
+            ),
+        ] {
+            assert!(tasks(&all).ends_with(&format!("late\n{line}")), "{}", tasks(&all));
+            assert!(all[0].status(&all).contains(&format!(", 1 late\n{line}")), "{}", all[0].status(&all));
+            assert!(outlook_of_run(&all, "report").contains(run), "{}", outlook_of_run(&all, "report"));
+            assert_eq!(tasks_as_json(&all)[0]["schedule"]["late"], late("a guess"));
+        }
+        let not_yet_due = [with_tasks("n1", report("waits", Value::Null)), leader(json!([]))];
+        assert!(tasks(&not_yet_due).ends_with("-\nreport will not run: the leader n2 has no such job\n"));
+        // Only the follower is behind.
+        let sound = [follower(), leader(report("runs", Value::Null))];
+        assert!(tasks(&sound).ends_with("tomorrow\n") && !sound[0].status(&sound).contains("late"));
+        assert_eq!(outlook_of_run(&sound, "report"), "the leader runs it as soon as possible");
     }
 }

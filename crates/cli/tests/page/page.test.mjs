@@ -62,8 +62,10 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
     large.on('pageerror', error => errors.push(error.message));
     await large.goto(`${await serveEnlarged(t, address(own))}/cluster/ui`);
     const tasks = large.locator('#tasks tbody tr');
-    await sees(large.locator('#tasks-count'), /^600 · 1 failed$/);
+    await sees(large.locator('#tasks-count'), /^600 · 1 failed · 1 late$/);
     assert.match(await tasks.first().textContent(), /^customer-417.*last: <b>no<\/b>$/);
+    assert.match(await tasks.nth(1).textContent(), /^customer-300.*runs, late$/);
+    assert.match(await large.locator('#schedules tbody tr').first().textContent(), /^customer-300.*2 min late: <i>it hangs<\/i>/);
     await sees(large.locator('#machines tbody tr'), /^<i>flags<\/i>2 on n1, n2 · 1 on n3.*you can still go back/);
     assert.equal(await large.locator('td b, td i').count(), 0, 'the texts of users stay text');
     const height = await large.evaluate(() => document.documentElement.scrollHeight);
@@ -132,10 +134,11 @@ test('an operator sees and changes the cluster', { timeout: 180_000 }, async t =
 /** Serves the page and the pictures of a node, with 600 tasks, 100 locks and a state machine added. Returns its URL. */
 async function serveEnlarged(t, node) {
   const enlarge = picture => {
+    const late = { seconds: 120, reason: '<i>it hangs</i>' };
     const task = at => ({
       name: `customer-${at}`,
       ...(at === 417 ? { state: 'failed', failures: 3, last_error: '<b>no</b>' } : { state: 'runs', failures: 0 }),
-      schedule: at % 10 ? undefined : { cron: '0 3 * * *', last_run: null, next_run: '2030-01-01T03:00:00+00:00' },
+      schedule: at % 10 ? undefined : { cron: '0 3 * * *', last_run: null, next_run: '2030-01-01T03:00:00+00:00', late: at === 300 ? late : null },
     });
     const text = 'version 1 is in force: you can still go back, until version 2 also runs on n3';
     const nodes = [2, 2, 1].map((version, at) => ({ name: `n${at + 1}`, version }));

@@ -131,6 +131,25 @@ impl Schedule {
         times.next(if self.handled_through() > now + AHEAD_MAX { now } else { now.max(self.handled_through()) })
     }
 
+    /// The first due time that no leader has begun. The schedule is overdue once that time has passed. Any node can
+    /// tell this from the notes, also if the leader does not know the schedule.
+    pub fn first_open(&self, times: &impl DueTimes, now: WallTime) -> Option<WallTime> {
+        let start = times.known_since();
+        times.next(if self.stage == RunStage::New || self.handled_through() > now + AHEAD_MAX {
+            start
+        } else if self.follows(times) {
+            self.handled_through()
+        } else {
+            // The notes are those of another expression, so they say nothing about earlier due times of this one.
+            self.handled_through().max(start)
+        })
+    }
+
+    /// The due time of a run that has begun, and has not succeeded.
+    pub fn unfinished(&self) -> Option<WallTime> {
+        matches!(self.stage, RunStage::Interrupted | RunStage::Begun).then_some(self.due)
+    }
+
     /// The next thing to do. `is_requested` says that an operator wants a run now.
     pub fn step(&mut self, times: &impl DueTimes, now: WallTime, is_requested: bool) -> Step {
         let set_back = std::mem::replace(&mut self.date, now).since(now);
@@ -368,6 +387,23 @@ mod tests {
         assert_eq!(ran().lead(&changed(at(3, 19)), just_after), [at(3, 20)], "it was due while the leader changed");
         assert_eq!(Kept::of(at(3, 5), "done").lead(&changed(just_after), just_after), [at(3, 20)], "its first run");
         assert_eq!(Kept::of(at(3, 0), "begun").lead(&changed(at(3, 40)), at(3, 40)), [at(3, 0)], "a run is repeated");
+    }
+
+    #[test]
+    fn the_first_open_due_time_stays_until_a_leader_begins_it() {
+        let own = Hourly(0, "0 * * * *", at(5, 30));
+        let open = |kept: &Kept| kept.schedule().first_open(&own, at(9, 30));
+        let mut kept = Kept::default();
+        assert_eq!(open(&kept), Some(at(6, 0)), "no leader knows the schedule");
+        kept.lead(&HOURLY, at(2, 10));
+        assert_eq!(open(&kept), Some(at(3, 0)), "it has never run, and this process has restarted");
+        kept.progress = Some(note(at(3, 0), "begun"));
+        assert_eq!((open(&kept), kept.schedule().unfinished()), (Some(at(4, 0)), Some(at(3, 0))), "a run hangs");
+        kept.lead(&Hourly(20, "20 * * * *", at(3, 30)), at(3, 30));
+        assert_eq!(open(&kept), Some(at(6, 0)), "the leader had another expression");
+        kept.lead(&own, at(9, 30));
+        assert_eq!((open(&kept), kept.schedule().unfinished()), (Some(at(10, 0)), None));
+        assert_eq!(open(&Kept::of(at(23, 0), "done")), Some(at(6, 0)), "a wrong date hides nothing");
     }
 
     #[test]

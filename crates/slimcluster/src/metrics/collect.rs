@@ -100,6 +100,15 @@ fn services(all: &mut Metrics, cluster: &Cluster) {
     all.family("task_runs", GAUGE, "Whether the task runs on this node.", "task", running);
     let failures = tasks.iter().map(|(name, progress)| (&**name, progress.failures));
     all.family("task_failures_total", COUNTER, "How often the task has failed on this node.", "task", failures);
+    let overdue =
+        tasks.iter().filter_map(|(name, progress)| Some((&**name, cluster.overdue(name, progress)?.as_secs())));
+    all.family(
+        "task_overdue_seconds",
+        GAUGE,
+        "How long a due time of the schedule has waited for its run.",
+        "task",
+        overdue,
+    );
     let shards = cluster.shards_owned();
     let owned = shards.iter().map(|(name, count)| (name.as_str(), *count as u64));
     all.family("shards_owned", GAUGE, "The shards of this name that this node owns.", "shards", owned);

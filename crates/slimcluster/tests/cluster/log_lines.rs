@@ -2,9 +2,11 @@
 
 use std::io::Write;
 use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
 
 use crate::common::{LONG, alive, leader, start};
 use slimcluster::prelude::*;
+use slimcluster::testing::TestCluster;
 use slimcluster::{ClusterBuilder, MemoryNetwork};
 use slimcluster_harness::{eventually, ran_in_own_process};
 use tracing_subscriber::fmt::MakeWriter;
@@ -157,4 +159,24 @@ async fn a_machine_that_is_attached_after_a_wait_is_a_warning() {
     }
     let lines = logged(1, &["WARN", "its next start hangs"]).await;
     assert!(lines.len() == 1 && lines[0].contains("\"late\" is attached after"), "{lines:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_schedule_is_one_warning() {
+    if ran_in_own_process() {
+        return;
+    }
+    LazyLock::force(&LOG);
+    let mut nodes = TestCluster::start(1, async |_| Ok(())).await.unwrap();
+    let began = nodes.node(0).wall_time();
+    drop(nodes.node(0).schedule("first", "* * * * *", |_| std::future::pending()).unwrap());
+    // The second schedule becomes late after the first, which has had many chances for another warning by then.
+    for name in ["first", "second"] {
+        while !String::from_utf8_lossy(&LOG.0.lock().unwrap()).contains(&format!("the schedule {name:?} is")) {
+            assert!(nodes.node(0).wall_time().since(began) < Duration::from_secs(86_400), "no warning");
+            nodes.advance(Duration::from_secs(60)).await.unwrap();
+        }
+        drop(nodes.node(0).schedule("second", "*/10 * * * *", |_| std::future::pending()));
+    }
+    assert_eq!(logged(1, &["WARN", "the schedule \"first\" is", "s late: its run has taken"]).await.len(), 1);
 }

@@ -7,10 +7,11 @@ use axum::body::{Body, to_bytes};
 use axum::extract::ConnectInfo;
 use http::Request;
 use serde_json::Value;
-use slimcluster::{MemoryNetwork, TaskError};
+use slimcluster::{Cluster, MemoryNetwork, TaskError};
+use slimcluster_harness::eventually;
 use tower::ServiceExt as _;
 
-use crate::common::{Counter, three_patient, within};
+use crate::common::{Counter, LONG, three_patient, within};
 use crate::memory_network::alone;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,4 +91,64 @@ async fn a_changed_expression_waits_and_an_operator_can_run_it_now() {
     let [last, next] = ["last_run", "next_run"].map(|run| shown[run].as_str().unwrap_or_default());
     assert!(last.ends_with("+05:30") && next.ends_with("-02-29T03:00:00+05:30"), "{shown}");
     assert_eq!(cluster.kv().get("slimcluster/run/report").await.unwrap(), None);
+}
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Each day, half a day from now. So only `advance` lets a due time pass.
+pub fn daily(cluster: &Cluster) -> String {
+    format!("0 {} * * *", (cluster.wall_time().0 / 3_600_000_000 + 12) % 24)
+}
+
+/// The only task of this node, as `GET /cluster` shows it.
+async fn shown(cluster: &Cluster) -> Value {
+    let answer = cluster.ops_router().oneshot(Request::get("/cluster").body(Body::empty()).unwrap()).await.unwrap();
+    serde_json::from_slice::<Value>(&to_bytes(answer.into_body(), 1 << 20).await.unwrap()).unwrap()["tasks"][0].clone()
+}
+
+async fn late_because(cluster: &Cluster, reason: &str) -> Value {
+    eventually(LONG, reason, async || {
+        let task = shown(cluster).await;
+        let has_reason = task["schedule"]["late"]["reason"].as_str().is_some_and(|it| it.contains(reason));
+        if has_reason { Ok(task) } else { Err(task.to_string()) }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_the_leader_lacks_is_late_until_it_runs() {
+    let mut nodes = three_patient::<Counter>().await;
+    let follower = nodes.node((nodes.ready().await.unwrap() + 1) % 3).clone();
+    let task = follower.schedule("report", &daily(&follower), |_| async { Ok(()) }).unwrap();
+    assert_eq!((task.overdue(), &shown(&follower).await["schedule"]["late"]), (Duration::ZERO, &Value::Null));
+    nodes.advance(3 * DAY).await.unwrap();
+    assert_eq!(late_because(&follower, "has no such job").await["state"], "waits");
+    assert!((2 * DAY..3 * DAY).contains(&task.overdue()), "{:?}", task.overdue());
+    assert!(follower.metrics().to_string().contains("slimcluster_task_overdue_seconds{task=\"report\"} 2"));
+    assert_eq!(follower.status().problems, []);
+
+    follower.transfer_leadership(follower.node_name()).await.unwrap();
+    eventually(LONG, "a schedule on time", async || task.overdue().is_zero()).await;
+    assert!(follower.metrics().to_string().contains("slimcluster_task_overdue_seconds{task=\"report\"} 0\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_hangs_makes_its_schedule_late_on_every_node() {
+    let mut nodes = three_patient::<Counter>().await;
+    let (cron, (begun, mut runs)) = (daily(nodes.node(0)), tokio::sync::mpsc::unbounded_channel());
+    for cluster in nodes.nodes() {
+        let begun = begun.clone();
+        let hang = move |_| {
+            begun.send(()).unwrap();
+            std::future::pending()
+        };
+        drop(cluster.schedule("report", &cron, hang).unwrap());
+    }
+    nodes.advance(DAY).await.unwrap();
+    within("the run", runs.recv()).await;
+    let leader = nodes.ready().await.unwrap();
+    assert_eq!(shown(nodes.node(leader)).await["schedule"]["late"], Value::Null, "no due time waits yet");
+    nodes.advance(DAY).await.unwrap();
+    assert_eq!(late_because(nodes.node(leader), "its run has taken 864").await["state"], "runs");
+    late_because(nodes.node((leader + 1) % 3), "has not ended").await;
 }

@@ -123,6 +123,14 @@ struct ScheduleView {
     next_run: Option<String>,
     /// How far the date of this node went back since the last run.
     set_back_seconds: Option<u64>,
+    late: Option<LateView>,
+}
+
+/// How long a due time has waited for its run, and why, as far as this node can tell.
+#[derive(Serialize)]
+struct LateView {
+    seconds: u64,
+    reason: String,
 }
 
 /// The leader's automatic choice of the voters.
@@ -278,16 +286,15 @@ impl MachineView {
 }
 
 impl TaskView {
-    fn of(
-        cluster: &Cluster,
-        name: &str,
-        Progress { stage, failures, last_error, times, set_back, .. }: Progress,
-    ) -> Self {
+    fn of(cluster: &Cluster, name: &str, progress: Progress) -> Self {
+        let late = cluster.lateness(name, &progress);
+        let late = late.map(|late| LateView { seconds: late.overdue.as_secs(), reason: late.reason });
+        let Progress { stage, failures, last_error, times, set_back, .. } = progress;
         // Only a schedule has due times (`times`). `runs_of` reads its last and next run from the key-value store.
         let schedule = times.map(|times| {
             let [last_run, next_run] = cluster.runs_of(name, &times).map(|run| times.show(run?));
             let set_back_seconds = set_back.map(|time| time.as_secs());
-            ScheduleView { cron: times.expression().to_owned(), last_run, next_run, set_back_seconds }
+            ScheduleView { cron: times.expression().to_owned(), last_run, next_run, set_back_seconds, late }
         });
         TaskView { name: name.to_owned(), state: stage.name(), failures, last_error, schedule }
     }

@@ -3,9 +3,11 @@
 //! * `task` runs a task on the leader, or on the node that holds its lock. `runner` has its loops.
 //! * `on_loop` tells the leader tasks how long they may run; `state` has that lease (the *tenure*), and the progress of
 //!   each task.
-//! * `schedule` is a leader task that keeps its due times in keys; `cron` reads its expression.
+//! * `schedule` is a leader task that keeps its due times in keys; `cron` reads its expression. `lateness` tells
+//!   on every node whether a schedule is overdue, and why.
 
 mod cron;
+mod lateness;
 mod on_loop;
 mod runner;
 mod schedule;

@@ -17,6 +17,7 @@ use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
 use super::cron::CronTimes;
 use super::runner::TaskFn;
 use super::task::{NAME_BYTES_MAX, Task, TaskError};
+use crate::base::spawn::boxed;
 use crate::cluster::Cluster;
 use crate::error::BoxError;
 use crate::log;
@@ -107,16 +108,18 @@ impl Cluster {
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
-        let runner = ScheduleRunner { name: name.clone(), times: Arc::new(times) };
-        let times = Arc::clone(&runner.times);
-        let running = self.run_on_leader(name.clone(), move |hold| {
-            let runner = runner.clone();
+        let schedule = ScheduleRunner { name: name.clone(), times: Arc::new(times) };
+        let times = Arc::clone(&schedule.times);
+        let on_leader: TaskFn<Hold> = Arc::new(move |hold| {
+            let schedule = schedule.clone();
             let task = Arc::clone(&task);
-            async move { runner.run(hold, task).await }
-        })?;
-        // The due times mark this task as a schedule, for the status and for `slimcluster run`.
-        self.services().tasks.change(&name, |progress| progress.times = Some(times));
-        Ok(running)
+            boxed(async move { schedule.run(hold, task).await })
+        });
+        self.spawn_task(self.admit_leader_task(name)?, |runner| {
+            // The due times mark this task as a schedule, for the status and for `slimcluster run`.
+            runner.update_progress(|progress| progress.times = Some(times));
+            vec![boxed(runner.clone().warn_when_late()), boxed(runner.run_in_each_tenure(on_leader))]
+        })
     }
 
     /// Checks an expression for [`Cluster::schedule`], so that a wrong setting is refused before the node starts.
@@ -132,10 +135,14 @@ impl Cluster {
     /// The last and the next run of a schedule, as far as this node knows.
     #[cfg(feature = "http")]
     pub(crate) fn runs_of(&self, name: &str, times: &CronTimes) -> [Option<WallTime>; 2] {
-        let kv = self.kv();
-        let schedule =
-            restore_schedule([PROGRESS_PREFIX, PLAN_PREFIX].map(|keys| kv.get_local(&format!("{keys}{name}"))));
+        let schedule = self.noted_schedule(name);
         [schedule.last_run(times), schedule.next_run(times, self.time().wall())]
+    }
+
+    /// A schedule as its keys have it, by a local read.
+    pub(super) fn noted_schedule(&self, name: &str) -> Schedule {
+        let kv = self.kv();
+        restore_schedule([PROGRESS_PREFIX, PLAN_PREFIX].map(|keys| kv.get_local(&format!("{keys}{name}"))))
     }
 
     /// Whether the schedules of this node have stored their start time. They run only for the due times after it.
@@ -195,6 +202,9 @@ impl ScheduleRunner {
             [PROGRESS_PREFIX, PLAN_PREFIX, REQUEST_PREFIX].map(|keys| format!("{keys}{}", self.name));
         // Writes through the hold are rejected once it is lost, so a former leader cannot overwrite the progress.
         let kv = hold.kv();
+        let tasks = &hold.cluster().services().tasks;
+        // An earlier run may have failed, or may have been cancelled.
+        tasks.change(&self.name, |progress| progress.run_began = None);
         let mut schedule = restore_schedule([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
         let mut requests = kv.watch(&request_key);
         let mut has_accepted_request = false;
@@ -216,12 +226,17 @@ impl ScheduleRunner {
                     };
                 }
                 Step::Run(due) => {
-                    // A new run ends the status's warning about a clock that has jumped backwards.
-                    hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = None);
+                    let began = hold.cluster().time().wall();
+                    tasks.change(&self.name, |progress| {
+                        // A new run ends the status's warning about a clock that has jumped backwards.
+                        progress.set_back = None;
+                        progress.run_began = Some(began);
+                    });
                     // A due time that does not match the cron expression comes from a request, which an earlier leader
                     // may have accepted.
                     let is_requested = has_accepted_request || self.times.last(due) != Some(due);
                     task(Tick { hold: hold.clone(), due, is_requested }).await?;
+                    tasks.change(&self.name, |progress| progress.run_began = None);
                 }
                 // The system clock has jumped backwards by this time.
                 Step::SetBack(time) => self.report(&hold, time),

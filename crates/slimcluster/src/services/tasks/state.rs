@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use slimcluster_core::WallTime;
 use tokio::sync::watch;
 
 use super::cron::CronTimes;
@@ -34,6 +35,10 @@ impl TaskState {
         self.by_name().get_mut(name).map(change);
     }
 
+    pub fn get(&self, name: &str) -> Option<Progress> {
+        self.by_name().get(name).cloned()
+    }
+
     pub fn remove(&self, name: &str) {
         self.by_name().remove(name);
     }
@@ -60,6 +65,8 @@ pub(crate) struct Progress {
     pub times: Option<Arc<CronTimes>>,
     /// How far the system clock has jumped backwards since the last run of a schedule.
     pub set_back: Option<Duration>,
+    /// When the present run of a schedule began. It counts only in the stage `Runs`.
+    pub(super) run_began: Option<WallTime>,
 }
 
 impl Progress {

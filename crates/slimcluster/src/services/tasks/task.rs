@@ -20,7 +20,9 @@ use crate::services::hold::Hold;
 
 /// A task that the cluster runs on one node at a time. It continues if this handle is dropped.
 pub struct Task {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
+    /// This handle does not keep the node running.
+    pub(super) cluster: Cluster,
     stop: watch::Sender<bool>,
     runner: JoinHandle<()>,
 }
@@ -113,10 +115,15 @@ impl Cluster {
     }
 
     fn spawn_on_leader(&self, name: String, task: TaskFn<Hold>) -> Result<Task, TaskError> {
+        self.spawn_task(self.admit_leader_task(name)?, |runner| vec![boxed(runner.run_in_each_tenure(task))])
+    }
+
+    /// Checks the name of a new leader task, and returns it.
+    pub(super) fn admit_leader_task(&self, name: String) -> Result<String, TaskError> {
         let name = self.checked_task_name(name)?;
         // Tell the event loop that this node has leader tasks, so that it grants them a lease whenever the node leads.
         self.shared().inbox().push_for_service(Request::LeaderTasks).map_err(|_| TaskError::ShuttingDown)?;
-        self.spawn_task(name, |runner| vec![boxed(runner.run_in_each_tenure(task))])
+        Ok(name)
     }
 
     /// Runs `task` on one node: the one with the fewest such tasks. Call this on every node, once for each of many
@@ -201,7 +208,7 @@ impl Cluster {
             watch.end();
             drop(registered);
         }));
-        Ok(Task { name, stop, runner })
+        Ok(Task { name, cluster: self.unowned(), stop, runner })
     }
 }
 

@@ -189,15 +189,16 @@ function showTasks(nodes) {
   const tasks = all.filter(task => task.state !== 'waits' || (!shown.has(task.name) && shown.add(task.name)));
   // Trouble comes first, because only the first rows are in sight.
   const kinds = { failed: 'bad', waits: 'warn', runs: 'good', done: 'none' };
-  const rank = task => Object.keys(kinds).indexOf(task.state);
+  const kind = task => (task.schedule?.late && task.state !== 'failed' ? 'warn' : kinds[task.state]);
+  const rank = task => Object.values(kinds).indexOf(kind(task));
   tasks.sort((a, b) => rank(a) - rank(b) || BY_NAME(a.name, b.name));
-  const trouble = [['failed', 'failed'], ['waits', 'waiting']].map(([state, word]) => {
-    const count = tasks.filter(task => task.state === state).length;
+  const trouble = [['failed', task => task.state === 'failed'], ['waiting', task => task.state === 'waits'], ['late', task => task.schedule?.late]].map(([word, is]) => {
+    const count = tasks.filter(is).length;
     return count ? ` · ${number(count)} ${word}` : '';
   });
-  const state = task => (task.failures ? `${task.state}, ${task.failures} failures, last: ${task.last_error}` : task.state);
+  const state = task => [task.state, task.schedule?.late && 'late', task.failures && `${task.failures} failures, last: ${task.last_error}`].filter(Boolean).join(', ');
   const found = filtered('tasks', tasks, task => [task.name, task.node, state(task)], trouble.join(''));
-  const cells = task => [task.name, task.node, [state(task), kinds[task.state]]];
+  const cells = task => [task.name, task.node, [state(task), kind(task)]];
   rows('tasks', found, task => `${task.name} ${task.node}`, cells, tasks.length ? NO_MATCH : 'This service has no tasks.');
   showSchedules(filtered('schedules', tasks.filter(task => task.schedule), task => [task.name, task.node, state(task)]));
 }
@@ -206,7 +207,7 @@ function showSchedules(tasks) {
   $('schedules').closest('section').hidden = !tasks.length;
   const create = ({ name }) => {
     const row = element('tr');
-    const run = () => actOn('Run', { name }, 'run', 'runs once on the leader, beside its due times.');
+    const run = () => actOn('Run', { name }, 'run', 'runs once beside its due times, as soon as a leader has this job and no earlier run of it is under way.');
     [0, 1, 2, 3].forEach(() => row.insertCell());
     row.insertCell().append(button('Run now', `Run now: ${name}`, run));
     return row;
@@ -215,7 +216,8 @@ function showSchedules(tasks) {
   list($('schedules').tBodies[0], tasks, task => `${task.name} ${task.node}`, create, (row, { name, schedule }) => {
     const setBack = schedule.set_back_seconds ? ` (the date went back by ${age(schedule.set_back_seconds)})` : '';
     [name, schedule.cron, date(schedule.last_run)].forEach((text, at) => show(row.cells[at], text));
-    show(row.cells[3], date(schedule.next_run) + setBack, setBack ? 'warn' : '');
+    const next = schedule.late ? `${age(schedule.late.seconds)} late: ${schedule.late.reason}` : date(schedule.next_run);
+    show(row.cells[3], next + setBack, setBack || schedule.late ? 'warn' : '');
   });
 }
 
