@@ -45,6 +45,8 @@ pub struct Schedule {
     plan: Option<Plan>,
     /// The wall clock at the last step, for noticing that it was set back.
     date: WallTime,
+    /// When the expression was defined, if all nodes know that time. Otherwise each leader can only guess it.
+    defined_at: Option<WallTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,12 +103,24 @@ impl Schedule {
     /// Continues after the latest notes.
     pub fn new(progress: Option<&[u8]>, plan: Option<&[u8]>) -> Self {
         let Some((due, stage)) = progress.and_then(read_progress) else {
-            return Schedule { due: WallTime(0), stage: RunStage::New, plan: None, date: WallTime(0) };
+            return Schedule {
+                due: WallTime(0),
+                stage: RunStage::New,
+                plan: None,
+                date: WallTime(0),
+                defined_at: None,
+            };
         };
-        let mut schedule = Schedule { due, stage, plan: plan.and_then(read_plan), date: due };
+        let mut schedule = Schedule { due, stage, plan: plan.and_then(read_plan), date: due, defined_at: None };
         // The wall clock had reached this time when the notes were written, so an earlier date was set back.
         schedule.date = schedule.handled_through();
         schedule
+    }
+
+    /// With a time, a new or changed expression counts from then, however late a leader learns of it.
+    #[must_use]
+    pub fn defined_at(self, time: Option<WallTime>) -> Self {
+        Schedule { defined_at: time, ..self }
     }
 
     /// Whether the notes were written for this expression.
@@ -166,10 +180,13 @@ impl Schedule {
             RunStage::Ran => return self.note(self.due, RunStage::Done, false),
             RunStage::New | RunStage::Interrupted | RunStage::Done => {}
         }
+        // The node that has defined the expression may have a clock that is ahead.
+        let defined_at = self.defined_at.map(|time| whole_second(time.min(now)));
         // If the notes come from a date far in the future, the schedule must not wait until then.
         if self.stage == RunStage::New || self.handled_through() > now + AHEAD_MAX {
-            self.adopt(times, second);
-            return self.note(second, RunStage::Done, false);
+            let start = if self.stage == RunStage::New { defined_at.unwrap_or(second) } else { second };
+            self.adopt(times, start);
+            return self.note(start, RunStage::Done, false);
         }
         // The cron expression has changed, or was never recorded. Due times from before the change must not run.
         if !self.follows(times) {
@@ -179,7 +196,7 @@ impl Schedule {
             let lately = WallTime(now.0.saturating_sub(FAILOVER_ALLOWANCE.as_secs() * MICROS_PER_SECOND));
             // Without a plan, the expression may also be unchanged, and wait for its first run.
             let changed = if self.plan.is_none() { lately } else { times.known_since().clamp(lately, now) };
-            let since = if is_same { self.due } else { whole_second(changed) };
+            let since = if is_same { self.due } else { defined_at.unwrap_or(whole_second(changed)) };
             // Never go back before due times that have already run or were skipped.
             self.adopt(times, since.max(self.handled_through()));
             return self.note(self.due, self.stage, false);
@@ -292,6 +309,7 @@ mod tests {
         progress: Option<String>,
         plan: Option<String>,
         is_requested: bool,
+        defined_at: Option<WallTime>,
         set_back: Vec<Duration>,
     }
 
@@ -303,6 +321,7 @@ mod tests {
 
         fn schedule(&self) -> Schedule {
             Schedule::new(self.progress.as_ref().map(String::as_bytes), self.plan.as_ref().map(String::as_bytes))
+                .defined_at(self.defined_at)
         }
 
         /// A new leader takes all steps that are possible at this time. Returns the runs.
@@ -404,6 +423,20 @@ mod tests {
         kept.lead(&own, at(9, 30));
         assert_eq!((open(&kept), kept.schedule().unfinished()), (Some(at(10, 0)), None));
         assert_eq!(open(&Kept::of(at(23, 0), "done")), Some(at(6, 0)), "a wrong date hides nothing");
+    }
+
+    #[test]
+    fn an_expression_counts_from_its_definition_however_late_a_leader_comes() {
+        let mut kept = Kept { defined_at: Some(at(2, 59)), ..Kept::default() };
+        assert_eq!(kept.lead(&HOURLY, at(3, 10)), [at(3, 0)]);
+        assert_eq!(kept.lead(&HOURLY, at(3, 11)), []);
+        kept.defined_at = Some(at(3, 15));
+        assert_eq!(kept.lead(&Hourly(20, "20 * * * *", at(3, 15)), at(3, 40)), [at(3, 20)]);
+        kept.defined_at = Some(at(3, 45));
+        assert_eq!(kept.lead(&Hourly(30, "30 * * * *", at(3, 45)), at(3, 50)), [], "it was due before the change");
+
+        let mut by_a_wrong_clock = Kept { defined_at: Some(at(23, 0)), ..Kept::default() };
+        assert_eq!([at(3, 10), at(4, 0)].map(|now| by_a_wrong_clock.lead(&HOURLY, now)), [vec![], vec![at(4, 0)]]);
     }
 
     #[test]

@@ -152,3 +152,26 @@ async fn a_run_that_hangs_makes_its_schedule_late_on_every_node() {
     assert_eq!(late_because(nodes.node(leader), "its run has taken 864").await["state"], "runs");
     late_because(nodes.node((leader + 1) % 3), "has not ended").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_is_removed_during_a_run_leaves_no_key() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let (begun, mut runs) = tokio::sync::mpsc::unbounded_channel();
+    let run = move |tick: slimcluster::Tick| {
+        let (running, is_dropped) = tokio::sync::oneshot::channel::<()>();
+        begun.send((tick.due(), tick.next_due(), is_dropped)).unwrap();
+        async move {
+            let _running = running;
+            std::future::pending().await
+        }
+    };
+    let task = cluster.schedule_since("report", &daily(&cluster), SystemTime::now() - DAY, run).unwrap();
+    let (due, next_due, is_dropped) = within("the run that was due before the call", runs.recv()).await.unwrap();
+    assert_eq!(next_due, Some(due + DAY));
+    cluster.kv().put("slimcluster/run/report", "").await.unwrap();
+    assert_eq!(cluster.kv().list("").await.unwrap().len(), 3);
+
+    task.remove().await.unwrap();
+    assert!(within("the end of the run", is_dropped).await.is_err());
+    assert_eq!((cluster.kv().list("").await.unwrap(), shown(&cluster).await), (Vec::new(), Value::Null));
+}

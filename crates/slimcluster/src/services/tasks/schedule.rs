@@ -30,6 +30,7 @@ use crate::services::keys::{Entry, WriteError};
 pub struct Tick {
     hold: Hold,
     due: WallTime,
+    next_due: Option<WallTime>,
     is_requested: bool,
 }
 
@@ -97,29 +98,63 @@ impl Cluster {
         F: Fn(Tick) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.spawn_schedule(name.into(), cron, Arc::new(move |tick| Box::pin(task(tick))))
+        self.spawn_schedule(name.into(), cron, None, Arc::new(move |tick| Box::pin(task(tick))))
     }
 
-    fn spawn_schedule(&self, name: String, cron: &str, task: TaskFn<Tick>) -> Result<Task, TaskError> {
-        let times = CronTimes::read(cron, self.time().wall())
+    /// Like [`Cluster::schedule`], for an expression from your data that was stored or last changed at `since`. Give
+    /// the same time on every node.
+    ///
+    /// A plain schedule begins when a leader learns of it. This one counts from `since`, so it also runs for a due time
+    /// that has passed in between, for example during a failover.
+    ///
+    /// # Errors
+    /// Like [`Cluster::schedule`].
+    ///
+    /// # Panics
+    /// If it is called outside a tokio runtime.
+    pub fn schedule_since<F, Fut>(
+        &self,
+        name: impl Into<String>,
+        cron: &str,
+        since: SystemTime,
+        task: F,
+    ) -> Result<Task, TaskError>
+    where
+        F: Fn(Tick) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        let since = WallTime(0) + since.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.spawn_schedule(name.into(), cron, Some(since), Arc::new(move |tick| Box::pin(task(tick))))
+    }
+
+    fn spawn_schedule(
+        &self,
+        name: String,
+        cron: &str,
+        defined_at: Option<WallTime>,
+        task: TaskFn<Tick>,
+    ) -> Result<Task, TaskError> {
+        let now = self.time().wall();
+        let times = CronTimes::read(cron, defined_at.map_or(now, |time| time.min(now)))
             .map_err(|problem| TaskError::Cron { cron: cron.to_owned(), problem })?;
         // The name becomes part of the schedule's keys, whose length is limited.
         let bytes_max = NAME_BYTES_MAX - PROGRESS_PREFIX.len();
         if name.len() > bytes_max {
             return Err(TaskError::Name { name, bytes_max });
         }
-        let schedule = ScheduleRunner { name: name.clone(), times: Arc::new(times) };
+        let schedule = ScheduleRunner { name: name.clone(), times: Arc::new(times), defined_at };
         let times = Arc::clone(&schedule.times);
         let on_leader: TaskFn<Hold> = Arc::new(move |hold| {
             let schedule = schedule.clone();
             let task = Arc::clone(&task);
             boxed(async move { schedule.run(hold, task).await })
         });
-        self.spawn_task(self.admit_leader_task(name)?, |runner| {
+        let task = self.spawn_task(self.admit_leader_task(name)?, |runner| {
             // The due times mark this task as a schedule, for the status and for `slimcluster run`.
             runner.update_progress(|progress| progress.times = Some(times));
             vec![boxed(runner.clone().warn_when_late()), boxed(runner.run_in_each_tenure(on_leader))]
-        })
+        })?;
+        Ok(Task { is_schedule: true, ..task })
     }
 
     /// Checks an expression for [`Cluster::schedule`], so that a wrong setting is refused before the node starts.
@@ -160,10 +195,37 @@ impl Cluster {
     }
 }
 
+impl Task {
+    /// Ends the task on this node like [`Task::stop`], also during a run. If it is a schedule, the call then deletes
+    /// its keys, so that the cluster forgets its last run, its expression and a waiting request.
+    ///
+    /// Call this on every node. A node that still has the schedule writes the keys again when it leads.
+    ///
+    /// # Errors
+    /// The task has ended, but its keys may be left. It is safe to call this again.
+    ///
+    /// # Cancel safety
+    /// Once the future was polled, the task ends even if the future is dropped. Its keys may then be left.
+    pub async fn remove(&self) -> Result<(), WriteError> {
+        // The run must end first, or it would store its progress afterwards.
+        self.end().await;
+        if self.is_schedule {
+            let [progress, plan, request] = keys_of(&self.name);
+            self.cluster.kv().delete(&progress).delete(&plan).delete(&request).await?;
+        }
+        Ok(())
+    }
+}
+
 impl Tick {
     /// When this run was due. It may begin later, but never earlier by the clock of the leader.
     pub fn due(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_micros(self.due.0)
+    }
+
+    /// The due time that follows this one, if there is any. From then on, this run is not repeated.
+    pub fn next_due(&self) -> Option<SystemTime> {
+        self.next_due.map(|due| UNIX_EPOCH + Duration::from_micros(due.0))
     }
 
     /// Whether an operator has asked for this run, with `slimcluster run`. In such a manual run, [`Tick::due`] is the
@@ -194,18 +256,19 @@ impl fmt::Debug for Tick {
 struct ScheduleRunner {
     name: String,
     times: Arc<CronTimes>,
+    defined_at: Option<WallTime>,
 }
 
 impl ScheduleRunner {
     async fn run(&self, hold: Hold, task: TaskFn<Tick>) -> Result<(), BoxError> {
-        let [progress_key, plan_key, request_key] =
-            [PROGRESS_PREFIX, PLAN_PREFIX, REQUEST_PREFIX].map(|keys| format!("{keys}{}", self.name));
+        let [progress_key, plan_key, request_key] = keys_of(&self.name);
         // Writes through the hold are rejected once it is lost, so a former leader cannot overwrite the progress.
         let kv = hold.kv();
         let tasks = &hold.cluster().services().tasks;
         // An earlier run may have failed, or may have been cancelled.
         tasks.change(&self.name, |progress| progress.run_began = None);
-        let mut schedule = restore_schedule([kv.get(&progress_key).await?, kv.get(&plan_key).await?]);
+        let notes = [kv.get(&progress_key).await?, kv.get(&plan_key).await?];
+        let mut schedule = restore_schedule(notes).defined_at(self.defined_at);
         let mut requests = kv.watch(&request_key);
         let mut has_accepted_request = false;
         loop {
@@ -235,7 +298,7 @@ impl ScheduleRunner {
                     // A due time that does not match the cron expression comes from a request, which an earlier leader
                     // may have accepted.
                     let is_requested = has_accepted_request || self.times.last(due) != Some(due);
-                    task(Tick { hold: hold.clone(), due, is_requested }).await?;
+                    task(Tick { hold: hold.clone(), due, next_due: self.times.next(due), is_requested }).await?;
                     tasks.change(&self.name, |progress| progress.run_began = None);
                 }
                 // The system clock has jumped backwards by this time.
@@ -259,6 +322,11 @@ impl ScheduleRunner {
         shared.note(text, None);
         hold.cluster().services().tasks.change(&self.name, |progress| progress.set_back = Some(set_back));
     }
+}
+
+/// The keys of a schedule: its progress, its plan and its request.
+fn keys_of(name: &str) -> [String; 3] {
+    [PROGRESS_PREFIX, PLAN_PREFIX, REQUEST_PREFIX].map(|prefix| format!("{prefix}{name}"))
 }
 
 /// Restores a schedule from its two stored keys: the progress and the plan.

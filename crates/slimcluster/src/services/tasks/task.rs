@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use super::on_loop::Request;
 use super::runner::{Runner, TaskFn};
@@ -23,8 +23,9 @@ pub struct Task {
     pub(super) name: Arc<str>,
     /// This handle does not keep the node running.
     pub(super) cluster: Cluster,
-    stop: watch::Sender<bool>,
-    runner: JoinHandle<()>,
+    pub(super) is_schedule: bool,
+    /// The task keeps the receiver until it has ended, and its name is free.
+    pub(super) stop: watch::Sender<bool>,
 }
 
 /// Why a task was not accepted.
@@ -198,7 +199,7 @@ impl Cluster {
         // This reports the health problem `task_lost` if the runtime is dropped before `watch.end()`.
         let watch = RuntimeWatch::new(self, format!("the task {name:?}"));
         let registered = RegisteredTask(runner);
-        let runner = runtime.spawn(boxed(async move {
+        runtime.spawn(boxed(async move {
             tokio::select! {
                 // A dropped handle does not stop the task.
                 Ok(()) = async { is_stopped.wait_for(|stop| *stop).await.map(drop) } => {}
@@ -207,8 +208,9 @@ impl Cluster {
             loops.shutdown().await;
             watch.end();
             drop(registered);
+            drop(is_stopped);
         }));
-        Ok(Task { name, cluster: self.unowned(), stop, runner })
+        Ok(Task { name, cluster: self.unowned(), is_schedule: false, stop })
     }
 }
 
@@ -228,9 +230,12 @@ impl Task {
     /// # Cancel safety
     /// Once the future was polled, the task ends even if the future is dropped.
     pub async fn stop(self) {
+        self.end().await;
+    }
+
+    pub(super) async fn end(&self) {
         self.stop.send_replace(true);
-        // The runner never panics.
-        let _ = self.runner.await;
+        self.stop.closed().await;
     }
 }
 
