@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
-use slimcluster::{ExtensionError, ReadError, ReplicateError, SubmitError};
+use slimcluster::{ExtensionError, ReadError, ReplicateError, SubmitError, WriteError};
 
 use crate::limits::{ALL_BYTES_MAX, QUEUES_MAX};
 
@@ -18,7 +18,7 @@ const MAKE_ROOM: &str = "let jobs finish, delete dead ones, or keep idempotency 
 /// * 429 for `Full`, `AllFull` and `TooManyQueues`
 /// * 500 for `NoReply`
 /// * 504 for `PartlyCleared`
-/// * that of the inner error for `Replicate`, `Submit` and `Read`
+/// * that of the inner error for `Replicate`, `Submit`, `Read` and `Schedule`
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum QueueError {
@@ -79,22 +79,33 @@ pub enum QueueError {
     /// Nothing was read.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// The key-value store has refused a stored schedule, for example because it is full.
+    #[error(transparent)]
+    Schedule(WriteError),
 }
 
 impl QueueError {
     pub(crate) fn option(option: &'static str, value: impl Debug, remedy: impl Into<String>) -> Self {
         QueueError::Option { option, value: format!("{value:?}"), remedy: remedy.into() }
     }
+
+    pub(crate) fn of_write(error: WriteError) -> Self {
+        match error {
+            WriteError::Submit(error) => QueueError::Submit(error),
+            error => QueueError::Schedule(error),
+        }
+    }
 }
 
-/// The converted error gives the same HTTP response. `Replicate`, `Submit` and `Read` become their inner errors. For
-/// the other variants, [`slimcluster::Error::downcast_ref`] returns the [`QueueError`].
+/// The converted error gives the same HTTP response. `Replicate`, `Submit`, `Read` and `Schedule` become their inner
+/// errors. For the other variants, [`slimcluster::Error::downcast_ref`] returns the [`QueueError`].
 impl From<QueueError> for slimcluster::Error {
     fn from(error: QueueError) -> Self {
         match error {
             QueueError::Replicate(error) => error.into(),
             QueueError::Submit(error) => error.into(),
             QueueError::Read(error) => error.into(),
+            QueueError::Schedule(error) => error.into(),
             // Each of the others gets an HTTP status, and says whether the change was not applied or may have been.
             QueueError::Option { .. } | QueueError::Payload(_) => ExtensionError::not_applied(400, error).into(),
             QueueError::TooLarge { .. } => ExtensionError::not_applied(413, error).into(),

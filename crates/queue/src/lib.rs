@@ -17,6 +17,7 @@
 //! * [`Queue`]: pushes jobs, starts workers, and lets operators find, retry, release and clear jobs.
 //! * [`NewJob`]: the options of a job and of its key.
 //! * [`Job`] and [`JobError`]: what a handler gets, and what it can answer.
+//! * [`Schedules`]: recurring jobs that change at run time.
 //! * [`Jobs`]: a queue inside your own state machine.
 
 #![warn(missing_docs)]
@@ -32,8 +33,8 @@ mod guide {}
 mod testing_guide {}
 
 // The layers, from the top: `http`; the public handles (`queues`, `queue` with `operations`, and `jobs`); the
-// background tasks (`worker`, `rescuer`, `warnings`); `service` and `store`, through which all of them submit commands
-// and read; `state`, the replicated state machine that makes the decisions.
+// background tasks (`worker`, `schedules`, `rescuer`, `warnings`); `service` and `store`, through which all of them
+// submit commands and read; `state`, the replicated state machine that makes the decisions.
 //
 // A `Backlog` is the replicated state of one queue, and `Backlogs` finds such states by name. A queue is either in this
 // crate's own state machine (`Machine`), or embedded in a state machine of the user. A *slot* is a worker's capacity
@@ -50,6 +51,7 @@ mod operations;
 mod queue;
 mod queues;
 mod rescuer;
+mod schedules;
 mod service;
 mod state;
 mod store;
@@ -61,5 +63,6 @@ pub use jobs::{Jobs, QueueCommand, QueueReply};
 pub use new_job::{NewJob, Pushed};
 pub use queue::Queue;
 pub use queues::Queues;
+pub use schedules::{Schedules, StoredSchedule};
 pub use state::{Counts, JobFilter, JobId, JobState, Priority, StoredJob};
 pub use worker::{Job, JobError, Work, Worker};

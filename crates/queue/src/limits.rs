@@ -18,6 +18,13 @@ pub const KEY_BYTES_MAX: usize = 512;
 /// Longer errors are cut.
 pub const ERROR_BYTES_MAX: usize = 1_024;
 
+/// The stored schedules of all queues. Each one is a task on every node, and a row of its status.
+pub const SCHEDULES_MAX: usize = 10_000;
+/// The payload of a stored schedule. It takes room in the key-value store, which the application needs, too.
+pub const SCHEDULE_BYTES_MAX: usize = 64 << 10;
+/// The longest name that `Cluster::schedule` accepts. The key of a stored schedule is such a name.
+pub const TASK_NAME_BYTES_MAX: usize = 491;
+
 /// The default size limit of one queue. All jobs are in the memory of every node.
 pub const QUEUE_BYTES_DEFAULT: u64 = 512 << 20;
 /// The size limit of all queues together.

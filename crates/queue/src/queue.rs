@@ -66,7 +66,8 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
     }
 
     /// Pushes one job for each due time of `cron`. Call this on every node. `job` gets the due time. The name and the
-    /// times are those of [`Cluster::schedule`].
+    /// times are those of [`Cluster::schedule`]. For schedules that change at run time, see
+    /// [`Queue::stored_schedules`].
     ///
     /// The job gets an idempotency key, unless it has one. So a change of the leader does not push it twice.
     ///
@@ -85,16 +86,20 @@ impl<J: Serialize + DeserializeOwned> Queue<J> {
         J: Send + 'static,
     {
         let queue = self.clone();
-        // The idempotency key has a hash of the name, because the name alone may reach the length limit for keys.
-        let digest = xxhash_rust::xxh3::xxh3_128(name.as_bytes());
+        let own_name = name.to_owned();
         self.cluster().schedule(name, cron, move |tick| {
             let (queue, mut job): (_, NewJob<J>) = (queue.clone(), job(tick.due()).into());
-            // The due time, in microseconds since 1970, makes the key the same on every node that pushes this job.
-            let key = format!("slimcluster/schedule/{digest:x}/{}", wall_time(tick.due()).0);
-            job.options.idempotency.get_or_insert((key, SCHEDULE_KEY_TTL));
+            job.options.idempotency.get_or_insert((key_of_due_time(&own_name, tick.due()), SCHEDULE_KEY_TTL));
             async move { Ok(queue.push(job).await.map(drop)?) }
         })
     }
+}
+
+/// The idempotency key of a scheduled job. It is the same on every node that pushes this job.
+pub(crate) fn key_of_due_time(schedule: &str, due: SystemTime) -> String {
+    // The key has a hash of the name, because the name alone may reach the length limit for keys.
+    let digest = xxhash_rust::xxh3::xxh3_128(schedule.as_bytes());
+    format!("slimcluster/schedule/{digest:x}/{}", wall_time(due).0)
 }
 
 impl<J> Queue<J> {
@@ -107,6 +112,11 @@ impl<J> Queue<J> {
     /// The name of the queue.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The name in the metrics and the routes: `MACHINE/NAME` for a queue in a state machine of the user.
+    pub(crate) fn full_name(&self) -> &Arc<str> {
+        self.service.full_name(&self.name)
     }
 
     /// The node that this handle belongs to.

@@ -8,6 +8,7 @@ use slimcluster::metrics::{ShownTable, Table};
 use slimcluster::{ReadError, Refused, Replicated, SubmitError};
 use tokio::task::AbortHandle;
 
+use crate::schedules::Followers;
 use crate::state::{Backlogs, Command, Counts, Machine, Reply};
 use crate::store::QueueStore;
 use crate::warnings::{self, SizeLimits};
@@ -15,14 +16,15 @@ use crate::{QueueError, rescuer};
 
 pub(crate) struct QueueService {
     pub store: Arc<dyn QueueStore>,
-    #[cfg(feature = "http")]
-    pub name: Arc<str>,
+    name: Arc<str>,
     /// This crate's state machine. It is `None` for a queue that is embedded in the user's state machine.
     own_machine: Option<Replicated<Machine>>,
     /// A read has shown that `own_machine` is in use, so no further read is needed.
     was_used: AtomicBool,
     /// The size limits of the queues, for the warnings.
     pub size_limits: Arc<SizeLimits>,
+    /// The queues whose stored schedules this node runs.
+    pub followers: Followers,
     /// The rescuer, which frees the jobs of dead workers, and the task for the warnings.
     tasks: [AbortHandle; 2],
     /// The metrics and the dashboard show the queues until this is dropped.
@@ -45,11 +47,11 @@ impl QueueService {
         // The dashboard's actions need a weak reference to the service. It is unused without the feature `http`.
         Arc::new_cyclic(|_service| QueueService {
             store,
-            #[cfg(feature = "http")]
             name: name.into(),
             own_machine,
             was_used: AtomicBool::new(false),
             size_limits,
+            followers: Followers::default(),
             tasks: [rescuer, warnings],
             #[cfg(feature = "http")]
             _table: crate::http::page::add_actions(table, _service.clone()),
@@ -86,6 +88,11 @@ impl QueueService {
     /// Fails while a node is near its memory limit. Only pushes check this, because the other commands free memory.
     pub fn check_memory(&self) -> Result<(), SubmitError> {
         Ok(self.store.cluster().check_memory()?)
+    }
+
+    /// See `Queue::full_name`.
+    pub fn full_name<'a>(&'a self, queue: &'a Arc<str>) -> &'a Arc<str> {
+        if self.has_own_machine() { queue } else { &self.name }
     }
 
     pub fn has_own_machine(&self) -> bool {

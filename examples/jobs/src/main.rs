@@ -4,6 +4,8 @@
 //! ```sh
 //! curl -X POST http://127.0.0.1:8081/mails/anna            # any node sends it
 //! curl -X POST http://127.0.0.1:8081/invoices              # 1, and each number once
+//! curl -X PUT -d '0 8 * * *' http://127.0.0.1:8081/tenants/anna   # a digest each morning
+//! curl -X DELETE http://127.0.0.1:8081/tenants/anna
 //! curl 'http://127.0.0.1:8081/v1/kv?prefix=sent/'          # the mails that were sent, and by which node
 //! ```
 
@@ -11,12 +13,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
-use axum::{Json, Router, routing::post};
+use axum::{Json, Router, routing::post, routing::put};
 use serde::{Deserialize, Serialize};
 use slimcluster::prelude::*;
 use slimcluster::{BoxError, Change, Hold, Refused, Tick, WriteError};
 use slimcluster_options::{Options, Program};
-use slimcluster_queue::{Job, JobError, NewJob, Queue, QueueError, Queues};
+use slimcluster_queue::{Job, JobError, JobFilter, NewJob, Queue, QueueError, Queues, Schedules};
 
 #[derive(Serialize, Deserialize)]
 struct Mail {
@@ -84,6 +86,21 @@ async fn report(cluster: Cluster, tick: Tick) -> Result<(), BoxError> {
     Ok(())
 }
 
+type Tenants = State<(Queue<Mail>, Schedules<Mail>)>;
+
+/// Each tenant chooses the times of its digest.
+async fn set_digest(State((_, digests)): Tenants, Path(name): Path<String>, cron: String) -> slimcluster::Result<()> {
+    Ok(digests.set(&name, &cron, mail(&name, "your digest")).await?)
+}
+
+/// The compaction keeps the tenant's keys out of later backups.
+async fn delete_tenant(State((mails, digests)): Tenants, Path(name): Path<String>) -> slimcluster::Result<()> {
+    digests.remove(&name).await?;
+    mails.clear(&JobFilter::default().key(&name)).await?;
+    mails.cluster().kv().delete(&format!("mails/{name}")).delete(&format!("sent/{name}")).await?;
+    Ok(mails.cluster().kv().compact().await.map(drop)?)
+}
+
 /// The accounting needs numbers without gaps, so only one node at a time may take the next one.
 async fn write_invoice(State(cluster): State<Cluster>) -> Result<Json<u64>, slimcluster::Error> {
     let guard = cluster.lock("invoices").acquire().await?;
@@ -103,7 +120,9 @@ async fn serve(options: Options) -> slimcluster::Result<()> {
     mails.work(8, move |job| send_mail(mailing.clone(), job))?;
     cluster.run_on_leader("mails", move |hold| empty_outbox(outbox.clone(), hold))?;
     cluster.schedule("report", "*/5 * * * * *", move |tick| report(reporting.clone(), tick))?;
+    let tenants = (mails.clone(), mails.stored_schedules());
     let app = Router::new()
+        .route("/tenants/{name}", put(set_digest).delete(delete_tenant).with_state(tenants))
         .route("/mails/{to}", post(order_mail).with_state(mails))
         .route("/invoices", post(write_invoice))
         .merge(queues.api_router())

@@ -57,6 +57,24 @@ fn each_job_is_done_once() {
     until(PATIENCE, "the end of all jobs", is_done);
 }
 
+#[test]
+fn a_tenant_gets_its_digests_until_it_is_deleted() {
+    let nodes = Nodes::new(Path::new(env!("CARGO_BIN_EXE_jobs")), None).unwrap().started(PATIENCE);
+    let all: Vec<SocketAddr> = nodes.iter().map(Node::http).collect();
+    let succeeds = |node: usize, method: &str, cron: &str| {
+        let request = || Client::new(all[node], PATIENCE).send(method, "/tenants/anna", cron);
+        until(PATIENCE, method, || request().is_ok_and(|answer| answer.status == 200));
+    };
+    let keys = || call(all[2], "GET", "/v1/kv").to_string();
+    succeeds(0, "PUT", "* * * * * *");
+    until(PATIENCE, "a digest", || keys().contains("sent/anna"));
+    // A mail that is being sent writes its key again.
+    until(PATIENCE, "the end of all its keys", || {
+        succeeds(1, "DELETE", "");
+        !keys().contains("anna")
+    });
+}
+
 /// Returns whether the node has acknowledged the mail. It is safe to repeat.
 fn push(node: SocketAddr, customer: usize, number: usize) -> std::io::Result<bool> {
     let to = format!("{customer}-{number:05}");

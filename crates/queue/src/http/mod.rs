@@ -43,7 +43,7 @@ impl Queues {
     #[must_use]
     pub fn also_serving<J>(mut self, queue: &Queue<J>) -> Self {
         // The service of a queue in the user's state machine has the name `MACHINE/NAME`.
-        let name = Arc::clone(if queue.service.has_own_machine() { &queue.name } else { &queue.service.name });
+        let name = Arc::clone(queue.full_name());
         let served =
             Queue { service: Arc::clone(&queue.service), name, bytes_max: queue.bytes_max, payloads: PhantomData };
         Arc::make_mut(&mut self.served).insert(Arc::clone(&served.name), served);
@@ -133,7 +133,8 @@ impl IntoResponse for QueueError {
             | QueueError::PartlyCleared { .. }
             | QueueError::Replicate(_)
             | QueueError::Submit(_)
-            | QueueError::Read(_) => slimcluster::Error::from(self).into_response(),
+            | QueueError::Read(_)
+            | QueueError::Schedule(_) => slimcluster::Error::from(self).into_response(),
         }
     }
 }

@@ -8,6 +8,7 @@ mod own_state;
 mod pitfalls;
 mod poison;
 mod pushes;
+mod schedules;
 mod workers;
 
 use std::time::Duration;
