@@ -7,7 +7,7 @@ x-node: &node
   restart: unless-stopped
   read_only: true
   # A graceful shutdown takes at most 10 s. The default of 10 s leaves no margin.
-  stop_grace_period: 30s
+  stop_grace_period: 30s # Add SLIMCLUSTER_JOB_GRACE_PERIOD, if you set it.
   environment:
     SLIMCLUSTER_CLUSTER: counter
     SLIMCLUSTER_NODES: "3"

@@ -51,7 +51,7 @@ job "counter" {
     task "counter" {
       driver = "docker"
       # A graceful shutdown takes at most 10 s. The default is 5 s.
-      kill_timeout = "30s"
+      kill_timeout = "30s" # Add SLIMCLUSTER_JOB_GRACE_PERIOD, if you set it.
 
       config {
         image = "registry.example.com/counter:1"

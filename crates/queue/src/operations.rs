@@ -10,6 +10,7 @@ use crate::Queue;
 use crate::error::{QueueError, check_name};
 use crate::limits::KEY_BYTES_MAX;
 use crate::state::{Backlogs, Command, Counts, JobFilter, JobId, JobState, Page, Reply, StoredJob};
+use crate::worker::interruptions;
 
 impl<J> Queue<J> {
     /// The latest numbers of the queue.
@@ -178,7 +179,11 @@ impl<J> Queue<J> {
     /// # Errors
     /// Like [`Queue::retry`].
     pub async fn remove(&self) -> Result<bool, QueueError> {
-        self.change(Command::Remove).await
+        let is_removed = self.change(Command::Remove).await?;
+        if is_removed {
+            interruptions::forget(&self.cluster().kv(), self.full_name()).await;
+        }
+        Ok(is_removed)
     }
 
     /// Collects one page of a listing. It reads in bounded steps, so that a long search does not block commands.

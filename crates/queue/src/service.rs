@@ -12,6 +12,7 @@ use crate::schedules::Followers;
 use crate::state::{Backlogs, Command, Counts, Machine, Reply};
 use crate::store::QueueStore;
 use crate::warnings::{self, SizeLimits};
+use crate::worker::interruptions;
 use crate::{QueueError, rescuer};
 
 pub(crate) struct QueueService {
@@ -146,6 +147,7 @@ fn table() -> Table {
         .counter("failed", "The attempts that have failed.")
         .gauge("bytes", "The size with which the queue counts towards its limit.")
         .gauge("paused", "Whether the queue is paused.")
+        .counter("interrupted", "The attempts that were cut short because their worker had to stop.")
 }
 
 /// The name of each queue, with its values in the order of `table`. A node that has not caught up yet shows no queue.
@@ -162,5 +164,9 @@ fn rows(store: &dyn QueueStore) -> Vec<(String, Vec<u64>)> {
         }
         true
     });
+    let kv = store.cluster().kv();
+    for (name, values) in &mut rows {
+        values.push(interruptions::read(&kv, name));
+    }
     rows
 }

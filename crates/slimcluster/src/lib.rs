@@ -122,7 +122,7 @@ pub mod for_cli {
 }
 
 pub use base::logging;
-pub use cluster::{Cluster, CommittedLog, Export, LastRead, StatusWatch};
+pub use cluster::{Cluster, CommittedLog, DeferredShutdown, Export, LastRead, StatusWatch};
 pub use discovery::{Discover, Seeds};
 pub use error::{
     BoxError, ChangeError, Error, ExtensionError, LeaveError, ReadError, Refused, ReplicateError, Result, StartError,

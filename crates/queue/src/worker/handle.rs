@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use slimcluster::Hold;
+use slimcluster::{DeferredShutdown, Hold};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -47,6 +47,8 @@ pub(super) struct WorkerContext {
     pub isolation: Arc<Isolation>,
     pub handler: Handler,
     pub stop: watch::Receiver<Option<Duration>>,
+    /// A shutdown with a grace period for jobs waits until the worker has ended, and this value with it.
+    pub shutdown: DeferredShutdown,
 }
 
 /// The user's handler, with the decoding of the payload in front of it.
@@ -94,8 +96,9 @@ impl<J: DeserializeOwned + 'static> Queue<J> {
     /// may run again after a crash, so the handler must be safe to repeat. It must not block its thread, because it is
     /// cancelled only at an `.await`.
     ///
-    /// At a graceful shutdown, the worker takes no more jobs. Its handlers get 2 s after [`Hold::lost`] has
-    /// returned. A job that has not finished by then goes to another node, and loses no attempt.
+    /// At a graceful shutdown, the worker takes no more jobs. Its handlers get the node's
+    /// [`job_grace_period`](slimcluster::ClusterBuilder::job_grace_period), and then 2 s after [`Hold::lost`] has
+    /// returned. A job that has not finished by then is *interrupted*: it goes to another node, and loses no attempt.
     ///
     /// # Poison jobs
     ///
@@ -141,8 +144,16 @@ impl Worker {
         let (stop, stop_receiver) = watch::channel(None);
         // All workers of this node get the same value, whichever queue they serve.
         let isolation = Isolation::of(service.store.cluster().node_id());
-        let context =
-            WorkerContext { service, queue: Arc::clone(&queue), work, isolation, handler, stop: stop_receiver };
+        let shutdown = service.store.cluster().defer_shutdown();
+        let context = WorkerContext {
+            service,
+            queue: Arc::clone(&queue),
+            work,
+            isolation,
+            handler,
+            stop: stop_receiver,
+            shutdown,
+        };
         Worker { queue, stop, task: tokio::spawn(runner::run_all(Arc::new(context))) }
     }
 

@@ -16,10 +16,12 @@
 //! * The *rescuer* is the task that detects dead workers, and *retires* them from the queue.
 //!
 //! Reading order: `job` is what a handler sees, `handle` starts and stops a worker, `runner` is its main loop,
-//! `attempt` runs one job, `isolation` runs suspected poison jobs alone, and `reports` submits the results.
+//! `attempt` runs one job, `isolation` runs suspected poison jobs alone, `reports` submits the results, and
+//! `interruptions` counts the jobs that a stop has cut short.
 
 mod attempt;
 mod handle;
+pub(crate) mod interruptions;
 mod isolation;
 mod job;
 mod reports;

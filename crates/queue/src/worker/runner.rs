@@ -15,15 +15,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster::settings::variables;
 use slimcluster::{Cluster, Guard, Hold, HoldPart, log};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use super::attempt;
 use super::handle::WorkerContext;
 use super::isolation::{CLOSED_MAX, Permit};
 use super::reports::{self, submit_until_done};
+use super::{attempt, interruptions};
 use crate::JobId;
 use crate::limits::WORKERS_MAX;
 use crate::state::{Backlogs, Claimed, Command, Ended, Ending, Offer, Reply, WorkerId};
@@ -32,7 +33,7 @@ use crate::state::{Backlogs, Claimed, Command, Ended, Ending, Offer, Reply, Work
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The grace period for running jobs after the hold is lost. A stopping node waits 3 s for its locks, and the rest of
 /// that time is for the last reports.
-const JOB_GRACE_PERIOD: Duration = Duration::from_secs(2);
+const GRACE_AFTER_LOSS: Duration = Duration::from_secs(2);
 /// The time for the last reports. A worker without a majority cannot send them, and the rescuer then frees its jobs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause of a worker whose offer the queue has refused.
@@ -74,7 +75,7 @@ impl WorkerContext {
     async fn stop_begins(&self) {
         tokio::select! {
             _ = self.stop_requested() => {}
-            () = self.cluster().stopping() => {}
+            () = self.shutdown.requested() => {}
         }
     }
 
@@ -125,13 +126,22 @@ impl JobRunner<'_> {
         // `leaving` cannot end first, because `run_jobs` has the sender.
         tokio::select! {
             biased;
-            () = self.run_jobs(report) => drop(timeout(LEAVE_TIMEOUT, leaving).await),
+            interrupted = self.run_jobs(report) => {
+                let _ = timeout(LEAVE_TIMEOUT, async { tokio::join!(leaving, self.count(interrupted)) }).await;
+            }
             () = &mut leaving => {}
         }
     }
 
-    /// Runs jobs until the runner takes no more, and all handlers have ended.
-    async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) {
+    async fn count(&self, interrupted: u64) {
+        if interrupted > 0 {
+            let queue = self.context.service.full_name(&self.context.queue);
+            interruptions::add(&self.context.cluster().kv(), queue, interrupted).await;
+        }
+    }
+
+    /// Runs jobs until the runner takes no more, and all handlers have ended. Returns how many were interrupted.
+    async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) -> u64 {
         let (assignment_sender, mut assignments) = unbounded_channel();
         let mut running = Running::default();
         let mut watching = pin!(self.watch(assignment_sender));
@@ -143,6 +153,7 @@ impl JobRunner<'_> {
         // polled again.
         let mut is_refused = false;
         let mut is_grace_over = false;
+        let mut interrupted = 0;
         while takes_jobs || !running.tasks.is_empty() {
             tokio::select! {
                 biased;
@@ -151,6 +162,11 @@ impl JobRunner<'_> {
                         ended.unwrap_or_else(|error| (error.id(), (attempt::ending_of_failed_task(error), None)));
                     if let Some((id, token)) = running.jobs.remove(&task) {
                         running.holds.remove(&token);
+                        // While the worker goes on, only an operator or a trial makes it return a job.
+                        if ending == Ending::Returned && (is_grace_over || !self.hold.is_held()) {
+                            interrupted += 1;
+                            self.log_interruption(id);
+                        }
                         self.log(id, &ending);
                         // The receiver lives as long as this function runs.
                         let _ = report.send((Ended(id, token, ending.shortened()), permit));
@@ -173,6 +189,7 @@ impl JobRunner<'_> {
                 }
             }
         }
+        interrupted
     }
 
     fn start(&self, running: &mut Running, job: Claimed) {
@@ -311,8 +328,19 @@ impl JobRunner<'_> {
     async fn grace_period_ends(&self) {
         tokio::select! {
             () = async { sleep(self.context.stop_requested().await).await } => {}
-            () = async { self.hold.lost().await; sleep(JOB_GRACE_PERIOD).await } => {}
+            () = async { self.hold.lost().await; sleep(GRACE_AFTER_LOSS).await } => {}
         }
+    }
+
+    fn log_interruption(&self, id: JobId) {
+        log!(
+            WARN,
+            node = self.context.cluster().node_name(),
+            queue = &*self.context.queue,
+            "job {id} is interrupted, and will run again: its worker stops or is cut off. To let jobs finish at a \
+             shutdown, raise {}",
+            variables::JOB_GRACE_PERIOD.name
+        );
     }
 
     fn log(&self, id: JobId, ending: &Ending) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use slimcluster::WriteError;
-use slimcluster_queue::{JobState, NewJob, Work};
+use slimcluster::testing::TestCluster;
+use slimcluster_queue::{JobState, NewJob, Queue, Queues, Work};
 
 use super::{Desk, HOUR, soon, start, until};
 
@@ -53,8 +54,71 @@ async fn an_orderly_stop_lets_jobs_end_or_returns_them_without_a_cost() {
     soon(async { tokio::join!(test.node(0).shutdown(), ending) }).await;
     let counts = until(&test[1], |counts| counts.slots == 0 && counts.running == 0).await;
     assert_eq!((counts.finished, counts.failed, counts.ready), (1, 0, 2));
+    assert_eq!(interrupted(&test[1]).await, 2);
     desk.work(&test[1], 2);
     assert_eq!([desk.next().await, desk.next().await].map(|started| started.is()), [(2, 1), (3, 1)]);
+}
+
+/// The metric of the interrupted jobs, once this node has caught up.
+async fn interrupted(queue: &Queue<u32>) -> u64 {
+    until(queue, |_| true).await;
+    let metrics = queue.cluster().metrics().to_string();
+    let value =
+        metrics.lines().find_map(|line| line.strip_prefix("slimcluster_queue_interrupted_total{queue=\"jobs\"} "));
+    value.unwrap().parse().unwrap()
+}
+
+async fn start_with_grace(time: Duration) -> TestCluster<Queue<u32>> {
+    let setup = |cluster| async move { Ok(Queues::attach(&cluster).await?.queue("jobs")?) };
+    TestCluster::start_with(3, move |_, node| node.job_grace_period(time), setup).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_shutdown_with_a_grace_period_begins_when_the_running_jobs_have_ended() {
+    let (test, mut desk) = (start_with_grace(HOUR).await, Desk::new());
+    desk.work(&test[0], 2);
+    test[0].push(1).await.unwrap();
+    let running = desk.next().await;
+    let shut_down = || {
+        let node = test.node(0).clone();
+        tokio::spawn(async move { node.shutdown().await })
+    };
+    let (stopped, _repeated) = (shut_down(), shut_down());
+    until(&test[0], |counts| counts.slots == 0).await;
+    // The node still takes writes, but no job.
+    test[0].push(2).await.unwrap();
+    running.job.hold.kv().put("sent", "1").await.unwrap();
+    assert!(running.job.hold.is_held() && !stopped.is_finished());
+    running.end(Ok(()));
+    soon(stopped).await.unwrap();
+    let counts = until(&test[1], |counts| counts.running == 0).await;
+    assert_eq!((counts.finished, counts.ready, interrupted(&test[1]).await), (1, 1, 0));
+    assert!(desk.started.is_empty());
+    // A node without jobs does not wait.
+    desk.work(&test[1], 1);
+    desk.finish(1).await;
+    soon(test.node(1).shutdown()).await;
+}
+
+#[tokio::test]
+async fn a_job_that_outlasts_the_grace_period_is_interrupted_and_counted() {
+    let (test, mut desk) = (start_with_grace(Duration::from_millis(100)).await, Desk::new());
+    desk.work(&test[0], 1);
+    test[0].push(1).await.unwrap();
+    let running = desk.next().await;
+    soon(test.node(0).shutdown()).await;
+    assert!(running.answer.is_closed());
+    let worker = desk.work(&test[1], 1);
+    let running = desk.next().await;
+    assert_eq!((running.is(), interrupted(&test[2]).await), ((1, 1), 1));
+
+    // A job that an operator releases is not interrupted.
+    assert!(test[1].release(running.job.id).await.unwrap());
+    let running = desk.next().await;
+    soon(worker.stop(Duration::ZERO)).await;
+    assert_eq!(interrupted(&test[2]).await, 2);
+    assert!(test[1].cancel(running.job.id).await.unwrap() && test[1].remove().await.unwrap());
+    assert_eq!(test.node(2).kv().list("").await.unwrap(), []);
 }
 
 #[tokio::test]

@@ -287,7 +287,8 @@ impl Cluster {
     /// 2 s by default, and up to 5 s with a longer election timeout. If no leader answers in that time, the node stops
     /// while it is still a voter.
     ///
-    /// A server in [`Cluster::serve_with`] finishes its requests first, which may take five seconds more.
+    /// A server in [`Cluster::serve_with`] finishes its requests first, which may take five seconds more. A
+    /// [`job_grace_period`](crate::ClusterBuilder::job_grace_period) comes before all of that.
     ///
     /// # Cancel safety
     /// Once the future was polled, dropping it does not end the stop.

@@ -18,7 +18,9 @@ impl Cluster {
     ///
     /// After SIGTERM, Ctrl-C or [`Cluster::shutdown`], a leader first hands its leadership over. Then `stopping()`
     /// resolves, and the server gets 3 s to finish its requests while the node still works. Then the node stops, and
-    /// this function returns, all within ten seconds. The node also stops if the server ends by itself.
+    /// this function returns, all within ten seconds. A
+    /// [`job_grace_period`](crate::ClusterBuilder::job_grace_period) comes before them. The node also stops if the
+    /// server ends by itself.
     ///
     /// If the node's storage fails, the node shuts down gracefully, as if it had received SIGTERM, and this function
     /// returns the storage error. If the node is removed from the cluster, for example by `slimcluster remove`, it

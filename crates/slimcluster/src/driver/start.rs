@@ -31,7 +31,7 @@ use super::memory_watch;
 use super::net::{Encryption, Network, advertised, check_seeds};
 use super::publish::Publisher;
 use super::shared::Shared;
-use super::stop::{StopPhase, stop_after_servers};
+use super::stop::{StopPhase, stop_after_jobs, stop_after_servers};
 use crate::base::spawn::spawn_local;
 use crate::discovery::{Discover, Seeds};
 use crate::error::StartError;
@@ -233,7 +233,8 @@ async fn open<H: Hooks>(
     if settings.handle_signals {
         stop_on_signals(&shared)?;
     }
-    // This task sleeps until a stop is requested, and then lets the application's servers end before the node.
+    // These tasks sleep until a stop is requested, and then let the application's jobs and servers end before the node.
+    spawn_local(stop_after_jobs(Arc::clone(&shared)));
     spawn_local(stop_after_servers(Arc::clone(&shared)));
     let encryption = Encryption::new(settings.ring.clone()).map_err(StartError::Thread)?;
     let arrivals = Arrivals::new(Arc::clone(&shared));
@@ -413,10 +414,12 @@ fn stop_on_signals(shared: &Arc<Shared>) -> Result<(), StartError> {
     let shared = Arc::clone(shared);
     let mut signals = Signals::listen().map_err(StartError::Thread)?;
     spawn_local(async move {
+        let mut is_first = true;
         loop {
             let signal = signals.next().await;
             log!(INFO, node = shared.settings.node_name, "{signal}: stopping");
-            shared.request_stop();
+            // A second signal ends the wait for the running jobs.
+            if std::mem::take(&mut is_first) { shared.request_stop() } else { shared.begin_stop() }
         }
     });
     Ok(())

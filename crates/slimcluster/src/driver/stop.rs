@@ -2,12 +2,16 @@
 //!
 //! The order matters. A leader first transfers its leadership, while its HTTP server still takes forwarded requests.
 //! The application's servers then finish their requests, which need a running node. The node itself stops last.
+//!
+//! With the setting `job_grace_period`, a wait for the running jobs comes before all phases, and before their deadlines
+//! begin to count.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::inbox::Request;
 use super::shared::Shared;
@@ -35,6 +39,12 @@ pub(crate) struct Stop {
     phase: watch::Sender<StopPhase>,
     /// How many servers must end before the node.
     servers: watch::Sender<usize>,
+    /// How many workers a requested stop would wait for. Each is a [`DeferredShutdown`](crate::DeferredShutdown).
+    pub workers: watch::Sender<usize>,
+    /// A requested stop has begun to wait for the workers, so they must take no new job.
+    pub awaits_workers: watch::Sender<bool>,
+    /// That wait is over, or was skipped.
+    has_waited: AtomicBool,
     /// When the shutdown began. Its deadlines count from here.
     began: OnceLock<Instant>,
     /// Set while the log stays open for a last read, as by a backup. Each receiver is a [`LastRead`](crate::LastRead).
@@ -78,8 +88,20 @@ impl Stop {
 }
 
 impl Shared {
-    /// Stops the node, after the servers of the application if there are any.
+    /// Stops the node, after the running jobs if the settings give them time. A repeated request does not shorten that.
     pub fn request_stop(&self) {
+        let may_wait = !self.settings.job_grace_period.is_zero() && !self.stop.has_waited.load(Ordering::SeqCst);
+        if may_wait && *self.stop.workers.borrow() > 0 {
+            // This wakes `stop_after_jobs`, which does the rest.
+            self.stop.awaits_workers.send_replace(true);
+        } else {
+            self.begin_stop();
+        }
+    }
+
+    /// Stops the node, after the servers of the application if there are any.
+    pub(super) fn begin_stop(&self) {
+        self.stop.has_waited.store(true, Ordering::SeqCst);
         if *self.stop.servers.borrow() > 0 {
             // This wakes `stop_after_servers`, which does the rest.
             self.stop.advance_to(StopPhase::HandsOver);
@@ -104,6 +126,27 @@ impl Drop for OwnServer<'_> {
     fn drop(&mut self) {
         self.0.stop.servers.send_modify(|count| *count -= 1);
     }
+}
+
+/// Waits for a requested stop that gives the running jobs time, and begins it when they have ended.
+pub(super) async fn stop_after_jobs(shared: Arc<Shared>) {
+    // The senders of all these receivers live as long as `shared`.
+    let _ = shared.stop.awaits_workers.subscribe().wait_for(|awaits| *awaits).await;
+    let mut workers = shared.stop.workers.subscribe();
+    let mut failure = shared.watch_failure();
+    let node = &shared.settings.node_name;
+    let time = shared.settings.job_grace_period;
+    log!(INFO, node, "the stop waits up to {time:?} for the running jobs");
+    tokio::select! {
+        biased;
+        // A second signal has begun the stop, or the node has left the cluster.
+        () = shared.stop.reached(StopPhase::HandsOver) => return,
+        _ = workers.wait_for(|count| *count == 0) => {}
+        // The results of the jobs could not be stored any more.
+        _ = failure.wait_for(Option::is_some) => {}
+        () = sleep(time) => log!(WARN, node, "jobs are still running after {time:?}, so the stop begins"),
+    }
+    shared.begin_stop();
 }
 
 /// Runs on the thread of the node, so that the node stops even if the application no longer polls its server.

@@ -301,6 +301,16 @@ impl ClusterBuilder {
         self
     }
 
+    /// How long a shutdown first waits for the running jobs of `slimcluster-queue`. Default: not at all.
+    ///
+    /// Meanwhile, workers take no new job, and the rest of the node works as before. The usual shutdown begins when
+    /// the jobs have ended, after this time, or at a second signal. So add this time to that of your platform, which
+    /// kills a process that takes too long to stop.
+    pub fn job_grace_period(mut self, time: Duration) -> Self {
+        self.settings.job_grace_period = time;
+        self
+    }
+
     /// Whether this node comes back with its data after a stop. Default: yes, unless its storage is
     /// [`Memory`](crate::Memory). A voter that does not come back gives its vote to another node before it stops. Use
     /// `false` for nodes without a disk or a name of their own, such as those of a Kubernetes Deployment.

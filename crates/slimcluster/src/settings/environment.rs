@@ -111,6 +111,9 @@ fn build_from_variables(variable: Lookup<'_>, development_data: Option<PathBuf>)
     if let Some(bytes) = SQL_CACHE.read(variable)? {
         builder = builder.sql_cache(bytes);
     }
+    if let Some(time) = JOB_GRACE_PERIOD.read(variable)? {
+        builder = builder.job_grace_period(time);
+    }
     if let Some(name) = NAME.read(variable)? {
         builder = builder.node_name(name);
     }

@@ -34,6 +34,8 @@ pub(crate) struct Settings {
     pub is_http_mapped: bool,
     /// For this long after the begin of a stop, the node is not ready, but its servers take requests.
     pub stop_delay: Duration,
+    /// How long a requested stop waits for running jobs before it begins.
+    pub job_grace_period: Duration,
     /// A variable asks for backups, but the program has no extension that reads it.
     pub lacks_backups: bool,
     /// The cluster keys. The first one encrypts, and all are accepted.
@@ -80,6 +82,7 @@ impl Settings {
             requires_token: None,
             is_http_mapped: false,
             stop_delay: Duration::ZERO,
+            job_grace_period: Duration::ZERO,
             allow_insecure: false,
             serialization: Serialization::default(),
             membership: Membership::Swim(Swim::lan()),

@@ -63,6 +63,8 @@ variables! {
     ADVERTISE_HTTP: String = "SLIMCLUSTER_ADVERTISE_HTTP", values::text;
     /// At a stop, `/readyz` fails for this time, such as 2s, before the HTTP port closes.
     STOP_DELAY: Duration = "SLIMCLUSTER_STOP_DELAY", stop_delay;
+    /// A stop first waits this long, such as 60s, for the running jobs of the queues.
+    JOB_GRACE_PERIOD: Duration = "SLIMCLUSTER_JOB_GRACE_PERIOD", values::duration;
     /// The secret key of the cluster or, during a key rotation, a list of keys.
     KEY: String = "SLIMCLUSTER_KEY", values::text;
     /// A file that contains the cluster key.

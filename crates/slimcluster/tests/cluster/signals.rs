@@ -38,6 +38,24 @@ async fn sigterm_stops_the_node_in_order() {
     assert!(!other.is_stopped(), "a node that was told not to care goes on");
 }
 
+#[tokio::test]
+async fn a_second_signal_ends_the_wait_for_running_jobs() {
+    if ran_in_own_process() {
+        return;
+    }
+    let node = Cluster::builder("test").node_name("n").transport(MemoryNetwork::new().port(1));
+    let cluster = node.job_grace_period(std::time::Duration::MAX).start().await.unwrap();
+    let kill = || assert!(Command::new("kill").arg(std::process::id().to_string()).status().unwrap().success());
+    let worker = cluster.defer_shutdown();
+    let has_begun = tokio::spawn(cluster.stopping());
+    kill();
+    within("the request", worker.requested()).await;
+    tokio::task::yield_now().await;
+    assert!(!has_begun.is_finished());
+    kill();
+    within("the end", cluster.stopped()).await;
+}
+
 /// The test runs itself in another process, which gets the signal.
 #[tokio::test]
 async fn a_signal_ends_the_process_again_after_the_node_has_stopped() {
