@@ -138,6 +138,8 @@ pub(crate) struct Claimed {
     pub was_lost: bool,
     /// The job is suspected of crashing its process. See `suspects.rs`.
     pub is_suspect: bool,
+    /// The job is dead if one more worker cannot read its payload.
+    pub is_last_offer: bool,
 }
 
 impl Claimed {
@@ -217,6 +219,7 @@ impl Backlog {
             content: job.content.clone(),
             was_lost: job.was_lost,
             is_suspect: job.is_suspect(),
+            is_last_offer: job.refusals >= u8::MAX - 1,
         })
     }
 

@@ -20,6 +20,7 @@ use slimcluster::{Cluster, Guard, Hold, HoldPart, log};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
+use tracing::{Instrument as _, Span, info_span};
 
 use super::handle::WorkerContext;
 use super::isolation::{CLOSED_MAX, Permit};
@@ -107,10 +108,20 @@ enum Assignment {
 struct Running {
     /// The permit keeps a suspected job apart from others (`isolation.rs`), so it lives until the ending is reported.
     tasks: JoinSet<(Ending, Option<Permit>)>,
-    /// The job id and the claim token of each task.
-    jobs: HashMap<task::Id, (JobId, u64)>,
+    jobs: HashMap<task::Id, Started>,
     /// The hold of each attempt, by claim token. Dropping one cancels its handler.
     holds: HashMap<u64, HoldPart>,
+}
+
+/// The attempt that a task runs.
+struct Started {
+    id: JobId,
+    token: u64,
+    /// The job is dead if this attempt fails.
+    is_last_attempt: bool,
+    /// The job is dead if this worker cannot read its payload.
+    is_last_offer: bool,
+    span: Span,
 }
 
 impl JobRunner<'_> {
@@ -160,16 +171,16 @@ impl JobRunner<'_> {
                 Some(ended) = running.tasks.join_next_with_id() => {
                     let (task, (ending, permit)) =
                         ended.unwrap_or_else(|error| (error.id(), (attempt::ending_of_failed_task(error), None)));
-                    if let Some((id, token)) = running.jobs.remove(&task) {
-                        running.holds.remove(&token);
+                    if let Some(job) = running.jobs.remove(&task) {
+                        running.holds.remove(&job.token);
                         // While the worker goes on, only an operator or a trial makes it return a job.
                         if ending == Ending::Returned && (is_grace_over || !self.hold.is_held()) {
                             interrupted += 1;
-                            self.log_interruption(id);
+                            job.span.in_scope(|| self.log_interruption(job.id));
                         }
-                        self.log(id, &ending);
+                        self.log_failure(&job, &ending);
                         // The receiver lives as long as this function runs.
-                        let _ = report.send((Ended(id, token, ending.shortened()), permit));
+                        let _ = report.send((Ended(job.id, job.token, ending.shortened()), permit));
                     }
                 }
                 Some(assignment) = assignments.recv() => match assignment {
@@ -193,13 +204,17 @@ impl JobRunner<'_> {
     }
 
     fn start(&self, running: &mut Running, job: Claimed) {
-        let id = job.id;
-        let token = job.token;
+        let Claimed { id, token, attempt, attempts, is_last_offer, .. } = job;
+        // The span has neither the payload nor the job key, because these may be personal data.
+        let span = info_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt);
         // The attempt gets its own hold, with the claim token as its fencing token. It is lost with the worker's lock,
         // or when this value is dropped.
         let hold = self.hold.part(job.token);
-        let task = running.tasks.spawn(attempt::run(Arc::clone(self.context), self.id, job, hold.clone()));
-        running.jobs.insert(task.id(), (id, token));
+        let run = attempt::run(Arc::clone(self.context), self.id, job, hold.clone());
+        let task = running.tasks.spawn(run.instrument(span.clone()));
+        running
+            .jobs
+            .insert(task.id(), Started { id, token, is_last_attempt: attempt >= attempts, is_last_offer, span });
         running.holds.insert(token, hold);
     }
 
@@ -343,11 +358,21 @@ impl JobRunner<'_> {
         );
     }
 
-    fn log(&self, id: JobId, ending: &Ending) {
-        if let Ending::Failed(error, _) | Ending::GaveUp(error) | Ending::Unreadable(error) = ending {
-            let node = self.context.cluster().node_name();
-            let queue = &*self.context.queue;
-            log!(WARN, node, queue, "job {id} has not finished: {error:?}");
+    fn log_failure(&self, job: &Started, ending: &Ending) {
+        let (error, is_dead) = match ending {
+            Ending::Failed(error, _) => (error, job.is_last_attempt),
+            Ending::Unreadable(error) => (error, job.is_last_offer),
+            Ending::GaveUp(error) => (error, true),
+            Ending::Finished | Ending::Snoozed(_) | Ending::Returned => return,
+        };
+        let node = self.context.cluster().node_name();
+        let queue = &*self.context.queue;
+        let id = job.id;
+        let _entered = job.span.enter();
+        if is_dead {
+            log!(ERROR, node, queue, "job {id} is dead, and runs again only if you retry it: {error:?}");
+        } else {
+            log!(WARN, node, queue, "job {id} has not finished, and will be retried: {error:?}");
         }
     }
 }

@@ -3,6 +3,7 @@
 mod crashes;
 mod deployments;
 mod keys;
+mod log_lines;
 mod operations;
 mod own_state;
 mod pitfalls;

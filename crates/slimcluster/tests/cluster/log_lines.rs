@@ -180,3 +180,21 @@ async fn a_late_schedule_is_one_warning() {
     }
     assert_eq!(logged(1, &["WARN", "the schedule \"first\" is", "s late: its run has taken"]).await.len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_run_of_a_schedule_has_a_span() {
+    if ran_in_own_process() {
+        return;
+    }
+    let cluster = builder(&MemoryNetwork::new(), "cron", 1).consensus(Raft::nodes(1)).start().await.unwrap();
+    let yesterday = std::time::SystemTime::now() - Duration::from_secs(86_400);
+    let fail = |tick: slimcluster::Tick| {
+        tracing::info!("due at {}", tick.due().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs());
+        async { Err("no disk".into()) }
+    };
+    drop(cluster.schedule_since("report", &crate::schedules::daily(&cluster), yesterday, fail).unwrap());
+    for (attempt, line) in (1..).zip(logged(2, &["due at"]).await) {
+        let due = line.rsplit(' ').next().unwrap();
+        assert!(line.contains(&format!("cron{{name=\"report\" id={due} attempt={attempt}}}")), "{line}");
+    }
+}

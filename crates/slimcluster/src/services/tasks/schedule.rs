@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
+use tracing::{Instrument as _, info_span};
 
 use super::cron::CronTimes;
 use super::runner::TaskFn;
@@ -290,15 +291,21 @@ impl ScheduleRunner {
                 }
                 Step::Run(due) => {
                     let began = hold.cluster().time().wall();
+                    let mut attempt = 1;
                     tasks.change(&self.name, |progress| {
                         // A new run ends the status's warning about a clock that has jumped backwards.
                         progress.set_back = None;
                         progress.run_began = Some(began);
+                        attempt = progress.count_attempt(due);
                     });
                     // A due time that does not match the cron expression comes from a request, which an earlier leader
                     // may have accepted.
                     let is_requested = has_accepted_request || self.times.last(due) != Some(due);
-                    task(Tick { hold: hold.clone(), due, next_due: self.times.next(due), is_requested }).await?;
+                    let tick = Tick { hold: hold.clone(), due, next_due: self.times.next(due), is_requested };
+                    // The due time is the id of a run: it is the same in all attempts, on all nodes.
+                    let span =
+                        info_span!("cron", name = self.name, id = Duration::from_micros(due.0).as_secs(), attempt);
+                    async { task(tick).await }.instrument(span).await?;
                     tasks.change(&self.name, |progress| progress.run_began = None);
                 }
                 // The system clock has jumped backwards by this time.

@@ -67,6 +67,8 @@ pub(crate) struct Progress {
     pub set_back: Option<Duration>,
     /// When the present run of a schedule began. It counts only in the stage `Runs`.
     pub(super) run_began: Option<WallTime>,
+    /// The due time of the last run of a schedule on this node, and how often it has begun here.
+    attempts: (WallTime, u32),
 }
 
 impl Progress {
@@ -76,6 +78,14 @@ impl Progress {
         self.runs[to as usize] += 1;
         let stages = [TaskStage::Failed, TaskStage::Runs, TaskStage::Done];
         self.stage = stages.into_iter().find(|stage| self.runs[*stage as usize] > 0).unwrap_or_default();
+    }
+
+    /// Counts a run of a schedule. Returns its number among those for this due time.
+    pub(super) fn count_attempt(&mut self, due: WallTime) -> u32 {
+        let (last_due, count) = self.attempts;
+        let attempt = if last_due == due { count.saturating_add(1) } else { 1 };
+        self.attempts = (due, attempt);
+        attempt
     }
 
     /// Whether some run is at work now.
