@@ -73,6 +73,15 @@ groups:
         annotations:
           summary: The task {{ $labels.task }} keeps failing on {{ $labels.instance }}
           description: "`slimcluster tasks` shows its last error."
+      # Leave out the jobs that overrun on purpose, with {task!="NAME"}.
+      - alert: SlimClusterScheduleIsLate
+        expr: min without (instance, pod) (slimcluster_task_overdue_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The schedule {{ $labels.task }} is more than 15 minutes late
+          description: "`slimcluster tasks` names the reason."
       - alert: SlimClusterJobsAreDead
         expr: max without (instance, pod) (slimcluster_queue_dead) > 0
         labels:
