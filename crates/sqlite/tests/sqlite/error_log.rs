@@ -59,4 +59,13 @@ async fn the_error_log_has_only_the_errors_of_the_program() {
     driver.execute_batch("SELECT * FROM missing").unwrap_err();
     let lines = LINES.lock().unwrap().clone();
     assert!(matches!(&lines[..], [only] if only.contains("no such table: missing")), "{lines:#?}");
+
+    // The early commit needs a statement that fails, and SQLite logs that.
+    LINES.lock().unwrap().clear();
+    driver.query_row("INSERT INTO t VALUES (2) RETURNING a", (), |_| Ok(())).unwrap();
+    let lines = LINES.lock().unwrap().clone();
+    assert!(
+        matches!(&lines[..], [only] if only.starts_with("27: ") && only.contains("slimcluster_flush")),
+        "{lines:#?}"
+    );
 }

@@ -156,9 +156,9 @@ impl Hooks {
             let mut pragma = ptr::null_mut();
             sqlite3_prepare_v2(connection, c"PRAGMA cache_spill = ON".as_ptr(), -1, &mut pragma, ptr::null_mut());
             sqlite3_finalize(pragma);
-            // Only `refuse_write` gives `SQLITE_MISMATCH`, so this code proves that step 1 has run to its planned
+            // Only `refuse_write` gives `SQLITE_NOTICE`, so this code proves that step 1 has run to its planned
             // failure.
-            if code != SQLITE_MISMATCH || sqlite3_db_cacheflush(connection) != SQLITE_OK {
+            if code != SQLITE_NOTICE || sqlite3_db_cacheflush(connection) != SQLITE_OK {
                 return None;
             }
             // Step 3: beyond their empty size, the caches may hold only one page and its header.
@@ -231,7 +231,8 @@ extern "C" fn refuse_query(_: *mut sqlite3_vtab, _: *mut sqlite3_index_info) -> 
     SQLITE_ERROR
 }
 
-/// No earlier step of the statement gives this code.
+/// No earlier step of the statement gives this code. SQLite writes each failure into the program's error log, where
+/// this code marks a harmless line.
 extern "C" fn refuse_write(_: *mut sqlite3_vtab, _: c_int, _: *mut *mut sqlite3_value, _: *mut i64) -> c_int {
-    SQLITE_MISMATCH
+    SQLITE_NOTICE
 }
