@@ -89,7 +89,11 @@ impl Program {
         // After a failure, a connection with its own trace hook refuses writes until its rollback.
         let has_own_trace = connection.hook == Some(OwnHook::Trace);
         if connection.has_failed && (has_own_trace || !random.one_in(4)) {
-            plan.retain(|order| matches!(order, Order::Perform(Step::Fetch | Step::Close) | Order::EndConfirmed));
+            // The reads beside an open cursor remain.
+            plan.retain(|order| match order {
+                Order::Perform(step) => state.has_cursor && (step.is_read() || *step == Step::Close),
+                _ => true,
+            });
             if state.is_in_transaction || has_own_trace && !plan.contains(&Order::Perform(Step::Close)) {
                 plan.push_back(Order::Perform(Step::Close));
                 return Order::Perform(run("ROLLBACK"));
@@ -143,8 +147,8 @@ impl Program {
             0 => (vec![], 1 + random.below(2), 0),
             1 => (vec![run("BEGIN"), Step::Run(self.query(random))], 1 + random.below(2), 0),
             2 | 3 => (vec![], 0, 1),
-            4 | 5 => (vec![Step::Open(self.query(random))], random.below(3) / 2, 1),
-            6..=10 => {
+            4..=6 => (vec![Step::Open(self.query(random))], random.below(3) / 2, 1),
+            7..=10 => {
                 let begin = random.pick(&["BEGIN IMMEDIATE", "BEGIN IMMEDIATE", "BEGIN", "SAVEPOINT s"]);
                 (vec![run(begin)], random.below(2), random.below(3))
             }
@@ -158,7 +162,7 @@ impl Program {
         }
         // An early end leaves the last step outside the transaction.
         let end = if steps.len() > first && random.one_in(6) { steps.len() - 1 } else { steps.len() };
-        steps.insert(end, run(random.pick(&["COMMIT", "COMMIT", "ROLLBACK"])));
+        steps.insert(end, run(random.pick(&["COMMIT", "COMMIT", "COMMIT", "ROLLBACK", "ROLLBACK"])));
         // These come anywhere, so a cursor may also outlive its transaction.
         let mut others = vec![Step::Fetch];
         if first > 0 && random.one_in(8) {
