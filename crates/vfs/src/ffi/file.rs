@@ -206,7 +206,7 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
     };
     file.call(SQLITE_IOERR, |content, owner| {
         let found = match content {
-            Content::Database(session) => read_database(session, owner, offset as u64, buffer)?,
+            Content::Database(session) => session.read(offset as u64, buffer).map_err(|it| read_failure(it, owner))?,
             Content::Direct(file) => file.lock().read(offset as u64, buffer)?,
             Content::Journal(journal) | Content::Temporary(journal) => journal.read(offset as u64, buffer)?,
             Content::SuperJournal(..) => 0,
@@ -215,15 +215,13 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
     })
 }
 
-/// A read fails as `Busy` if its awaited commit is lost, so that a program's retry loop goes on. But after that code,
-/// SQLite may keep half of a write to a temporary table, and a backup tries the same read again. So those get an I/O
-/// error instead.
-fn read_database(session: &mut Session, owner: &Owner, offset: u64, buffer: &mut [u8]) -> Result<usize, Failure> {
-    let has_failed_before = session.has_lost_base();
-    session.read(offset, buffer).map_err(|failure| match failure.cause() {
-        Cause::Busy if has_failed_before || owner.runs_write() => Failure::new(Cause::Interrupted, failure),
-        _ => failure,
-    })
+/// A query fails as `Busy` if its awaited commit is lost, so that a program's retry loop goes on. Other work gets an I/O
+/// error. After `SQLITE_BUSY`, SQLite may keep half of a write to a temporary table, and a backup skips the page.
+fn read_failure(failure: Failure, owner: &Owner) -> Failure {
+    if failure.cause() == Cause::Busy && !owner.begins_query() && !mutant!(BackupGetsBusy) {
+        return Failure::new(Cause::Interrupted, failure);
+    }
+    failure
 }
 
 unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length: c_int, offset: i64) -> c_int {

@@ -273,7 +273,9 @@ impl Hooks {
         unsafe {
             // A trace hook cannot return an error, so it interrupts the statement. Most pragmas never get this far,
             // because SQLite compiles them again for each run (`ffi/pragmas.rs`).
+            // A write gets here for each run of a trigger, and describing its text each time would be quadratic.
             if self.has_whole_file_work.get()
+                && sqlite3_stmt_readonly(statement) != 0
                 && !mutant!(WholeFileRunAtOnce)
                 && describe(statement).is_about_whole_file
                 && self.with_session(Session::before_whole_file_work).is_some_and(|waited| waited.is_err())

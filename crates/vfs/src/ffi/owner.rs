@@ -89,9 +89,13 @@ impl Owner {
         self.running().any(|it| unsafe { sqlite3_data_count(it) > 0 && sqlite3_stmt_readonly(it) != 0 })
     }
 
-    pub fn runs_write(&self) -> bool {
-        // SAFETY: the statement lives during this call. This function only reads a field.
-        self.running().any(|statement| unsafe { sqlite3_stmt_readonly(statement) == 0 })
+    /// Whether a query is on its way to a first row, and no write runs. Later steps look like a cursor that only waits.
+    pub fn begins_query(&self) -> bool {
+        // SAFETY: the statements live during this call. These functions only read fields.
+        unsafe {
+            self.running().all(|statement| sqlite3_stmt_readonly(statement) != 0)
+                && self.running().any(|statement| sqlite3_data_count(statement) == 0)
+        }
     }
 
     /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit. That is so

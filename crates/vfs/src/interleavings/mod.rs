@@ -16,12 +16,13 @@
 //! A single seed, such as `500..501`, also prints its events.
 //!
 //! Reading order: `sqlite` (the steps), `client` (the thread of a connection), `program` (chooses a step), `model` (all
-//! versions), `checks`, `world` (chooses an event).
+//! versions), `checks`, `world` (chooses an event), `scripts`.
 
 mod checks;
 mod client;
 mod model;
 mod program;
+mod scripts;
 #[allow(unsafe_code)]
 mod sqlite;
 mod world;
@@ -50,15 +51,12 @@ const COUNTS_MIN: [(&str, u64); 7] = [
     ("reads that have awaited a commit", 10),
     ("violations that have awaited a commit", 10),
 ];
-/// Each mutant, with a seed that catches it.
-const KEPT_SEEDS: [(Mutant, u64); 7] = [
+/// Mutants, each with a seed that catches it. `scripts` has the others.
+const KEPT_SEEDS: [(Mutant, u64); 4] = [
     (Mutant::PendingPageRead, 0),
-    (Mutant::ViolationShownAtOnce, 0),
+    (Mutant::ViolationShownAtOnce, 8),
     (Mutant::WholeFileCompiledAtOnce, 0),
-    (Mutant::CursorOutlivesLostCommit, 0),
-    (Mutant::WholeFileRunAtOnce, 0),
-    (Mutant::LoneWriteOnPending, 0),
-    (Mutant::OwnTraceGuarded, 0),
+    (Mutant::CursorOutlivesLostCommit, 8),
 ];
 
 /// A broken guarantee, with the details.

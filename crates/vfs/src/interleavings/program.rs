@@ -147,7 +147,11 @@ impl Program {
             0 => (vec![], 1 + random.below(2), 0),
             1 => (vec![run("BEGIN"), Step::Run(self.query(random))], 1 + random.below(2), 0),
             2 | 3 => (vec![], 0, 1),
-            4..=6 => (vec![Step::Open(self.query(random))], random.below(3) / 2, 1),
+            4 => (vec![Step::Open(self.query(random))], random.below(2), 1),
+            // The program marks a row of its query as done, and may not be the first.
+            5 | 6 => {
+                (vec![Step::Open(self.query(random)), run(&format!("INSERT INTO name VALUES ({})", self.name))], 0, 0)
+            }
             7..=10 => {
                 let begin = random.pick(&["BEGIN IMMEDIATE", "BEGIN IMMEDIATE", "BEGIN", "SAVEPOINT s"]);
                 (vec![run(begin)], random.below(2), random.below(3))
@@ -225,9 +229,10 @@ impl Program {
         self.stamp += 1;
         let bytes = random.pick(&[10, 1_500, 9_000]) + self.stamp;
         // Writes that run at about the same time want the same name.
-        self.name += u64::from(random.one_in(3));
+        let kind = self.write.below(random, 24);
+        self.name += u64::from(matches!(kind, 7..=12) && random.one_in(2));
         let name = self.name;
-        Step::Run(match self.write.below(random, 24) {
+        Step::Run(match kind {
             0..=2 => return self.transfer(),
             // The node knows this text, and skips the linearizable read for it.
             3 => "UPDATE checking SET cents = cents + 1".to_owned(),

@@ -69,7 +69,56 @@ struct Actor {
     waiting: Option<(Order, IsWoken)>,
 }
 
+/// One event of a script, on the first node.
+pub(super) enum Event {
+    /// A connection begins a step, and gets as far as it can while all commits are held back.
+    Begin(usize, Step),
+    /// A connection finishes its step. Commands reach the log as required.
+    Finish(usize),
+    /// The node gives up all its commands.
+    Lose,
+}
+
 pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, counts: &mut Counts) -> Verdict {
+    with_world(seed, is_traced, counts, |world| {
+        let hooks = [OwnHook::Trace, OwnHook::Trace, OwnHook::Progress, OwnHook::Commit];
+        let own_hook = hooks.get(world.random.below(8) as usize).copied();
+        world.set_up(mutant, |random| if random.one_in(2) { own_hook } else { None });
+        for _ in 0..EVENTS {
+            world.next_event()?;
+        }
+        (0..world.connections.len()).try_for_each(|number| world.finish(number, None))?;
+        *world.counts.entry("committed versions").or_default() += world.model.chain.len() as u64 - 1;
+        Ok(())
+    })
+}
+
+/// Runs the same checks on given events. All connections have this hook.
+pub(super) fn run_script(events: Vec<Event>, hook: Option<OwnHook>, mutant: Option<Mutant>) -> Verdict {
+    with_world(0, false, &mut Counts::new(), |world| {
+        world.set_up(mutant, |_| hook);
+        events.into_iter().try_for_each(|event| match event {
+            Event::Begin(number, step) => world.begin(number, Order::Perform(step)),
+            Event::Finish(number) => world.finish(number, None),
+            Event::Lose => {
+                world.pass(MOMENT);
+                world.send(0);
+                while let Some(command) = world.nodes[0].in_flight.pop_front() {
+                    world.pages(0).on_failure(command.serial, &PageError::Unavailable(String::new()));
+                }
+                world.note_losses();
+                Ok(())
+            }
+        })
+    })
+}
+
+fn with_world(
+    seed: u64,
+    is_traced: bool,
+    counts: &mut Counts,
+    work: impl FnOnce(&mut World<'_>) -> Verdict,
+) -> Verdict {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let attach = |node| async move { Ok(crate::attach(&node, "shop").await?) };
     let cluster = runtime.block_on(TestCluster::start(NODES, attach)).unwrap();
@@ -82,15 +131,7 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, counts: &m
     let odds =
         Odds { loss: random.pick(&[2, 5, 20]), pause: random.pick(&[5, 12, 50]), hold_max: random.pick(&[40, 100]) };
     let connections = Vec::new();
-    let mut world =
-        World { random, program, model, now, nodes, leader, busy_node: 0, odds, connections, counts, is_traced };
-    world.set_up(mutant);
-    for _ in 0..EVENTS {
-        world.next_event()?;
-    }
-    (0..world.connections.len()).try_for_each(|number| world.finish(number, None))?;
-    *world.counts.entry("committed versions").or_default() += world.model.chain.len() as u64 - 1;
-    Ok(())
+    work(&mut World { random, program, model, now, nodes, leader, busy_node: 0, odds, connections, counts, is_traced })
 }
 
 impl Actor {
@@ -106,7 +147,7 @@ fn is_reader(number: usize) -> bool {
 }
 
 impl World<'_> {
-    fn set_up(&mut self, mutant: Option<Mutant>) {
+    fn set_up(&mut self, mutant: Option<Mutant>, hook: impl Fn(&mut Random) -> Option<OwnHook>) {
         self.pass(Duration::ZERO);
         let Program { page_bytes, auto_vacuum, .. } = self.program;
         let plain = Sqlite::open(":memory:");
@@ -116,13 +157,11 @@ impl World<'_> {
         let image = plain.image().unwrap();
         self.write_first_version(&image);
         self.model = Model::new(self.pages(0).head().unwrap(), image);
-        let hooks = [OwnHook::Trace, OwnHook::Trace, OwnHook::Progress, OwnHook::Commit];
-        let own_hook = hooks.get(self.random.below(8) as usize).copied();
         for number in 0..NODES * CONNECTIONS_PER_NODE {
             let node = number / CONNECTIONS_PER_NODE;
             let db = &self.nodes[node].db;
             let db = if self.random.one_in(4) { db.per_request() } else { db.clone() };
-            let hook = if self.random.one_in(2) { own_hook } else { None };
+            let hook = hook(&mut self.random);
             let client = Client::start(db, hook, mutant);
             self.connections.push(Actor {
                 client,
@@ -262,7 +301,8 @@ impl World<'_> {
                 count("reads that have awaited a commit", has_awaited_commit && outcome.is_ok());
                 count("reads whose awaited commit was lost", has_awaited_commit && outcome.is_err());
                 count("violations that have awaited a commit", has_waited && is_writing && is_violation(&outcome));
-                let is_query = matches!(step, Step::Run(_) | Step::Open(_) | Step::Fetch);
+                // Only `item` has rows on several pages. A later row may get another error.
+                let is_query = matches!(&step, Step::Run(sql) | Step::Open(sql) if !sql.contains("FROM item"));
                 if has_awaited_commit && is_query && outcome.as_ref().is_err_and(|code| *code != SQLITE_BUSY) {
                     return Err(format!("a lost commit gives SQLITE_BUSY: {step:?} gives {outcome:?}"));
                 }

@@ -214,7 +214,7 @@ impl Session {
         let stopped = self.stop_writing();
         // The next transaction with the same first statement is predicted by whether this one has written.
         // After a lost commit, it may have had no chance to write.
-        if transaction.writer.is_some() || !self.has_lost_base() {
+        if transaction.writer.is_some() || !self.file.connection.has_lost_base() {
             self.replica.predictor.learn(transaction.first.statement, transaction.writer);
         }
         self.file.start.set(None);
@@ -226,11 +226,6 @@ impl Session {
     /// Waits for the pending commits that the transaction builds on. Fails with `BUSY` if they are lost.
     pub fn settle(&mut self) -> Result<(), Failure> {
         block_on(self.file.connection.settle()).map_err(Failure::of)
-    }
-
-    /// Whether the transaction has waited for pending commits that are lost.
-    pub fn has_lost_base(&self) -> bool {
-        self.file.connection.has_lost_base()
     }
 
     /// A statement has violated a constraint, perhaps because of a pending row. Its program may now look for that row
