@@ -20,6 +20,7 @@ use slimcluster::{Cluster, Guard, Hold, HoldPart, log};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
+use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span, info_span};
 
 use super::handle::WorkerContext;
@@ -206,7 +207,12 @@ impl JobRunner<'_> {
     fn start(&self, running: &mut Running, job: Claimed) {
         let Claimed { id, token, attempt, attempts, is_last_offer, .. } = job;
         // The span has neither the payload nor the job key, because these may be personal data.
-        let span = info_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt);
+        // Without a subscriber, `tracing` would pass each span to the program's `log` logger as a line.
+        let span = if LevelFilter::current() >= LevelFilter::INFO {
+            info_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt)
+        } else {
+            Span::none()
+        };
         // The attempt gets its own hold, with the claim token as its fencing token. It is lost with the worker's lock,
         // or when this value is dropped.
         let hold = self.hold.part(job.token);

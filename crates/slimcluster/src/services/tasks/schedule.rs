@@ -13,7 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
-use tracing::{Instrument as _, info_span};
+use tracing::level_filters::LevelFilter;
+use tracing::{Instrument as _, Span, info_span};
 
 use super::cron::CronTimes;
 use super::runner::TaskFn;
@@ -303,8 +304,12 @@ impl ScheduleRunner {
                     let is_requested = has_accepted_request || self.times.last(due) != Some(due);
                     let tick = Tick { hold: hold.clone(), due, next_due: self.times.next(due), is_requested };
                     // The due time is the id of a run: it is the same in all attempts, on all nodes.
-                    let span =
-                        info_span!("cron", name = self.name, id = Duration::from_micros(due.0).as_secs(), attempt);
+                    // Without a subscriber, `tracing` would pass each span to the program's `log` logger as a line.
+                    let span = if LevelFilter::current() >= LevelFilter::INFO {
+                        info_span!("cron", name = self.name, id = Duration::from_micros(due.0).as_secs(), attempt)
+                    } else {
+                        Span::none()
+                    };
                     async { task(tick).await }.instrument(span).await?;
                     tasks.change(&self.name, |progress| progress.run_began = None);
                 }
