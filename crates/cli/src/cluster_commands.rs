@@ -208,7 +208,7 @@ pub fn run_on_cluster(command: ClusterCommand) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Stores the request for a run. Only then does it ask the nodes, so that a silent one cannot delay the run.
+/// Stores the request for a run. Only then does it ask the leader, so that a silent one cannot delay the run.
 fn run_schedule(RequestOptions { node, json }: &RequestOptions, name: &str) -> Result<Vec<u8>, Failure> {
     let path = format!("/admin/run?name={}", encode(name));
     let body = node.confirmed(&node.send("POST", &path, b"")?, &path, "requested")?;
@@ -216,7 +216,7 @@ fn run_schedule(RequestOptions { node, json }: &RequestOptions, name: &str) -> R
         return Ok(text::line(&body));
     }
     // The program may serve only the routes under `/admin`.
-    let all = ClusterView::fetch(node).map(ClusterView::fetch_others).unwrap_or_default();
+    let all = ClusterView::fetch(node).map(ClusterView::fetch_leader).unwrap_or_default();
     Ok(format!("{}\n", view::outlook_of_run(&all, name)).into_bytes())
 }
 

@@ -187,6 +187,13 @@ impl ClusterView {
         std::iter::once(self).chain(views).collect()
     }
 
+    /// Like [`ClusterView::fetch_others`], but asks only the leader, so that a silent follower causes no wait.
+    pub fn fetch_leader(mut self) -> Vec<Self> {
+        let leader = self.leader.clone();
+        self.members.retain(|member| Some(&member.name) == leader.as_ref());
+        self.fetch_others()
+    }
+
     fn votes(&self, member: &MemberView) -> bool {
         self.voter_ids.as_ref().map_or(self.voters.contains(&member.name), |ids| ids.contains(&member.id))
     }
