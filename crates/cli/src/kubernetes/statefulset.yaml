@@ -72,6 +72,7 @@ spec:
       # Otherwise a Service named `slimcluster` would set SLIMCLUSTER_PORT, which the node reads as its own setting.
       enableServiceLinks: false
       # After the 5 s of `preStop`, a pod needs up to 10 s to finish its requests and to move its work to other nodes.
+      # Add SLIMCLUSTER_JOB_GRACE_PERIOD to this time, if you set it.
       terminationGracePeriodSeconds: 30
       # Each pod runs on a host of its own, if there are enough.
       topologySpreadConstraints:
