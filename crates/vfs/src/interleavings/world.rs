@@ -425,7 +425,7 @@ impl World<'_> {
     }
 
     fn pass(&mut self, time: Duration) {
-        self.now = self.now + time;
+        self.now += time;
         for node in &self.nodes {
             node.db.replica.set_time(self.now);
         }
