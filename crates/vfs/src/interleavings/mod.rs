@@ -54,9 +54,9 @@ const COUNTS_MIN: [(&str, u64); 7] = [
 /// Mutants, each with a seed that catches it. `scripts` has the others.
 const KEPT_SEEDS: [(Mutant, u64); 4] = [
     (Mutant::PendingPageRead, 0),
-    (Mutant::ViolationShownAtOnce, 8),
+    (Mutant::ViolationShownAtOnce, 4),
     (Mutant::WholeFileCompiledAtOnce, 0),
-    (Mutant::CursorOutlivesLostCommit, 8),
+    (Mutant::CursorOutlivesLostCommit, 68),
 ];
 
 /// A broken guarantee, with the details.
