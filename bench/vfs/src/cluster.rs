@@ -46,6 +46,8 @@ pub enum System {
     Postgresql,
     /// A plain SQLite file in WAL mode, with synchronous=FULL.
     File,
+    /// Like `leader`, without the further databases of the row `tenants`.
+    Single,
 }
 
 impl System {
@@ -62,6 +64,7 @@ impl System {
             System::Hiqlite => "hiqlite",
             System::Postgresql => "postgresql",
             System::File => "file",
+            System::Single => "one database",
         }
     }
 }

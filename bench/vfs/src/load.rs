@@ -10,7 +10,6 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection, SqliteConnection};
 use tokio::task::JoinSet;
 
 use crate::cluster::Result;
-use crate::table::median;
 
 pub const BODY_BYTES: usize = 256;
 pub const ITEMS: i32 = 100_000;
@@ -49,14 +48,6 @@ pub fn new_event() -> (i64, i64, [u8; BODY_BYTES]) {
     let mut body = [0; BODY_BYTES];
     fastrand::Rng::new().fill(&mut body);
     (UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64, fastrand::i64(..), body)
-}
-
-/// One transaction that inserts the events after `first` up to `last`. It runs only on SQLite.
-pub fn insert_events(first: u64, last: u64) -> String {
-    format!(
-        "WITH RECURSIVE ids (id) AS (SELECT {first} + 1 UNION ALL SELECT id + 1 FROM ids WHERE id < {last})
-         INSERT INTO events SELECT id, random(), randomblob({BODY_BYTES}) FROM ids"
-    )
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,10 +127,6 @@ impl Client {
 
     pub async fn execute(&mut self, sql: String) -> sqlx::Result<()> {
         on_either!(self, connection => sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop))
-    }
-
-    pub async fn count_events(&mut self) -> sqlx::Result<i64> {
-        on_either!(self, connection => sqlx::query_scalar("SELECT count(*) FROM events").fetch_one(connection).await)
     }
 
     pub async fn close(self) -> sqlx::Result<()> {
@@ -229,21 +216,4 @@ pub async fn run(clients: &mut Vec<Client>, work: Workload, time: Duration) -> S
     let samples: Vec<Samples>;
     (*clients, samples) = tasks.join_all().await.into_iter().unzip();
     samples.into_iter().fold(Samples::default(), Samples::merge)
-}
-
-/// One client inserts into another table, and then the other one scans until its own cache is warm. Returns the
-/// medians of the first and the last scan in µs.
-pub async fn rescan(clients: &mut [Client], time: Duration) -> Result<[f64; 2]> {
-    let [writer, reader] = clients else { return Err("two connections are required".into()) };
-    let (began, mut scans) = (Instant::now(), [const { Vec::new() }; 6]);
-    while began.elapsed() < time {
-        writer.insert(INSERT).await?;
-        for micros in &mut scans {
-            let sent = Instant::now();
-            reader.scan().await?;
-            micros.push(sent.elapsed().as_secs_f64() * 1e6);
-        }
-    }
-    let [first, .., last] = scans.map(median);
-    Ok([first, last])
 }

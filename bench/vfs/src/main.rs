@@ -27,6 +27,7 @@ mod slices;
 mod standby;
 #[path = "../../src/table.rs"]
 mod table;
+mod tenants;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -46,7 +47,7 @@ struct Plan {
     /// Leaves out all other systems.
     #[arg(long, value_delimiter = ',')]
     only: Vec<System>,
-    /// The connections of the rows `commits`, `transactions` and `queries`.
+    /// The connections of the rows `commits`, `transactions`, `queries` and `tenants`.
     #[arg(long, value_delimiter = ',', default_value = "1,10,64")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     connections: Vec<usize>,
@@ -65,21 +66,18 @@ struct Plan {
     /// Also counts system calls, sleeps and syncs, which lowers the throughput. This needs root and `perf`.
     #[arg(long)]
     counts: bool,
-    /// How many slices of 0.3 s each contestant gets in the rows `service`, `mixed`, `commits` and `transactions`.
+    /// How many slices of 0.3 s each contestant gets in the rows that compare slices.
     #[arg(long, default_value_t = 14, value_parser = value_parser!(u64).range(2..))]
     slices: u64,
-    /// The long runs of each system. The row `large` always has one round.
+    /// The long runs of each system.
     #[arg(long, default_value_t = 3)]
     rounds: u64,
     /// How long each long run takes. The default is 60 in the row `mixed`, and 3 elsewhere.
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     seconds: Option<u64>,
-    /// The data of the row `large`, including its large transaction.
-    #[arg(long, default_value_t = 5_120)]
-    mib: u32,
-    /// The large transaction of the row `large`.
-    #[arg(long, default_value_t = 1_024, value_parser = value_parser!(u32).range(1..))]
-    transaction_mib: u32,
+    /// The further databases of the row `tenants`.
+    #[arg(long, value_delimiter = ',', default_value = "100,300,1000", value_parser = value_parser!(u16).range(1..))]
+    databases: Vec<u16>,
     #[arg(long, hide = true, requires = "data")]
     node: Option<u16>,
     #[arg(long, hide = true)]
@@ -94,8 +92,6 @@ enum Case {
     Service,
     /// The same with 90 % requests that read, and 10 % that write.
     Mixed,
-    /// A query after the commit of another connection, against the same query without one.
-    Rescan,
     /// Commits on one copy.
     Commits,
     /// Explicit transactions, `RETURNING` and scans on one copy.
@@ -108,8 +104,8 @@ enum Case {
     Queries,
     /// The time from SIGKILL of the writing copy to the next commit.
     Kill,
-    /// Memory, locks and elections with a large database and a large transaction.
-    Large,
+    /// The costs of many databases: their attach, an idle node, and commits beside them.
+    Tenants,
 }
 
 impl Plan {
@@ -141,23 +137,19 @@ async fn run(plan: &Plan) -> Result<()> {
         return node::run(number, data, plan.tuning).await;
     }
     let cases = if plan.rows.is_empty() { Case::value_variants() } else { &plan.rows };
-    if cases.contains(&Case::Large) && plan.transaction_mib > plan.mib {
-        return Err("--transaction-mib must not exceed --mib".into());
-    }
     let mut goals = Goals::default();
     for case in cases {
         println!("\n## {}\n", format!("{case:?}").to_lowercase());
         match case {
             Case::Service => rows::service(plan, &mut goals).await?,
             Case::Mixed => mixed::service(plan, &mut goals).await?,
-            Case::Rescan => mixed::rescan(plan, &mut goals).await?,
             Case::Commits => rows::commits(plan, &mut goals).await?,
             Case::Transactions => rows::transactions(plan, &mut goals).await?,
             Case::Spread => rows::spread(plan, &mut goals).await?,
             Case::Turns => rows::turns(plan, &mut goals).await?,
             Case::Queries => rows::queries(plan, &mut goals).await?,
             Case::Kill => rows::kill(plan, &mut goals).await?,
-            Case::Large => rows::large(plan, &mut goals).await?,
+            Case::Tenants => tenants::run(plan, &mut goals).await?,
         }
     }
     goals.print();

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::cluster::System::{self, Cache, Earlier, File, Hiqlite, Layer, Leader, Limited, Plans, Postgresql, Tuned};
+use crate::cluster::System::{self, Cache, Earlier, File, Hiqlite, Layer, Limited, Plans, Postgresql, Tuned};
 use crate::cluster::{Cluster, Result};
 use crate::drivers::FileCache;
 use crate::goals::Goals;
-use crate::load::{self, Samples, Workload};
+use crate::load::Samples;
 use crate::node::Order;
 use crate::rows::{measure, slice};
 use crate::service::{Driver, Pool};
@@ -15,8 +15,6 @@ use crate::slices::{CPU_TIME, LATENCY, SLICE, Slices, THROUGHPUT};
 use crate::table::Table;
 use crate::{Plan, hosts, requests, shop};
 
-/// The first run of the row `rescan` only warms the caches.
-const WARM_UP: Duration = Duration::from_secs(2);
 /// Each system writes several checkpoints in this time.
 const LONG_RUN: Duration = Duration::from_secs(60);
 /// The last commit waits until a standby has replayed all rows. The service has other connections.
@@ -215,19 +213,4 @@ fn judge(mixed: &Slices, mib: u16, goals: &mut Goals) {
         let ratio = mixed.best(POSTGRESQL_SQLX).and_then(|best| mixed.ratio(THROUGHPUT, own, best));
         goals.at_least(goal, &name(&format!("throughput of {own} / PostgreSQL with sqlx")), ratio);
     }
-}
-
-pub async fn rescan(plan: &Plan, goals: &mut Goals) -> Result<()> {
-    let mut table = Table::new(["connections", "system"]);
-    for system in plan.turns(&[Leader, Earlier, File]) {
-        let mut cluster = Cluster::start(plan, system).await?;
-        cluster.order::<()>(1, &Order::Execute(load::create_items()))?;
-        cluster.order::<()>(1, &Order::Connect { count: 2, work: Workload::LocalQuery })?;
-        cluster.copies[0].order::<[f64; 2]>(&Order::Rescan(WARM_UP))?;
-        let [after, again]: [f64; 2] = cluster.copies[0].order(&Order::Rescan(plan.run_time()))?;
-        table.add(2, system.name(), vec![("after_commit_us", after), ("again_us", again), ("ratio", after / again)]);
-    }
-    table.print_medians();
-    goals.at_most(1.3, "a query after a commit / without one", table.median(2, Leader.name(), "ratio"));
-    Ok(())
 }

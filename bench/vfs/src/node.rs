@@ -10,7 +10,7 @@ use slimcluster_vfs::DatabaseFile;
 
 use crate::cluster::Result;
 use crate::load::{self, Client, Workload};
-use crate::{hosts, service};
+use crate::{hosts, service, tenants};
 
 /// With this variable, the copy uses the database at that URL and starts no node.
 pub const OTHER_DATABASE: &str = "BENCH_DATABASE_URL";
@@ -43,8 +43,6 @@ pub enum Order {
         work: Workload,
         time: Duration,
     },
-    /// The answer is that of [`load::rescan`].
-    Rescan(Duration),
     Execute(String),
     /// Starts the [`service`].
     Serve {
@@ -52,8 +50,10 @@ pub enum Order {
         has_layer: bool,
         pool: service::Pool,
     },
-    CountEvents,
-    HoldLock,
+    /// Attaches this many further databases. The answer is that of [`tenants::attach`].
+    Attach(u16),
+    /// Creates a table with a row in each of these databases.
+    FillAttached,
     /// The answer is the [`State`].
     Describe,
 }
@@ -64,8 +64,6 @@ pub struct State {
     pub is_healthy: bool,
     pub is_leader: bool,
     pub term: u64,
-    pub holds_lock: bool,
-    pub memory_mib_max: f64,
 }
 
 /// Ends with its standard input, so it never outlives the benchmark.
@@ -79,7 +77,7 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
         }
     };
     let cluster = node.as_ref().map(|(cluster, _)| cluster).ok_or("this copy has no node");
-    let (mut clients, mut guard) = (Vec::<Client>::new(), None);
+    let (mut clients, mut further) = (Vec::<Client>::new(), Vec::new());
     let mut services = service::Services::default();
     // This blocks only the main thread, which runs no task.
     for line in std::io::stdin().lines() {
@@ -95,25 +93,19 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 json!(())
             }
             Order::Run { work, time } => json!(load::run(&mut clients, work, time).await),
-            Order::Rescan(time) => json!(load::rescan(&mut clients, time).await?),
             Order::Execute(sql) => json!(first?.execute(sql).await?),
             Order::Serve { socket, has_layer, pool } => {
                 let layer = if has_layer { node.as_ref() } else { None };
                 json!(services.start(number, &socket, &url, layer, pool).await?)
             }
-            Order::CountEvents => json!(first?.count_events().await?),
-            Order::HoldLock => {
-                guard = Some(cluster?.lock(format!("lock-{number}")).acquire().await?);
-                json!(())
-            }
+            Order::Attach(count) => json!(tenants::attach(cluster?, count, &mut further, &mut clients).await?),
+            Order::FillAttached => json!(tenants::fill(&further).await?),
             Order::Describe => {
                 let status = cluster?.status();
                 json!(State {
                     is_healthy: status.ready && status.tolerates == Some(1),
                     is_leader: cluster?.is_leader(),
                     term: status.term.0,
-                    holds_lock: guard.as_ref().is_some_and(|guard| guard.is_held()),
-                    memory_mib_max: memory_mib_max()?,
                 })
             }
         };
@@ -137,11 +129,4 @@ async fn start(number: u16, data: &Path, tuning: Tuning) -> Result<(Cluster, Dat
     let cluster = builder.start().await?;
     let db = options.attach(&cluster, "bench").await?;
     Ok((cluster, db))
-}
-
-/// The largest resident size of this process so far.
-fn memory_mib_max() -> Result<f64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
-    Ok(kib.ok_or("the system does not say how much memory a process has")?.parse::<f64>()? / 1024.0)
 }

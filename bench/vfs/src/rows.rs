@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::System::{self, Earlier, File, Follower, Layer, Leader, Postgresql};
 use crate::cluster::{Cluster, Result};
-use crate::counts::{self, Counter, Stopwatch};
+use crate::counts::{Counter, Stopwatch};
 use crate::goals::Goals;
-use crate::load::{self, BODY_BYTES, Samples, Workload};
-use crate::node::{Order, State};
+use crate::load::{self, Samples, Workload};
+use crate::node::Order;
 use crate::service::{Driver, Pool};
 use crate::slices::{SLICE, Slice, Slices, THROUGHPUT};
 use crate::table::{Row, Table, percentile};
@@ -20,8 +20,6 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const ONE_COMMIT: Order = Order::Run { work: Workload::Insert, time: Duration::ZERO };
 /// The row `kill` fails after this time without a commit.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The size of the transactions that fill the large database. Each rewrites most of the random index.
-const FILL_MIB: u32 = 512;
 
 pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let name = |system: System| if system == Leader { "no layer" } else { system.name() };
@@ -98,7 +96,7 @@ pub async fn transactions(plan: &Plan, goals: &mut Goals) -> Result<()> {
 }
 
 /// Starts the wanted systems side by side, and runs the statements `tables` on each.
-async fn start_all(plan: &Plan, systems: &[System], tables: &str) -> Result<Vec<(System, Cluster)>> {
+pub async fn start_all(plan: &Plan, systems: &[System], tables: &str) -> Result<Vec<(System, Cluster)>> {
     let mut clusters = Vec::new();
     for &system in systems.iter().filter(|system| plan.wants(**system)) {
         let mut cluster = Cluster::start(plan, system).await?;
@@ -109,7 +107,7 @@ async fn start_all(plan: &Plan, systems: &[System], tables: &str) -> Result<Vec<
 }
 
 /// Compares `count` connections on the first copy of each system.
-fn in_slices(plan: &Plan, clusters: &mut [(System, Cluster)], count: usize, work: Workload) -> Result<Slices> {
+pub fn in_slices(plan: &Plan, clusters: &mut [(System, Cluster)], count: usize, work: Workload) -> Result<Slices> {
     for (_, cluster) in &mut *clusters {
         cluster.order::<()>(1, &Order::Connect { count, work })?;
     }
@@ -207,53 +205,6 @@ pub async fn kill(plan: &Plan, goals: &mut Goals) -> Result<()> {
         goals.at_most(2.0, &name, table.median(1, own, "seconds"));
     }
     Ok(())
-}
-
-/// Each node holds a lock all the time. Memory, lost locks and terms count from the start of the nodes.
-pub async fn large(plan: &Plan, goals: &mut Goals) -> Result<()> {
-    let mut table = Table::new(["data_mib", "writer"]);
-    let filled_mib = plan.mib - plan.transaction_mib;
-    for system in OURS.into_iter().filter(|system| plan.wants(*system)) {
-        let (mut cluster, own) = (Cluster::start(plan, system).await?, system.name());
-        cluster.order::<()>(3, &Order::HoldLock)?;
-        table.add(filled_mib as usize, own, grow(&mut cluster, 0, filled_mib, FILL_MIB)?);
-        table.add(plan.mib as usize, own, grow(&mut cluster, filled_mib, plan.mib, plan.transaction_mib)?);
-        let name = format!("{} MiB, {} in one transaction, on the {own}", plan.mib, plan.transaction_mib);
-        for (column, goal) in [("rss_mib_max", 256.0), ("lost_locks", 0.0), ("new_terms", 0.0)] {
-            let figure = table.median(plan.mib as usize, own, column);
-            goals.at_most(goal, &format!("{name}: {}", column.replace('_', " ")), figure);
-        }
-    }
-    table.print_medians();
-    Ok(())
-}
-
-/// Only the bodies count as data.
-fn grow(cluster: &mut Cluster, from_mib: u32, to_mib: u32, transaction_mib: u32) -> Result<Row> {
-    let rows = |mib: u32| (u64::from(mib) << 20) / BODY_BYTES as u64;
-    let (began, before) = (Instant::now(), counts::processor_time()?);
-    for mib in (from_mib..to_mib).step_by(transaction_mib as usize) {
-        let sql = load::insert_events(rows(mib), rows(to_mib.min(mib + transaction_mib)));
-        cluster.order::<()>(1, &Order::Execute(sql))?;
-    }
-    let seconds = began.elapsed().as_secs_f64();
-    // The count also waits until each node has applied the last transaction.
-    let counts: Vec<u64> = cluster.order(3, &Order::CountEvents)?;
-    if counts != [rows(to_mib); 3] {
-        return Err(format!("the copies have {counts:?} rows instead of {}", rows(to_mib)).into());
-    }
-    let states: Vec<State> = cluster.order(3, &Order::Describe)?;
-    let memory = states.iter().map(|state| state.memory_mib_max);
-    let mut row = vec![
-        ("transaction_mib", transaction_mib.into()),
-        ("seconds", seconds),
-        ("cpu_seconds", counts::processor_time()?.saturating_sub(before).as_secs_f64()),
-        ("lost_locks", states.iter().filter(|state| !state.holds_lock).count() as f64),
-        ("new_terms", cluster.new_terms()? as f64),
-        ("rss_mib_max", memory.clone().fold(0.0, f64::max)),
-    ];
-    row.extend(["rss_mib_writer", "rss_mib_second", "rss_mib_third"].into_iter().zip(memory));
-    Ok(row)
 }
 
 /// Measures `count` connections on each of the first `copies` copies.
