@@ -1,8 +1,7 @@
 //! Three servers without Raft, which show what this machine allows.
 //!
 //! The ceiling sends each batch of values to two followers, and answers when two of the three logs have it. It has no
-//! terms, checksums, state or snapshots. The ceiling that applies also has a state: each process decodes and applies
-//! every command, and the leader does so before it answers. The plain server only changes its own map.
+//! terms, checksums, state or snapshots.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,13 +10,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
-use bytes::BytesMut;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::oneshot;
 
 use crate::cluster::{Result, until};
-use crate::load::{Client, Put, Store};
-use crate::node::{self, Layout, Node};
+use crate::load::{Client, Put};
+use crate::node::{self, Node};
 
 const RING_BYTES: u64 = 256 << 20;
 
@@ -28,18 +26,14 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Returns `None` for a layout without a disk.
-    pub fn create(layout: Layout, folder: &Path) -> io::Result<Option<Ring>> {
-        if layout != Layout::Durable {
-            return Ok(None);
-        }
+    pub fn create(folder: &Path) -> io::Result<Ring> {
         std::fs::create_dir_all(folder)?;
         let file = File::create(folder.join("log"))?;
         for at in (0..RING_BYTES).step_by(64 << 10) {
             file.write_all_at(&[0; 64 << 10], at)?;
         }
         file.sync_all()?;
-        Ok(Some(Ring { file, at: 0 }))
+        Ok(Ring { file, at: 0 })
     }
 
     pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -55,7 +49,6 @@ impl Ring {
 #[derive(Clone, Default)]
 struct Ceiling {
     is_leader: bool,
-    applies: bool,
     log: Arc<Mutex<Log>>,
     has_batch: Arc<Condvar>,
 }
@@ -67,11 +60,6 @@ struct Log {
     end: u64,
     durable: [u64; 3],
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
-    /// The commands after `applied` that were sent to the followers.
-    unapplied: BytesMut,
-    applied: u64,
-    /// A thread takes the state out while it applies, so that it does not hold up the clients.
-    store: Option<Store>,
 }
 
 impl Log {
@@ -84,12 +72,11 @@ impl Log {
     }
 }
 
-pub async fn run(layout: Layout, number: u16, folder: &Path, applies: bool) -> Result<()> {
-    let ring = Ring::create(layout, folder)?;
-    let log = Arc::new(Mutex::new(Log { store: applies.then(Store::default), ..Log::default() }));
-    let ceiling = Ceiling { is_leader: number == 1, applies, log, has_batch: Arc::default() };
+pub async fn run(number: u16, folder: &Path) -> Result<()> {
+    let ring = Ring::create(folder)?;
+    let ceiling = Ceiling { is_leader: number == 1, ..Ceiling::default() };
     if !ceiling.is_leader {
-        std::thread::spawn(move || follow(number, ring, applies));
+        std::thread::spawn(move || follow(number, ring));
         return node::obey(number, ceiling).await;
     }
     let mut followers = Vec::new();
@@ -111,54 +98,29 @@ pub async fn run(layout: Layout, number: u16, folder: &Path, applies: bool) -> R
     node::obey(number, ceiling).await
 }
 
-/// A follower applies commands as soon as it has them, because this leader never takes one back.
-fn follow(number: u16, mut ring: Option<Ring>, applies: bool) -> io::Result<()> {
+fn follow(number: u16, mut ring: Ring) -> io::Result<()> {
     let listener = std::net::TcpListener::bind(node::peer_address(number))?;
     let (mut batches, mut answers) = (listener.accept()?.0, listener.accept()?.0);
     answers.set_nodelay(true)?;
     let (mut buffer, mut end) = (vec![0; 4 << 20], 0);
-    // A read may end inside a command. The first `kept` bytes of the buffer are its beginning.
-    let (mut store, mut kept) = (Store::default(), 0);
-    while let count @ 1.. = batches.read(&mut buffer[kept..])? {
-        let filled = kept + count;
-        ring.as_mut().map_or(Ok(()), |ring| ring.append(&buffer[kept..filled]))?;
+    while let count @ 1.. = batches.read(&mut buffer)? {
+        ring.append(&buffer[..count])?;
         end += count as u64;
         answers.write_all(&end.to_le_bytes())?;
-        if applies {
-            kept = apply(&mut store, &buffer[..filled]);
-            buffer.copy_within(filled - kept..filled, 0);
-        }
     }
     Ok(())
 }
 
-/// Applies all complete commands. Returns how many bytes are left.
-fn apply(store: &mut Store, mut commands: &[u8]) -> usize {
-    loop {
-        match postcard::take_from_bytes(commands) {
-            Ok((put, rest)) => {
-                store.put(put);
-                commands = rest;
-            }
-            Err(postcard::Error::DeserializeUnexpectedEnd) => return commands.len(),
-            Err(error) => panic!("a command cannot be decoded: {error}"),
-        }
-    }
-}
-
 impl Ceiling {
-    fn lead(&self, mut followers: Vec<std::net::TcpStream>, mut ring: Option<Ring>) -> io::Result<()> {
+    fn lead(&self, mut followers: Vec<std::net::TcpStream>, mut ring: Ring) -> io::Result<()> {
         let mut batch = Vec::new();
         loop {
             let mut log = self.has_batch.wait_while(self.log.lock().unwrap(), |log| log.batch.is_empty()).unwrap();
             std::mem::swap(&mut batch, &mut log.batch);
-            if self.applies {
-                log.unapplied.extend_from_slice(&batch);
-            }
             let end = log.end;
             drop(log);
             followers.iter_mut().try_for_each(|follower| follower.write_all(&batch))?;
-            ring.as_mut().map_or(Ok(()), |ring| ring.append(&batch))?;
+            ring.append(&batch)?;
             batch.clear();
             self.on_durable(1, end);
         }
@@ -167,31 +129,11 @@ impl Ceiling {
     fn on_durable(&self, number: u16, end: u64) {
         let mut log = self.log.lock().unwrap();
         log.durable[usize::from(number) - 1] = end;
-        if !self.applies {
-            let committed = log.take_committed();
-            drop(log);
-            return answer(committed);
+        let committed = log.take_committed();
+        drop(log);
+        for (_, caller) in committed {
+            let _ = caller.send(());
         }
-        // If another thread has the state, it also applies the commands that were committed now.
-        let Some(mut store) = log.store.take() else { return };
-        while let committed = log.take_committed()
-            && let Some(&(end, _)) = committed.last()
-        {
-            let length = end - std::mem::replace(&mut log.applied, end);
-            let commands = log.unapplied.split_to(length as usize);
-            drop(log);
-            apply(&mut store, &commands);
-            drop(commands);
-            answer(committed);
-            log = self.log.lock().unwrap();
-        }
-        log.store = Some(store);
-    }
-}
-
-fn answer(committed: Vec<(u64, oneshot::Sender<()>)>) {
-    for (_, caller) in committed {
-        let _ = caller.send(());
     }
 }
 
@@ -201,12 +143,8 @@ impl Client for Ceiling {
         let is_first = {
             let log = &mut *self.log.lock().unwrap();
             let before = log.batch.len();
-            if self.applies {
-                postcard::to_io(&put, &mut log.batch).map_err(|error| error.to_string())?;
-            } else {
-                log.batch.extend_from_slice(&put.key.to_le_bytes());
-                log.batch.extend_from_slice(&put.value);
-            }
+            log.batch.extend_from_slice(&put.key.to_le_bytes());
+            log.batch.extend_from_slice(&put.value);
             log.end += (log.batch.len() - before) as u64;
             log.waiting.push_back((log.end, answer));
             before == 0
@@ -221,22 +159,5 @@ impl Client for Ceiling {
 impl Node for Ceiling {
     fn is_leader(&self) -> bool {
         self.is_leader
-    }
-}
-
-#[derive(Clone, Default)]
-pub struct Plain(Arc<Mutex<Store>>);
-
-impl Client for Plain {
-    async fn put(&mut self, put: Put) -> std::result::Result<(), String> {
-        // The value is part of the connection's buffer, which the map must not keep.
-        self.0.lock().unwrap().put(Put { value: put.value.to_vec().into(), ..put });
-        Ok(())
-    }
-}
-
-impl Node for Plain {
-    fn is_leader(&self) -> bool {
-        true
     }
 }

@@ -1,4 +1,4 @@
-//! Clients outside the cluster. They use HTTP for SlimCluster and openraft, and gRPC for etcd.
+//! An HTTP client outside the cluster.
 
 use std::net::SocketAddr;
 
@@ -9,31 +9,9 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use crate::etcd::client::Etcd;
 use crate::load::{Client, Put};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
-
-pub enum Outside {
-    Http(Http),
-    Etcd(Etcd),
-}
-
-impl Client for Outside {
-    async fn put(&mut self, put: Put) -> Result<(), String> {
-        match self {
-            Outside::Http(client) => client.put(put).await,
-            Outside::Etcd(client) => client.put(put).await,
-        }
-    }
-
-    async fn get(&mut self, key: u32) -> Result<(), String> {
-        match self {
-            Outside::Http(client) => client.get(key).await,
-            Outside::Etcd(client) => client.get(key).await,
-        }
-    }
-}
 
 pub struct Http(SendRequest<Full<Bytes>>);
 
@@ -72,9 +50,5 @@ impl Client for Http {
     async fn put(&mut self, put: Put) -> Result<(), String> {
         let path = format!("/{}", put.key);
         self.call(Method::POST, &path, put.value).await.map(drop).map_err(|error| error.to_string())
-    }
-
-    async fn get(&mut self, key: u32) -> Result<(), String> {
-        self.call(Method::GET, &format!("/{key}"), Bytes::new()).await.map(drop).map_err(|error| error.to_string())
     }
 }

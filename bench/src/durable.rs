@@ -1,27 +1,57 @@
 //! Durable commands beside openraft, in [slices](crate::slices).
 
+use std::num::NonZero;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::System::{self, Earlier, Keyed, NotInline, Openraft, OpenraftWindow1, OpenraftWindow2, Slimcluster};
+use crate::System::{
+    self, Ceiling, Earlier, Keyed, NotInline, Openraft, OpenraftWindow1, OpenraftWindow2, Slimcluster,
+};
 use crate::cluster::{Cluster, Result};
-use crate::compare::Plan;
 use crate::counts::Stopwatch;
 use crate::load::{Figures, KEYS, Workload};
 use crate::node::Order;
 use crate::slices::{SLICE, Slice, Slices, THROUGHPUT};
 
-const SYSTEMS: [System; 7] = [NotInline, Slimcluster, Keyed, Earlier, OpenraftWindow1, OpenraftWindow2, Openraft];
+const SYSTEMS: [System; 8] =
+    [NotInline, Slimcluster, Keyed, Earlier, OpenraftWindow1, OpenraftWindow2, Openraft, Ceiling];
 /// Thousands of clients need this time to start.
 const RAMP_UP: Duration = Duration::from_millis(100);
 /// After this many bytes, our log uses its files again, and that of openraft its memory.
 const WARM_BYTES: u64 = 320 << 20;
 const WARM_VALUE_BYTES: usize = 4 << 10;
 
-pub async fn compare(plan: &Plan) -> Result<()> {
-    if plan.slices == 0 {
-        return Ok(());
+#[derive(clap::Args)]
+pub struct Plan {
+    /// How many clients there are at a time. Each sends its next command when it has the answer to the last one.
+    #[arg(long, value_delimiter = ',', default_value = "1,64,4096")]
+    clients: Vec<usize>,
+    /// The size of a value.
+    #[arg(long, default_value_t = 256)]
+    bytes: u16,
+    /// With one key, the state and its snapshots cost almost nothing.
+    #[arg(long, default_value_t = KEYS, value_parser = clap::value_parser!(u32).range(1..=i64::from(KEYS)))]
+    keys: u32,
+    /// How many slices each system gets.
+    #[arg(long, default_value = "14")]
+    slices: NonZero<u64>,
+    /// This benchmark, built in a tree with an earlier release. It adds the system `earlier`.
+    #[arg(long, value_name = "PROGRAM")]
+    earlier: Option<PathBuf>,
+    /// Leaves out all other systems.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<System>,
+}
+
+impl Plan {
+    fn puts(&self) -> Workload {
+        Workload { bytes: self.bytes.into(), keys: self.keys }
     }
-    let mut systems = plan.wanted(&SYSTEMS);
+}
+
+pub async fn compare(plan: &Plan) -> Result<()> {
+    let mut systems = SYSTEMS.to_vec();
+    systems.retain(|system| plan.only.is_empty() || plan.only.contains(system));
     systems.retain(|system| *system != Earlier || plan.earlier.is_some());
     let mut clusters = Vec::new();
     for (slot, &system) in (0..).zip(&systems) {
@@ -29,7 +59,7 @@ pub async fn compare(plan: &Plan) -> Result<()> {
         let mut cluster = Cluster::start_beside(system, slot, program).await?;
         let mut written = 0;
         while written < WARM_BYTES {
-            let work = Workload::Put { bytes: WARM_VALUE_BYTES, keys: KEYS };
+            let work = Workload { bytes: WARM_VALUE_BYTES, keys: KEYS };
             written += run_slice(&mut cluster, 64, work)?.answered * WARM_VALUE_BYTES as u64;
         }
         // The snapshots must have the size of the measured state.
@@ -39,7 +69,8 @@ pub async fn compare(plan: &Plan) -> Result<()> {
     let mut against_best = String::new();
     for &clients in &plan.clients {
         let names = systems.iter().map(System::to_string).collect();
-        let slices = Slices::measure(names, plan.slices, |place| measure(&mut clusters[place], clients, plan.puts()))?;
+        let slices =
+            Slices::measure(names, plan.slices.get(), |place| measure(&mut clusters[place], clients, plan.puts()))?;
         slices.print(&format!("{clients} clients, {} bytes", plan.bytes), &NotInline.to_string());
         let Some(best) = slices.best("openraft") else { continue };
         for own in [NotInline, Slimcluster, Keyed, Earlier] {

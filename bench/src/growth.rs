@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::System;
-use crate::cluster::{Cluster, Result, is_ready, until};
+use crate::cluster::{Cluster, Result, connect, is_ready, until};
 use crate::load::{self, Client as _, Put, VALUE};
 
 const KEYS: u32 = 1_000;
@@ -61,7 +61,7 @@ pub async fn run() -> Result<()> {
 /// Changes keys that [`load::run`] leaves alone. Returns how many commands were refused.
 pub async fn write(cluster: &Cluster, commands: u32, keys: u32) -> Result<u32> {
     let mut clients = Vec::new();
-    for (first, mut client) in (0..).zip(cluster.connect(cluster.leader(), CLIENTS).await?) {
+    for (first, mut client) in (0..).zip(connect(cluster.leader(), CLIENTS).await?) {
         clients.push(tokio::spawn(async move {
             let mut refused = 0;
             for number in (first..commands).step_by(CLIENTS) {
@@ -79,7 +79,7 @@ pub async fn write(cluster: &Cluster, commands: u32, keys: u32) -> Result<u32> {
 }
 
 /// Files may vanish while this function looks at them.
-pub fn bytes_in(folder: &Path) -> u64 {
+fn bytes_in(folder: &Path) -> u64 {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }

@@ -16,12 +16,13 @@ pub fn address(host: u16) -> Ipv4Addr {
 pub const KEY: &str = "bebebebebebebebebebebebebebebebebebebebebebebebebebebebebebebebe";
 /// Clusters that run at the same time differ in this variable.
 pub const SLOT: &str = "BENCH_SLOT";
+pub const PORTS_PER_SLOT: u16 = 100;
 
 /// The port of the cluster that this process belongs to, given that of the first cluster.
 pub fn port(first: u16) -> u16 {
     static SLOT_OF_PROCESS: LazyLock<u16> =
         LazyLock::new(|| std::env::var(SLOT).ok().and_then(|slot| slot.parse().ok()).unwrap_or(0));
-    first + 100 * *SLOT_OF_PROCESS
+    first + PORTS_PER_SLOT * *SLOT_OF_PROCESS
 }
 
 /// `user` has the ids of another user and group.

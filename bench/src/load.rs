@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
 use serde::{Deserialize, Serialize};
 
 pub const KEYS: u32 = 10_000;
@@ -13,7 +12,7 @@ pub const KEYS: u32 = 10_000;
 pub const VALUE: &[u8] = &[b'x'; 64 << 10];
 /// A client waits for this time after an error.
 const PAUSE: Duration = Duration::from_millis(10);
-pub const WARM_UP: Duration = Duration::from_secs(1);
+const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The command that all systems execute.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,7 +21,7 @@ pub struct Put {
     pub value: Bytes,
 }
 
-/// The state of all systems but etcd, which has its own.
+/// The state of SlimCluster and openraft.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Store(pub BTreeMap<u32, Bytes>);
 
@@ -35,32 +34,21 @@ impl Store {
 pub trait Client: Send + 'static {
     /// Returns when a majority has the command on disk.
     fn put(&mut self, put: Put) -> impl Future<Output = Result<(), String>> + Send;
-
-    /// Like [`Client::put`] for many commands, with one wait. Fails if one of them fails.
-    fn put_all(&mut self, _puts: impl Iterator<Item = Put> + Send) -> impl Future<Output = Result<(), String>> + Send {
-        async { Err("this client sends only single commands".to_owned()) }
-    }
-
-    /// A linearizable read.
-    fn get(&mut self, _key: u32) -> impl Future<Output = Result<(), String>> + Send {
-        async { Err("this client cannot read".to_owned()) }
-    }
 }
 
-/// The request that each client repeats.
+/// The command that each client repeats.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Workload {
-    Put { bytes: usize, keys: u32 },
-    PutAll { bytes: usize, keys: u32, commands: u32 },
-    Get,
+pub struct Workload {
+    /// The size of a value.
+    pub bytes: usize,
+    pub keys: u32,
 }
 
 impl Workload {
-    pub const USUAL: Workload = Workload::Put { bytes: 256, keys: KEYS };
+    pub const USUAL: Workload = Workload { bytes: 256, keys: KEYS };
 
-    /// How much one request counts in the figures. Only the latencies are those of whole requests.
-    fn weight(self) -> u32 {
-        if let Workload::PutAll { commands, .. } = self { commands } else { 1 }
+    fn command(self, number: u32) -> Put {
+        Put { key: number % self.keys, value: Bytes::from_static(&VALUE[..self.bytes]) }
     }
 }
 
@@ -118,8 +106,8 @@ pub async fn measure<T, C: Client>(
     micros.sort_unstable();
     let [p50_ms, p99_ms] =
         [50, 99].map(|percent| micros.get(micros.len() * percent / 100).map_or(0.0, |at| f64::from(*at) / 1e3));
-    let per_second = in_time as f64 * f64::from(work.weight()) / seconds;
-    (result, Figures { per_second, p50_ms, p99_ms, errors, answered: answered * u64::from(work.weight()) })
+    let per_second = in_time as f64 / seconds;
+    (result, Figures { per_second, p50_ms, p99_ms, errors, answered })
 }
 
 /// Notes the latencies of the requests that succeed between `begin` and `end`.
@@ -131,15 +119,8 @@ async fn keep_busy(
     end: Arc<OnceLock<Instant>>,
 ) -> Tally {
     let (mut tally, mut sent) = (Tally::default(), Instant::now());
-    let put = |key, bytes| Put { key, value: Bytes::from_static(&VALUE[..bytes]) };
-    for key in (first_key..).step_by(work.weight() as usize).map(|number| number % KEYS) {
-        let result = match work {
-            Workload::Put { bytes, keys } => client.put(put(key % keys, bytes)).await,
-            Workload::PutAll { bytes, keys, commands } => {
-                client.put_all((key..key + commands).map(|key| put(key % keys, bytes))).await
-            }
-            Workload::Get => client.get(key).await,
-        };
+    for number in first_key.. {
+        let result = client.put(work.command(number)).await;
         if result.is_ok() {
             tally.answered += 1;
         } else {

@@ -12,49 +12,31 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
+use crate::hosts;
 use crate::load::{self, Client, Put, Workload};
-use crate::{hosts, queue, sql};
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Order {
     /// The answer is `true` or `false`.
     AreYouLeader,
     /// The answer is the [`load::Figures`].
-    Load {
-        clients: usize,
-        work: Workload,
-        seconds: u64,
-    },
+    Load { clients: usize, work: Workload, seconds: u64 },
     /// The same for a short time.
-    Slice {
-        clients: usize,
-        work: Workload,
-        warm_up: Duration,
-        time: Duration,
-    },
-    /// The node holds or awaits the same lock as the others, until it ends.
-    WantLock,
-    Queue(queue::inside::Order),
-    Sql(sql::inside::Order),
-    Sqlite(sql::bare::Order),
+    Slice { clients: usize, work: Workload, warm_up: Duration, time: Duration },
 }
 
 /// Where the three nodes run, and where they keep their logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
 pub enum Layout {
+    /// Three processes with logs on the disk.
     Durable,
-    Memory,
+    /// One process without disks and sockets.
     OneProcess,
 }
 
 pub trait Node: Client + Clone + Sync {
     fn is_leader(&self) -> bool;
-
-    /// Carries out an order that only SlimCluster knows.
-    async fn obey(&self, order: Order) -> Result<serde_json::Value, Box<dyn std::error::Error>> {
-        Err(format!("this system does not know {order:?}").into())
-    }
 
     fn serve(self, address: SocketAddr, app: Router) -> impl Future<Output = Result<(), String>> + Send {
         async move {
@@ -75,7 +57,7 @@ pub fn client_address(number: u16) -> SocketAddr {
 /// Serves HTTP and carries out orders until the node stops, or until the standard input ends because the benchmark
 /// ends.
 pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::error::Error>> {
-    let app = Router::new().route("/{key}", post(put::<N>).get(get::<N>)).with_state(node.clone());
+    let app = Router::new().route("/{key}", post(put::<N>)).with_state(node.clone());
     let mut server = tokio::spawn(node.clone().serve(client_address(number), app));
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     loop {
@@ -97,7 +79,6 @@ pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::erro
                 let end = async { tokio::time::sleep(time).await };
                 serde_json::to_string(&load::measure(warm_up, end, vec![node.clone(); clients], work).await.1)?
             }
-            order => node.obey(order).await?.to_string(),
         };
         writeln!(std::io::stdout(), "{answer}")?;
     }
@@ -109,8 +90,4 @@ async fn put<N: Node>(
     value: Bytes,
 ) -> Result<(), (StatusCode, String)> {
     node.put(Put { key, value }).await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))
-}
-
-async fn get<N: Node>(State(mut node): State<N>, Path(key): Path<u32>) -> Result<(), (StatusCode, String)> {
-    node.get(key).await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))
 }

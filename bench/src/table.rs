@@ -33,10 +33,11 @@ impl<S: Copy + Display + Ord> Table<S> {
     }
 
     /// The numbers that a system was measured with, in ascending order.
-    pub fn numbers(&self, system: S) -> Vec<usize> {
+    fn numbers(&self, system: S) -> Vec<usize> {
         self.rounds.keys().filter(|key| key.1 == system).map(|key| key.0).collect()
     }
 
+    #[allow(dead_code, reason = "only `bench/vfs` compares these medians with goals")]
     pub fn median(&self, number: usize, system: S, column: &str) -> Option<f64> {
         let cell = |row: &Row| Some(row.iter().find(|cell| cell.0 == column)?.1);
         self.rounds.get(&(number, system))?.iter().map(cell).collect::<Option<_>>().map(median)

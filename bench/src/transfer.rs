@@ -31,7 +31,7 @@ pub async fn run() -> Result<()> {
     let leader = cluster.leader();
     write(&cluster, COMMANDS_PER_GIB, COMMANDS_PER_GIB).await?;
     until(async || (1..=3).all(|number| !writes_snapshot(&cluster, number)).then_some(())).await?;
-    let at_rest = cluster.measure(CLIENTS, load::Workload::USUAL, SECONDS_AT_REST, true).await?;
+    let at_rest = load::run(connect(leader, CLIENTS).await?, load::Workload::USUAL, SECONDS_AT_REST).await;
 
     while !writes_snapshot(&cluster, leader) {
         write(&cluster, COMMANDS_PER_GIB / 64, COMMANDS_PER_GIB).await?;

@@ -1,15 +1,9 @@
-//! One node of hiqlite for `bench sql` and for the row `mixed` of `bench/vfs`. The benchmark starts it with a number
-//! and a folder, and directs it like its other nodes.
+//! One node of hiqlite for `bench-vfs mixed --hiqlite`. The benchmark starts it with a number and a folder, and directs
+//! it like its other nodes.
 
 #[expect(dead_code, reason = "the benchmark uses the rest")]
 #[path = "../../src/hosts.rs"]
 mod hosts;
-#[expect(dead_code, reason = "the benchmark uses the rest")]
-#[path = "../../src/load.rs"]
-mod load;
-#[expect(dead_code, reason = "the benchmark uses the rest")]
-#[path = "../../src/sql/schema.rs"]
-mod schema;
 mod service;
 #[expect(dead_code, reason = "the benchmark uses the rest")]
 #[path = "../../vfs/src/shop.rs"]
@@ -23,26 +17,13 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use load::{Client, Put, Workload};
-
 /// A part of the orders of the benchmark.
 #[derive(Deserialize)]
 enum Order {
-    AreYouLeader,
-    Load { clients: usize, work: Workload, seconds: u64 },
     Describe,
     Connect {},
     Execute(String),
     Serve { socket: PathBuf },
-}
-
-#[derive(Clone)]
-struct Inserter(hiqlite::Client);
-
-impl Client for Inserter {
-    async fn put(&mut self, _: Put) -> Result<(), String> {
-        self.0.execute(schema::INSERT, vec![schema::BODY.into()]).await.map(drop).map_err(|error| error.to_string())
-    }
 }
 
 #[tokio::main]
@@ -53,26 +34,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
     std::fs::create_dir_all(folder)?;
     let client = hiqlite::start_node(config(node_id, folder)).await?;
 
-    let (mut orders, mut has_table) = (BufReader::new(tokio::io::stdin()).lines(), false);
+    let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = orders.next_line().await? {
         let metrics = client.metrics_db().await?;
         let is_leader = metrics.current_leader == Some(node_id);
         // The first node leads alone until the others have joined, and would need no second disk.
         let is_healthy = metrics.membership_config.membership().voter_ids().count() == 3;
         let answer = match serde_json::from_str(&line)? {
-            Order::AreYouLeader => json!(is_leader && is_healthy),
             Order::Describe => {
                 json!({ "is_healthy": is_healthy, "is_leader": is_leader, "term": metrics.current_term })
             }
             Order::Connect {} => json!(()),
             Order::Execute(sql) => json!(client.batch(sql).await?.into_iter().try_for_each(|done| done.map(drop))?),
             Order::Serve { socket } => json!(service::start(&socket, client.clone())?),
-            Order::Load { clients, work, seconds } => {
-                if !std::mem::replace(&mut has_table, true) {
-                    client.execute(schema::CREATE, Vec::new()).await?;
-                }
-                json!(load::run(vec![Inserter(client.clone()); clients], work, seconds).await)
-            }
         };
         println!("{answer}");
     }

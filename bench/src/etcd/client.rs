@@ -9,10 +9,7 @@ use http::{HeaderMap, HeaderValue, Uri, header};
 use prost::Message;
 use tokio::net::TcpStream;
 
-use super::messages::{
-    PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse, TxnRequest, WatchCreateRequest, WatchRequest,
-    WatchResponse,
-};
+use super::messages::{PutRequest, StatusResponse};
 use crate::load::{Client, Put};
 
 /// A message begins with a flag for compression and four bytes of length.
@@ -23,12 +20,6 @@ const WINDOW_BYTES: u32 = 16 << 20;
 /// Clones share one connection.
 #[derive(Clone)]
 pub struct Etcd(SendRequest<Bytes>);
-
-/// One stream with any number of watchers.
-pub struct Watch {
-    _requests: SendStream<Bytes>,
-    answers: Answers,
-}
 
 struct Answers {
     body: RecvStream,
@@ -49,27 +40,6 @@ impl Etcd {
     pub async fn is_leader(&mut self) -> Result<bool, String> {
         let status: StatusResponse = self.call("http://localhost/etcdserverpb.Maintenance/Status", ()).await?;
         Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
-    }
-
-    pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, String> {
-        self.call("http://localhost/etcdserverpb.KV/Range", request).await
-    }
-
-    pub async fn transact(&mut self, puts: impl Iterator<Item = PutRequest>) -> Result<(), String> {
-        let success = puts.map(|put| RequestOp { put: Some(put) }).collect();
-        self.call("http://localhost/etcdserverpb.KV/Txn", TxnRequest { success }).await
-    }
-
-    /// Returns when the server has created all watchers.
-    pub async fn watch(&mut self, key: u32, watchers: usize) -> Result<Watch, String> {
-        let (response, mut requests) = self.open("http://localhost/etcdserverpb.Watch/Watch").await?;
-        let create = frame(WatchRequest { create: Some(WatchCreateRequest { key: key.to_string() }) });
-        requests.send_data(create.repeat(watchers).into(), false).map_err(text)?;
-        let mut watch = Watch { _requests: requests, answers: Answers::of(response).await? };
-        for _ in 0..watchers {
-            while !watch.next().await?.created {}
-        }
-        Ok(watch)
     }
 
     async fn call<A: Message + Default>(&mut self, uri: &'static str, request: impl Message) -> Result<A, String> {
@@ -95,17 +65,6 @@ impl Client for Etcd {
     async fn put(&mut self, put: Put) -> Result<(), String> {
         let request = PutRequest { key: put.key.to_string(), value: put.value };
         self.call("http://localhost/etcdserverpb.KV/Put", request).await
-    }
-
-    async fn get(&mut self, key: u32) -> Result<(), String> {
-        self.range(RangeRequest { key: key.to_string(), ..RangeRequest::default() }).await.map(drop)
-    }
-}
-
-impl Watch {
-    pub async fn next(&mut self) -> Result<WatchResponse, String> {
-        let answer = self.answers.next::<WatchResponse>().await?;
-        answer.filter(|answer| !answer.canceled).ok_or_else(|| "the server has ended a watch".to_owned())
     }
 }
 

@@ -1,121 +1,122 @@
-//! `slimcluster agent --etcd` beside etcd: three processes each, with default settings and the same gRPC client.
+//! Puts of `slimcluster agent --etcd` beside those of etcd, in [slices](crate::slices).
 //!
-//! The systems take turns, and each turn of each part starts a new cluster. Requests go to the leader.
+//! Each system has three processes with default settings, and answers when a majority has the put on disk. The same
+//! gRPC client sends all requests to the leader.
 
-pub mod agent;
 pub mod client;
-mod fail_over;
-mod goals;
-mod keys;
 mod messages;
-mod rates;
-mod watchers;
 
 use std::num::NonZero;
 use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
-use bytes::Bytes;
-use clap::{ValueEnum, value_parser};
+use tokio::runtime::Runtime;
 
 use crate::System;
 use crate::cluster::{Cluster, Result};
-use crate::compare::turns;
-use crate::load::Workload;
-use crate::table::Table;
+use crate::counts::Stopwatch;
+use crate::load::{self, Figures, Workload};
+use crate::slices::{Slice, Slices};
+use client::Etcd;
 
-/// The same value as that of [`Workload::USUAL`].
-const VALUE: Bytes = Bytes::from_static(&[b'x'; 256]);
+/// The clients share these connections. gRPC carries many requests on each.
+const CONNECTIONS: usize = 8;
+/// etcd commits its store every 100 ms, so a slice meets ten of these commits.
+const SLICE: Duration = Duration::from_secs(1);
+const RAMP_UP: Duration = Duration::from_millis(100);
+/// The stores get their keys in this time, and our log its first files.
+const WARM_UP: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
 pub struct Plan {
-    /// The default is all parts.
-    parts: Vec<Part>,
-    /// The program `slimcluster`. By default, Cargo builds it with the release profile.
-    #[arg(long, value_name = "PATH")]
-    agent: Option<PathBuf>,
-    /// How many clients put or read at a time. Each sends its next request when it has the answer to the last one.
-    #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
+    /// The program `slimcluster`, from a release build.
+    #[arg(long, value_name = "PROGRAM")]
+    agent: PathBuf,
+    /// The program `etcd`. Debian's package is called etcd-server.
+    #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
+    etcd: PathBuf,
+    /// How many clients put at a time. Each sends its next request when it has the answer to the last one.
+    #[arg(long, value_delimiter = ',', default_value = "1,64")]
     clients: Vec<NonZero<usize>>,
-    /// The sizes of the store in the part `keys`. The part `scan` uses the smallest.
-    #[arg(long, value_delimiter = ',', default_value = "100000,1000000")]
-    #[arg(value_parser = value_parser!(u32).range(500..))]
-    keys: Vec<u32>,
-    /// How often each round kills the leader.
-    #[arg(long, default_value = "5")]
-    kills: NonZero<u32>,
-    #[arg(long, default_value_t = 5)]
-    rounds: usize,
-    /// How long each measurement takes.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
-    seconds: u64,
-    /// Measures only `agent` or only `etcd`.
-    #[arg(long, hide_possible_values = true)]
-    only: Option<System>,
-}
-
-#[derive(Clone, Copy, ValueEnum)]
-enum Part {
-    /// Durable puts per second, and their processor time.
-    Puts,
-    /// Linearizable reads per second, and their processor time.
-    Reads,
-    /// The time from a put to 1,000 watchers on all nodes, with 1,000 streams and with 6.
-    Watchers,
-    /// The time from SIGKILL of the leader to the next put.
-    FailOver,
-    /// The memory of a large store, and the time of a page of 500 keys.
-    Keys,
-    /// The time of a put, while another client reads all keys again and again.
-    Scan,
+    /// How many slices of 1 s each system gets.
+    #[arg(long, default_value = "14")]
+    slices: NonZero<u64>,
 }
 
 pub fn run(plan: &Plan) -> Result<()> {
     // All clients share one thread, which saves the wake-ups between threads.
-    tokio::task::block_in_place(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(measure(plan))
-    })
+    tokio::task::block_in_place(|| compare(plan, &tokio::runtime::Builder::new_current_thread().enable_all().build()?))
 }
 
-async fn measure(plan: &Plan) -> Result<()> {
-    let turns = turns(&[System::Agent, System::Etcd], plan.only.as_slice(), plan.rounds);
-    if turns.is_empty() {
-        return Err("nothing to measure: the systems of this case are agent and etcd".into());
+fn compare(plan: &Plan, runtime: &Runtime) -> Result<()> {
+    let systems = [(System::Agent, &plan.agent), (System::Etcd, &plan.etcd)];
+    let mut clusters = Vec::new();
+    for (slot, (system, program)) in (0..).zip(systems) {
+        let cluster = runtime.block_on(Cluster::start_beside(system, slot, Some(program.clone())))?;
+        runtime.block_on(async { put(connect(&cluster, 64).await?, WARM_UP).await })?;
+        clusters.push(cluster);
     }
-    if turns.contains(&System::Agent) {
-        agent::choose(plan.agent.clone())?;
-    }
-    let mut summary = Vec::new();
-    for &part in if plan.parts.is_empty() { Part::value_variants() } else { &plan.parts } {
-        println!("\n## {}\n", part.to_possible_value().ok_or("a part has no name")?.get_name());
-        let mut table = Table::new([part.heading(), "system"]);
-        for &system in &turns {
-            let mut cluster = Cluster::start(system).await?;
-            let rows = match part {
-                Part::Puts => rates::measure(plan, &mut cluster, Workload::USUAL).await?,
-                Part::Reads => rates::measure(plan, &mut cluster, Workload::Get).await?,
-                Part::Watchers => watchers::measure(plan, &cluster).await?,
-                Part::FailOver => fail_over::measure(plan, &mut cluster).await?,
-                Part::Keys => keys::measure(plan, &mut cluster).await?,
-                Part::Scan => keys::scan(plan, &mut cluster).await?,
-            };
-            rows.into_iter().for_each(|(number, row)| table.add(number, system, row));
+    for clients in &plan.clients {
+        let mut connections = Vec::new();
+        for cluster in &mut clusters {
+            runtime.block_on(cluster.find_leader())?;
+            connections.push(runtime.block_on(connect(cluster, clients.get()))?);
         }
-        table.print_medians();
-        summary.extend(goals::lines(part, &table));
-    }
-    if !summary.is_empty() {
-        println!("\n## goals\n\n{}\n{}", goals::HEADINGS, summary.join("\n"));
+        let names = systems.iter().map(|(system, _)| system.to_string()).collect();
+        let slice = |place: usize| runtime.block_on(measure(&clusters[place], connections[place].clone()));
+        let slices = Slices::measure(names, plan.slices.get(), slice)?;
+        slices.print(&format!("{clients} clients, {} bytes", Workload::USUAL.bytes), &System::Agent.to_string());
     }
     Ok(())
 }
 
-impl Part {
-    /// The meaning of the number that each row begins with.
-    fn heading(self) -> &'static str {
-        match self {
-            Part::Puts | Part::Reads | Part::FailOver => "clients",
-            Part::Watchers => "streams",
-            Part::Keys | Part::Scan => "keys",
-        }
+async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Etcd>> {
+    let mut connections = Vec::new();
+    for _ in 0..clients.min(CONNECTIONS) {
+        connections.push(Etcd::connect(cluster.client_address(cluster.leader())).await?);
     }
+    Ok(connections.into_iter().cycle().take(clients).collect())
+}
+
+async fn measure(cluster: &Cluster, clients: Vec<Etcd>) -> Result<Slice> {
+    let count = clients.len();
+    let stopwatch = Stopwatch::start(&cluster.process_ids())?;
+    let Figures { per_second, answered, .. } = put(clients, SLICE).await?;
+    Ok(Slice {
+        per_second,
+        cpu_micros: stopwatch.processor_time().as_secs_f64() * 1e6 / answered as f64,
+        // Each client always has one put under way (Little's law).
+        mean_latency_ms: 1e3 * count as f64 / per_second,
+        disk_read_bytes: stopwatch.disk_read_bytes() as f64 / answered as f64,
+    })
+}
+
+async fn put(clients: Vec<Etcd>, time: Duration) -> Result<Figures> {
+    let ((), figures) =
+        load::measure(RAMP_UP, async { tokio::time::sleep(time).await }, clients, Workload::USUAL).await;
+    if figures.errors > 0 {
+        return Err(format!("{} puts have failed, perhaps after an election", figures.errors).into());
+    }
+    Ok(figures)
+}
+
+pub fn add_agent_arguments(command: &mut Command, cluster: &Cluster, number: u16) {
+    let seeds = [1, 2, 3].map(|number| cluster.peer_address(number).to_string()).join(",");
+    command.args(["agent", "--cluster", "bench", "--nodes", "3", "--name", &format!("n{number}")]);
+    command.args(["--port", &cluster.peer_address(number).port().to_string(), "--seeds", &seeds]);
+    command.args(["--etcd", &cluster.client_address(number).to_string()]);
+    command.args(["--http", &cluster.client_address(number + 3).to_string()]);
+    command.arg("--data").arg(cluster.data(number)).env("RUST_LOG", "error");
+}
+
+pub fn add_etcd_arguments(command: &mut Command, cluster: &Cluster, number: u16) {
+    let peer = |number| format!("http://{}", cluster.peer_address(number));
+    let all = [1, 2, 3].map(|number| format!("n{number}={}", peer(number))).join(",");
+    let client = format!("http://{}", cluster.client_address(number));
+    command.args(["--name", &format!("n{number}"), "--initial-cluster", &all]);
+    command.args(["--logger", "zap", "--log-level", "error"]);
+    command.args(["--listen-peer-urls", &peer(number), "--initial-advertise-peer-urls", &peer(number)]);
+    command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+    command.arg("--data-dir").arg(cluster.data(number));
 }

@@ -11,7 +11,7 @@ use std::{fmt, io};
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
-use openraft::{BasicNode, Config, EntryPayload, RaftSnapshotBuilder, ReadPolicy, SnapshotPolicy};
+use openraft::{BasicNode, Config, EntryPayload, RaftSnapshotBuilder, SnapshotPolicy};
 
 use crate::ceiling::Ring;
 use crate::load::{Client, Put, Store};
@@ -28,7 +28,6 @@ const NO_SNAPSHOTS: &str = "openraft never asks for a shorter log";
 #[derive(Clone)]
 struct Openraft {
     raft: Raft,
-    machine: Machine,
 }
 
 /// `window` is the number of requests that may be under way to each follower.
@@ -63,9 +62,10 @@ async fn start(
         snapshot_policy: SnapshotPolicy::Never,
         ..Config::default()
     };
-    let (log, machine) = (log::Log::new(Ring::create(layout, folder)?), Machine::default());
-    let raft = Raft::new(u64::from(number), Arc::new(config), network::Peers { window }, log, machine.clone()).await?;
-    Ok(Openraft { raft, machine })
+    let ring = if layout == Layout::Durable { Some(Ring::create(folder)?) } else { None };
+    let peers = network::Peers { window };
+    let raft = Raft::new(u64::from(number), Arc::new(config), peers, log::Log::new(ring), Machine::default()).await?;
+    Ok(Openraft { raft })
 }
 
 impl fmt::Display for Put {
@@ -77,12 +77,6 @@ impl fmt::Display for Put {
 impl Client for Openraft {
     async fn put(&mut self, put: Put) -> Result<(), String> {
         self.raft.client_write(put).await.map(drop).map_err(|error| error.to_string())
-    }
-
-    async fn get(&mut self, key: u32) -> Result<(), String> {
-        self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|error| error.to_string())?;
-        drop(self.machine.0.lock().unwrap().0.get(&key).cloned());
-        Ok(())
     }
 }
 

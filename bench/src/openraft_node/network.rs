@@ -63,7 +63,7 @@ pub struct Peer {
     address: String,
     window: usize,
     local: Option<&'static Raft>,
-    /// Each heartbeat and each round of reads is a stream of one request, and must not pay for a new connection.
+    /// Each heartbeat is a stream of one request, and must not pay for a new connection.
     idle: Option<Connection>,
 }
 

@@ -8,8 +8,8 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::broker::{BATCH, Broker, Failure};
 use super::flow::Flow;
-use super::outside::{BATCH, Broker, Failure};
 use crate::clients::Http;
 use crate::cluster::{Cluster, Result, ask, connect};
 use crate::load::{Client, Put};

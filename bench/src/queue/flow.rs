@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::load::{self, Client, Put};
@@ -19,7 +18,6 @@ pub struct Flow {
     room: Semaphore,
 }
 
-#[derive(Serialize, Deserialize)]
 pub struct Rate {
     pub per_second: f64,
     /// The latencies are those of the pushes.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio_postgres::types::Type;
 use tokio_postgres::{NoTls, Statement};
 
+use super::broker::{BATCH, Broker, Failure};
 use super::flow::Flow;
-use super::outside::{BATCH, Broker, Failure};
 use crate::cluster::Result;
 use crate::load::{Client, Put};
 use crate::node::client_address;

@@ -1,4 +1,4 @@
-//! The common parts of the systems whose pushers and workers run outside, in the process of the benchmark.
+//! The common parts of both systems. Their pushers and workers run in the process of the benchmark.
 
 use std::sync::Arc;
 
