@@ -47,8 +47,10 @@ pub struct Workload {
 impl Workload {
     pub const USUAL: Workload = Workload { bytes: 256, keys: KEYS };
 
+    /// Each command owns its value, like one from a network. A static value would cost the leader of openraft no memory,
+    /// because its log and its map would only point to it.
     fn command(self, number: u32) -> Put {
-        Put { key: number % self.keys, value: Bytes::from_static(&VALUE[..self.bytes]) }
+        Put { key: number % self.keys, value: Bytes::copy_from_slice(&VALUE[..self.bytes]) }
     }
 }
 
