@@ -27,13 +27,7 @@ pub struct Ring {
 
 impl Ring {
     pub fn create(folder: &Path) -> io::Result<Ring> {
-        std::fs::create_dir_all(folder)?;
-        let file = File::create(folder.join("log"))?;
-        for at in (0..RING_BYTES).step_by(64 << 10) {
-            file.write_all_at(&[0; 64 << 10], at)?;
-        }
-        file.sync_all()?;
-        Ok(Ring { file, at: 0 })
+        Ok(Ring { file: preallocate(folder, "log", RING_BYTES)?, at: 0 })
     }
 
     pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -44,6 +38,18 @@ impl Ring {
         self.at += bytes.len() as u64;
         self.file.sync_data()
     }
+}
+
+/// Creates a file of zeros, so that an fsync of later writes changes no metadata.
+pub fn preallocate(folder: &Path, name: &str, bytes: u64) -> io::Result<File> {
+    std::fs::create_dir_all(folder)?;
+    let file = File::create(folder.join(name))?;
+    for at in (0..bytes).step_by(64 << 10) {
+        file.write_all_at(&[0; 64 << 10], at)?;
+    }
+    file.sync_all()?;
+    File::open(folder)?.sync_all()?;
+    Ok(file)
 }
 
 #[derive(Clone, Default)]

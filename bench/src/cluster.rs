@@ -91,6 +91,10 @@ impl Cluster {
         Ok(Duration::from_nanos(fs::read_dir(format!("/proc/{process}/task"))?.flatten().filter_map(nanos).sum()))
     }
 
+    pub fn nodes_processor_time(&self) -> Result<Duration> {
+        self.nodes.iter().map(|node| processor_time_of(node.child.id())).sum()
+    }
+
     pub fn process_ids(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| node.child.id()).collect()
     }
@@ -98,6 +102,12 @@ impl Cluster {
     /// The data directory of a node.
     pub fn data(&self, number: u16) -> PathBuf {
         self.folder.join(number.to_string())
+    }
+
+    /// The name of a snapshot ends with `.new` until it is complete.
+    pub fn writes_snapshot(&self, number: u16) -> bool {
+        let mut files = fs::read_dir(self.data(number)).into_iter().flatten().flatten();
+        files.any(|file| file.path().extension().is_some_and(|end| end == "new"))
     }
 
     pub fn leader(&self) -> u16 {
@@ -174,6 +184,14 @@ impl Cluster {
         }
         Ok(serde_json::from_str(&answer)?)
     }
+}
+
+/// The time includes threads that have ended, but counts in steps of 10 ms.
+fn processor_time_of(process: u32) -> Result<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, after_name) = stat.rsplit_once(") ").ok_or("the system does not describe a process")?;
+    // These are the fields `utime` and `stime`.
+    after_name.split(' ').skip(11).take(2).map(|ticks| Ok(Duration::from_millis(10 * ticks.parse::<u64>()?))).sum()
 }
 
 /// Connections for as many clients.

@@ -1,6 +1,7 @@
 //! Closed-loop load: each client sends its next command when it has the answer to the last one.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -47,8 +48,8 @@ pub struct Workload {
 impl Workload {
     pub const USUAL: Workload = Workload { bytes: 256, keys: KEYS };
 
-    /// Each command owns its value, like one from a network. A static value would cost the leader of openraft no memory,
-    /// because its log and its map would only point to it.
+    /// Each command owns its value, like one from a network. A static value would cost the leader of openraft no
+    /// memory, because its log and its map would only point to it.
     fn command(self, number: u32) -> Put {
         Put { key: number % self.keys, value: Bytes::copy_from_slice(&VALUE[..self.bytes]) }
     }
@@ -79,6 +80,24 @@ pub async fn run<C: Client>(clients: Vec<C>, work: Workload, seconds: u64) -> Fi
 /// Keeps the clients busy until `event` ends. It begins after a warm-up.
 pub async fn run_during<T, C: Client>(event: impl Future<Output = T>, clients: Vec<C>) -> (T, Figures) {
     measure(WARM_UP, event, clients, Workload::USUAL).await
+}
+
+/// The clients share a fixed number of commands, which set the keys in order. Returns how many have failed.
+pub async fn run_counted<C: Client>(clients: Vec<C>, work: Workload, commands: u32) -> u64 {
+    let (next, mut tasks) = (Arc::new(AtomicU32::new(0)), tokio::task::JoinSet::new());
+    for mut client in clients {
+        let next = Arc::clone(&next);
+        tasks.spawn(async move {
+            let mut errors = 0;
+            while let number = next.fetch_add(1, Ordering::Relaxed)
+                && number < commands
+            {
+                errors += u64::from(client.put(work.command(number)).await.is_err());
+            }
+            errors
+        });
+    }
+    tasks.join_all().await.into_iter().sum()
 }
 
 pub async fn measure<T, C: Client>(

@@ -29,6 +29,7 @@ use std::path::{Path, PathBuf};
 use clap::{Parser, ValueEnum};
 
 use node::Layout;
+use openraft_node::Variant::{Bare, Restartable};
 
 #[derive(Parser)]
 enum Args {
@@ -66,18 +67,26 @@ enum System {
     NotInline,
     /// The same with a cluster key, so that it encrypts its messages.
     Keyed,
+    /// The same from a build with the feature `slimcluster/ring`.
+    KeyedRing,
     /// An earlier release, with the default of `StateMachine::INLINE`.
     Earlier,
     /// SlimCluster, with queues.
     Queue,
     /// Three processes without Raft, which only send, write and fsync.
     Ceiling,
-    /// openraft, which sends further entries without waiting for any answer.
+    /// Bare openraft, which sends further entries without waiting for any answer.
     Openraft,
-    /// openraft, with one request under way to each follower.
+    /// The same with one request under way to each follower.
     OpenraftWindow1,
-    /// openraft, with two.
+    /// The same with two.
     OpenraftWindow2,
+    /// openraft with checksums and snapshots, which sends further entries without waiting for any answer.
+    Restartable,
+    /// The same with one request under way to each follower.
+    RestartableWindow1,
+    /// The same with two.
+    RestartableWindow2,
     /// The program `slimcluster agent`, with the protocol of etcd.
     Agent,
     Etcd,
@@ -100,15 +109,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 async fn run_node(system: System, layout: Layout, number: u16, folder: &Path) -> cluster::Result<()> {
-    let openraft = |window| openraft_node::run(layout, number, folder, window);
+    let openraft = |variant, window| openraft_node::run(layout, number, folder, variant, window);
     match system {
-        System::Slimcluster | System::NotInline | System::Keyed | System::Earlier | System::Queue => {
-            slim::run(system, layout, number, folder).await
-        }
+        System::Slimcluster
+        | System::NotInline
+        | System::Keyed
+        | System::KeyedRing
+        | System::Earlier
+        | System::Queue => slim::run(system, layout, number, folder).await,
         System::Ceiling => ceiling::run(number, folder).await,
-        System::Openraft => openraft(usize::MAX).await,
-        System::OpenraftWindow1 => openraft(1).await,
-        System::OpenraftWindow2 => openraft(2).await,
+        System::Openraft => openraft(Bare, usize::MAX).await,
+        System::OpenraftWindow1 => openraft(Bare, 1).await,
+        System::OpenraftWindow2 => openraft(Bare, 2).await,
+        System::Restartable => openraft(Restartable, usize::MAX).await,
+        System::RestartableWindow1 => openraft(Restartable, 1).await,
+        System::RestartableWindow2 => openraft(Restartable, 2).await,
         System::Agent | System::Etcd => Err(format!("{system} is another program").into()),
     }
 }

@@ -23,6 +23,8 @@ pub enum Order {
     Load { clients: usize, work: Workload, seconds: u64 },
     /// The same for a short time.
     Slice { clients: usize, work: Workload, warm_up: Duration, time: Duration },
+    /// A fixed number of commands. The answer is the number of those that have failed.
+    Count { clients: usize, work: Workload, commands: u32 },
 }
 
 /// Where the three nodes run, and where they keep their logs.
@@ -78,6 +80,9 @@ pub async fn obey<N: Node>(number: u16, node: N) -> Result<(), Box<dyn std::erro
             Order::Slice { clients, work, warm_up, time } => {
                 let end = async { tokio::time::sleep(time).await };
                 serde_json::to_string(&load::measure(warm_up, end, vec![node.clone(); clients], work).await.1)?
+            }
+            Order::Count { clients, work, commands } => {
+                serde_json::to_string(&load::run_counted(vec![node.clone(); clients], work, commands).await)?
             }
         };
         writeln!(std::io::stdout(), "{answer}")?;

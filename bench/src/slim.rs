@@ -71,9 +71,10 @@ pub async fn run(system: System, layout: Layout, number: u16, folder: &Path) -> 
             Layout::Durable => builder.transport(IpTransport::port(port)).storage(Wal::at(folder)),
             Layout::OneProcess => builder.transport(network.port(port)).storage(Memory),
         };
-        let builder = if system == System::Keyed { builder.key(hosts::KEY) } else { builder };
+        let has_key = matches!(system, System::Keyed | System::KeyedRing);
+        let builder = if has_key { builder.key(hosts::KEY) } else { builder };
         let cluster = builder.start().await?;
-        if matches!(system, System::NotInline | System::Keyed | System::Earlier) {
+        if has_key || matches!(system, System::NotInline | System::Earlier) {
             cluster.replicate::<NotInline>("other").await?;
         }
         let queues = if system == System::Queue { Some(Queues::attach(&cluster).await?) } else { None };

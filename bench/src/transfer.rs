@@ -1,7 +1,5 @@
 //! The case `transfer`: an empty fourth node gets 1 GiB of state, and is killed half way.
 
-use std::fs;
-
 use serde::Serialize;
 
 use crate::System;
@@ -30,13 +28,13 @@ pub async fn run() -> Result<()> {
     let mut cluster = Cluster::start(System::Slimcluster).await?;
     let leader = cluster.leader();
     write(&cluster, COMMANDS_PER_GIB, COMMANDS_PER_GIB).await?;
-    until(async || (1..=3).all(|number| !writes_snapshot(&cluster, number)).then_some(())).await?;
+    until(async || (1..=3).all(|number| !cluster.writes_snapshot(number)).then_some(())).await?;
     let at_rest = load::run(connect(leader, CLIENTS).await?, load::Workload::USUAL, SECONDS_AT_REST).await;
 
-    while !writes_snapshot(&cluster, leader) {
+    while !cluster.writes_snapshot(leader) {
         write(&cluster, COMMANDS_PER_GIB / 64, COMMANDS_PER_GIB).await?;
     }
-    let written = until(async || (!writes_snapshot(&cluster, leader)).then_some(()));
+    let written = until(async || (!cluster.writes_snapshot(leader)).then_some(()));
     let (written, while_written) = load::run_during(written, connect(leader, CLIENTS).await?).await;
     written?;
 
@@ -67,10 +65,4 @@ async fn receive(cluster: &mut Cluster) -> Result<(u64, u64)> {
     until(async || is_ready(number).await).await?;
     let received = before.bytes + after.of - after.bytes;
     Ok((peak.max(cluster.memory_mib(number, "VmHWM")?), received >> 20))
-}
-
-/// The name of a snapshot ends with `.new` until it is complete.
-fn writes_snapshot(cluster: &Cluster, number: u16) -> bool {
-    let mut files = fs::read_dir(cluster.data(number)).into_iter().flatten().flatten();
-    files.any(|file| file.path().extension().is_some_and(|end| end == "new"))
 }

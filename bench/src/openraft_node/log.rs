@@ -1,4 +1,4 @@
-//! Keeps the latest entries in memory for readers. A durable log also writes them to a file, which the benchmark never
+//! Keeps the latest entries in memory for readers. A durable log also writes them to files, which the benchmark never
 //! reads. All appends that arrive during a sync share the next one.
 
 use std::collections::VecDeque;
@@ -10,6 +10,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::{EntryPayload, LogState, RaftLogReader};
 
+use super::segments::{HEADER_BYTES, Segments};
 use super::{NO_SNAPSHOTS, Types};
 use crate::ceiling::Ring;
 
@@ -20,22 +21,45 @@ const KEPT_BYTES: usize = 256 << 20;
 pub struct Log {
     entries: Arc<Mutex<Entries>>,
     vote: Arc<Mutex<Option<VoteOf<Types>>>>,
-    disk: Option<mpsc::Sender<(Vec<u8>, IOFlushed<Types>)>>,
+    disk: Option<mpsc::Sender<Append>>,
+}
+
+pub enum Disk {
+    Bare(Ring),
+    Restartable(Segments),
+}
+
+struct Append {
+    encoded: Vec<u8>,
+    /// 0 if the append has no entries.
+    last_index: u64,
+    callback: IOFlushed<Types>,
 }
 
 impl Log {
-    pub fn new(ring: Option<Ring>) -> Log {
-        let Some(mut ring) = ring else { return Log::default() };
-        let (disk, appends) = mpsc::channel();
+    pub fn on(mut disk: Disk) -> Log {
+        let (sender, appends) = mpsc::channel::<Append>();
         std::thread::spawn(move || {
+            let (mut batch, mut last_index) = (Vec::new(), 0);
             while let Ok(first) = appends.recv() {
-                let (parts, callbacks): (Vec<Vec<u8>>, Vec<IOFlushed<Types>>) =
-                    std::iter::once(first).chain(appends.try_iter()).unzip();
-                ring.append(&parts.concat()).expect("the disk works");
-                callbacks.into_iter().for_each(|callback| callback.io_completed(Ok(())));
+                batch.resize(HEADER_BYTES, 0);
+                let mut callbacks = Vec::new();
+                for append in std::iter::once(first).chain(appends.try_iter()) {
+                    batch.extend_from_slice(&append.encoded);
+                    last_index = last_index.max(append.last_index);
+                    callbacks.push(append.callback);
+                }
+                let written = match &mut disk {
+                    Disk::Bare(ring) => ring.append(&batch[HEADER_BYTES..]),
+                    Disk::Restartable(segments) => segments.append(&mut batch, last_index),
+                };
+                written.expect("the disk works");
+                for callback in callbacks {
+                    callback.io_completed(Ok(()));
+                }
             }
         });
-        Log { disk: Some(disk), ..Log::default() }
+        Log { disk: Some(sender), ..Log::default() }
     }
 }
 
@@ -116,8 +140,9 @@ impl RaftLogStorage<Types> for Log {
         let mut held = self.entries.lock().unwrap();
         match &self.disk {
             Some(disk) => {
-                let bytes = postcard::to_stdvec(&entries).map_err(io::Error::other)?;
-                disk.send((bytes, callback)).expect("the thread of the disk waits for more");
+                let encoded = postcard::to_stdvec(&entries).map_err(io::Error::other)?;
+                let last_index = entries.last().map_or(0, |entry| entry.log_id.index);
+                disk.send(Append { encoded, last_index, callback }).expect("the thread of the disk waits for more");
             }
             None => callback.io_completed(Ok(())),
         }

@@ -1,11 +1,13 @@
-//! The crate `openraft`, with a plain network and a log of one preallocated file. A node always starts empty.
+//! The crate `openraft` with a plain network, in two [variants](Variant). A node always starts empty.
 
 mod log;
 mod network;
+mod segments;
+pub mod snapshots;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use futures_util::{Stream, TryStreamExt as _};
@@ -16,6 +18,9 @@ use openraft::{BasicNode, Config, EntryPayload, RaftSnapshotBuilder, SnapshotPol
 use crate::ceiling::Ring;
 use crate::load::{Client, Put, Store};
 use crate::node::{self, Layout, Node};
+use log::{Disk, Log};
+use segments::Segments;
+use snapshots::{Saved, Snapshots};
 
 openraft::declare_raft_types!(pub Types: D = Put, R = ());
 
@@ -25,14 +30,29 @@ type Raft = openraft::Raft<Types, Machine>;
 const ENTRIES_PER_MESSAGE: u64 = 4_096;
 const NO_SNAPSHOTS: &str = "openraft never asks for a shorter log";
 
+#[derive(Clone, Copy)]
+pub enum Variant {
+    /// The log has no checksums, and overwrites itself without a snapshot. So a node could not restart.
+    Bare,
+    /// A node pays for the checksums and snapshots that a restart needs. It does not store its vote, which changes only
+    /// in an election, and has no code that reads its files.
+    Restartable,
+}
+
 #[derive(Clone)]
 struct Openraft {
     raft: Raft,
 }
 
 /// `window` is the number of requests that may be under way to each follower.
-pub async fn run(layout: Layout, number: u16, folder: &Path, window: usize) -> Result<(), Box<dyn std::error::Error>> {
-    let start = |number| start(layout, number, folder, window);
+pub async fn run(
+    layout: Layout,
+    number: u16,
+    folder: &Path,
+    variant: Variant,
+    window: usize,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let start = |number| start(layout, number, folder, variant, window);
     let node = start(number).await?;
     if layout == Layout::OneProcess {
         let nodes = [node.raft.clone(), start(2).await?.raft, start(3).await?.raft];
@@ -51,6 +71,7 @@ async fn start(
     layout: Layout,
     number: u16,
     folder: &Path,
+    variant: Variant,
     window: usize,
 ) -> Result<Openraft, Box<dyn std::error::Error>> {
     // Long timeouts prevent elections on a busy machine.
@@ -62,9 +83,17 @@ async fn start(
         snapshot_policy: SnapshotPolicy::Never,
         ..Config::default()
     };
-    let ring = if layout == Layout::Durable { Some(Ring::create(folder)?) } else { None };
-    let peers = network::Peers { window };
-    let raft = Raft::new(u64::from(number), Arc::new(config), peers, log::Log::new(ring), Machine::default()).await?;
+    let (log, snapshots) = match (layout, variant) {
+        (Layout::OneProcess, _) => (Log::default(), None),
+        (Layout::Durable, Variant::Bare) => (Log::on(Disk::Bare(Ring::create(folder)?)), None),
+        (Layout::Durable, Variant::Restartable) => {
+            let saved = Arc::new(Saved::default());
+            let segments = Segments::create(folder, Arc::clone(&saved))?;
+            (Log::on(Disk::Restartable(segments)), Some(Snapshots::start(number, folder, saved)))
+        }
+    };
+    let machine = Machine { store: Store::default(), snapshots };
+    let raft = Raft::new(u64::from(number), Arc::new(config), network::Peers { window }, log, machine).await?;
     Ok(Openraft { raft })
 }
 
@@ -86,8 +115,10 @@ impl Node for Openraft {
     }
 }
 
-#[derive(Clone, Default)]
-pub struct Machine(Arc<Mutex<Store>>);
+pub struct Machine {
+    store: Store,
+    snapshots: Option<Snapshots>,
+}
 
 impl RaftStateMachine<Types> for Machine {
     type SnapshotData = ();
@@ -103,7 +134,11 @@ impl RaftStateMachine<Types> for Machine {
     ) -> io::Result<()> {
         while let Some((entry, responder)) = entries.try_next().await? {
             if let EntryPayload::Normal(put) = entry.payload {
-                self.0.lock().unwrap().put(put);
+                let bytes = put.value.len() as u64;
+                self.store.put(put);
+                if let Some(snapshots) = &mut self.snapshots {
+                    snapshots.on_applied(&self.store, entry.log_id.index, bytes);
+                }
             }
             if let Some(responder) = responder {
                 responder.send(());

@@ -1,5 +1,5 @@
-//! The case `queue`: jobs per second from push to finish, over HTTP, beside a job table in PostgreSQL. Each round starts
-//! both systems anew.
+//! The case `queue`: jobs per second from push to finish, over HTTP, beside a job table in PostgreSQL. Each round
+//! starts both systems anew.
 
 mod agent;
 mod broker;
@@ -69,7 +69,9 @@ async fn measure(plan: &Plan, broker: impl Broker, name: &'static str, table: &m
         let pushers = broker.pushers(clients).await?;
         tokio::select! {
             rate = flow.measure(pushers, plan.seconds) => table.add(clients, name, row(&rate?)),
-            Some(failure) = workers.join_next() => return Err(format!("a worker of {name} failed: {}", failure?).into()),
+            Some(failure) = workers.join_next() => {
+                return Err(format!("a worker of {name} failed: {}", failure?).into());
+            }
         }
     }
     if broker.waiting().await? > 0 {
