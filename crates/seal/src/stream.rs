@@ -33,6 +33,12 @@ const TAG_BYTES: usize = 16;
 /// The longest record, with its tag, is as long as its length can say.
 const RECORD_BYTES_MAX: usize = u16::MAX as usize;
 
+/// Both implementations of ChaCha20-Poly1305 give the same bytes, so the nodes of a cluster may differ.
+#[cfg(feature = "ring")]
+const CIPHERS: snow::resolvers::RingResolver = snow::resolvers::RingResolver;
+#[cfg(not(feature = "ring"))]
+const CIPHERS: DefaultResolver = DefaultResolver;
+
 /// The kind of traffic on a stream. The handshake covers it, so nobody can turn one kind into the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
@@ -141,7 +147,7 @@ impl CryptoResolver for Resolver {
     }
 
     fn resolve_cipher(&self, choice: &CipherChoice) -> Option<Box<dyn Cipher>> {
-        DefaultResolver.resolve_cipher(choice)
+        CIPHERS.resolve_cipher(choice)
     }
 }
 
@@ -209,8 +215,11 @@ impl Opener {
             let length = usize::from(u16::from_le_bytes(*length));
             let Some(record) = rest.get(..length) else { break };
             let at = plain.len();
-            plain.resize(at + length.saturating_sub(TAG_BYTES), 0);
-            self.state.read_message(self.records, record, &mut plain[at..]).map_err(failed)?;
+            // With room for the tag, too, `ring` needs no further copy.
+            plain.resize(at + length, 0);
+            let opened = self.state.read_message(self.records, record, &mut plain[at..]);
+            plain.truncate(at + opened.as_ref().unwrap_or(&0));
+            opened.map_err(failed)?;
             self.records += 1;
             sealed.advance(LENGTH_BYTES + length);
         }
@@ -227,7 +236,13 @@ impl Opener {
 
 #[cfg(test)]
 mod tests {
+    use blake2::{Blake2s256, Digest as _};
+
     use super::*;
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
 
     fn key(secret: u8) -> Key {
         Key::new(&[secret; 32])
@@ -250,7 +265,6 @@ mod tests {
 
     #[test]
     fn the_format_is_pinned() {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let (_, opening) = Dialling::new(&key(1), Purpose::Link, [2; 32]).unwrap();
         let (mut dialler, mut acceptor) = connected();
         assert_eq!(
@@ -260,6 +274,31 @@ mod tests {
         );
         assert_eq!(hex(&dialler.sealer.seal(b"hello").unwrap()), "1500adc1726dd64b99af75aa20357571dea0ffee965926");
         assert_eq!(hex(&acceptor.sealer.seal(b"hello").unwrap()), "15002162994c2c4afc24636ff3e68cb5ea2fc44f0886f8");
+    }
+
+    /// The gate runs this test with both ciphers. Each takes other paths for long and for uneven lengths.
+    #[test]
+    fn records_of_all_lengths_are_pinned() {
+        let (mut dialler, mut acceptor) = connected();
+        let sent: Vec<u8> = (0..200_000_u32).map(|at| (at / 7) as u8).collect();
+        let mut wire = Blake2s256::new();
+        for length in (0..=1_100).chain([32 << 10, 65_519, 65_520, 200_000]) {
+            let (mut sealed, mut plain) = (dialler.sealer.seal(&sent[..length]).unwrap(), BytesMut::new());
+            wire.update(&sealed);
+            acceptor.opener.open(&mut sealed, &mut plain).unwrap();
+            assert!(plain == sent[..length], "{length}");
+        }
+        assert_eq!(hex(&wire.finalize()), "");
+    }
+
+    #[test]
+    fn a_record_without_room_for_its_tag_is_refused() {
+        for length in 0..=TAG_BYTES as u8 {
+            let mut sealed = BytesMut::from(&[&[length, 0][..], &[0; TAG_BYTES]].concat()[..]);
+            let mut plain = BytesMut::new();
+            assert_eq!(connected().1.opener.open(&mut sealed, &mut plain), Err(Refused::Forged), "{length}");
+            assert!(plain.is_empty(), "{length}");
+        }
     }
 
     #[test]
