@@ -20,9 +20,8 @@
 //!
 //! **For most programs, use a driver with `slimcluster-vfs` instead** (`docs/sqlite-drivers.md`): for a new project,
 //! for existing sqlx, diesel, sea-orm or rusqlite code, or for transactions that stay open across calls. `Database`
-//! stays supported, but gets no new features. Choose it if you need several times the write throughput, writes that
-//! commit only while you have a cluster lock, events, queries that wait for a row, or time and memory limits that abort
-//! runaway SQL.
+//! stays supported, but gets no new features. Choose it if you need writes that commit only while you have a cluster
+//! lock, events, queries that wait for a row, or time and memory limits that abort runaway SQL.
 //!
 //! A program can use both APIs on one database: [`Database::file`] returns a `DatabaseFile`, which has the connection
 //! strings for drivers. Both APIs can queue a job in a transaction, through `slimcluster-outbox`, and
