@@ -15,6 +15,8 @@ use crate::block::{ZEROS, offset_of};
 /// The page cache hides damage on the disk. But commands wait during an upkeep, and a node may have a hundred
 /// databases. So a pass goes past the cache only after this many upkeeps, which take about an hour.
 const CACHED_UPKEEPS: u32 = 3_600;
+/// A pass counts as at least this many upkeeps. Otherwise a node would read all its small databases each second.
+const PASS_UPKEEPS_MIN: u32 = 10;
 
 /// The file with the progress of the pass: the next block (4 bytes), and 1 if it goes past the cache. A pass over a
 /// large database takes days, so it must outlast restarts. The file is only a hint: it is not synced, and may have any
@@ -34,6 +36,8 @@ pub(super) struct BlockScrub {
     cached_upkeeps: u32,
     /// The next block, as the note has it.
     noted: u32,
+    /// The upkeeps until the next pass may begin.
+    rest: u32,
 }
 
 impl BlockScrub {
@@ -45,16 +49,22 @@ impl BlockScrub {
         }
         let [next @ .., is_uncached] = bytes;
         let next = u32::from_le_bytes(next);
-        BlockScrub { next, is_uncached: is_uncached == 1, cached_upkeeps: 0, noted: next }
+        BlockScrub { next, is_uncached: is_uncached == 1, cached_upkeeps: 0, noted: next, rest: 0 }
     }
 
     /// Verifies the next `blocks` blocks. After the last one, a new pass begins.
     pub fn step(&mut self, version: &Version, blocks: usize) -> Result<(), DiskError> {
         let first = self.next.min(version.count());
+        self.rest = self.rest.saturating_sub(1);
+        if first == 0 && self.rest > 0 {
+            self.cached_upkeeps += 1;
+            return Ok(());
+        }
         let end = version.count().min(first.saturating_add(blocks as u32));
         self.next = if end < version.count() { end } else { 0 };
         if first == 0 {
             self.is_uncached = self.cached_upkeeps >= CACHED_UPKEEPS;
+            self.rest = PASS_UPKEEPS_MIN;
         }
         if self.is_uncached {
             self.cached_upkeeps = 0;
@@ -89,8 +99,8 @@ pub(super) struct RecordScrub {
 
 /// The bytes of records that one upkeep verifies, on average. These files are small beside the main file.
 const RECORD_BYTES: u64 = 16 << 10;
-/// Even a tiny file costs a read from the disk, so a pass counts as at least ten upkeeps.
-const PASS_BYTES: u64 = 10 * RECORD_BYTES;
+/// Even a tiny file costs a read from the disk, so each pass ends with a pause.
+const PASS_BYTES: u64 = PASS_UPKEEPS_MIN as u64 * RECORD_BYTES;
 
 impl RecordWriter {
     /// Verifies the next records, at a limited rate. Fails at once if the caller has found the file deleted.

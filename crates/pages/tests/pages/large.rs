@@ -40,6 +40,24 @@ fn the_scrub_reaches_each_block_despite_restarts() {
 }
 
 #[test]
+fn only_the_scrub_of_a_small_file_rests_between_its_passes() {
+    // An upkeep verifies two blocks, so the first pass has just ended in each case.
+    for (blocks, found_by) in [(2_usize, 9), (8, 6), (20, 0), (40, 0)] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut nodes = [opened(folder.path())];
+        fill(&mut nodes, b'a', blocks).unwrap();
+        nodes[0].store.close().unwrap();
+        let mut node = opened(folder.path());
+        for _ in 0..blocks / 2 {
+            node.store.upkeep().unwrap();
+        }
+        let main = std::fs::File::options().write(true).open(folder.path().join(MAIN_FILE)).unwrap();
+        main.write_all_at(b"b", BLOCK).unwrap();
+        assert_eq!((0..20).position(|_| node.store.upkeep().is_err()), Some(found_by), "{blocks}");
+    }
+}
+
+#[test]
 fn a_large_commit_needs_room_for_its_blocks_the_growth_and_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let traced = Traced { inner: StdFolder::open(folder.path()).unwrap(), name: String::new(), trace: Arc::default() };
