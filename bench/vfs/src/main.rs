@@ -6,6 +6,7 @@
 //! ```
 
 mod cluster;
+#[allow(dead_code, reason = "only `bench` uses some of these")]
 #[path = "../../src/counts.rs"]
 mod counts;
 mod drivers;

@@ -11,6 +11,7 @@ use super::state::State;
 use crate::health::{Problem, ProblemKind};
 use crate::machine::{Builds, MachineEntry};
 use crate::mutants::mutant;
+use crate::sorted::VecMap;
 use crate::{Instant, Run, RunHeader, RunKind};
 
 /// A new node has this time to attach a state machine. After twice as long, it would announce that it lacks it, and the
@@ -28,12 +29,12 @@ impl IncompatibleNodes {
     /// `builds` has the announcements of all nodes, as far as this node has applied the log.
     pub(super) fn on_builds(&mut self, now: Instant, builds: &Builds) {
         // A correction that is already listed keeps its time.
+        let known: VecMap<_, _> =
+            self.corrections.iter().map(|(it, due)| ((it.node, it.name.as_str()), *due)).collect();
         let with_time = |entry: MachineEntry| {
-            let known =
-                self.corrections.iter().find(|(known, _)| (known.node, &known.name) == (entry.node, &entry.name));
             // A node that has announced nothing for this state machine may still be starting.
             let first = if builds.before(&entry).is_some() { now } else { now + ATTACH_WITHIN };
-            let due = known.map_or(first, |(_, due)| *due);
+            let due = known.get(&(entry.node, entry.name.as_str())).copied().unwrap_or(first);
             (entry, due)
         };
         self.corrections = builds.corrections().into_iter().map(with_time).collect();

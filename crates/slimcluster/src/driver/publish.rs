@@ -14,6 +14,7 @@ use slimcluster_core::node::{Node, io};
 use slimcluster_core::raft::Raft;
 use slimcluster_core::{Instant, NodeId};
 
+use super::group::DiskReport;
 use super::hooks::LoopHooks;
 use super::inbox::Request;
 use super::net::{Encryption, key_name};
@@ -44,8 +45,13 @@ pub(super) struct Publisher {
     /// The problems of other threads, as of the last refresh. Reading them in each iteration would contend for their
     /// locks.
     thread_problems: Vec<Problem>,
+    /// The last report of the state machines on disk, and when the next one is due.
+    disks: DiskReport,
+    disks_due: Instant,
 }
 
+/// Asking each state machine on disk in each iteration would slow every command down with each further database.
+const DISKS_REFRESH: Duration = Duration::from_millis(100);
 // `last_seen` is only for people, so it may be this old.
 const MEMBERS_REFRESH: Duration = Duration::from_millis(500);
 
@@ -61,6 +67,8 @@ impl Publisher {
             last_leader: None,
             problems: ProblemLog::default(),
             thread_problems: Vec::new(),
+            disks: DiskReport::default(),
+            disks_due: Instant::ZERO,
         }
     }
 
@@ -127,7 +135,12 @@ impl Publisher {
         let mut added = self.thread_problems.clone();
         self.shared.memory.add_problem(&mut added);
         services.add_problems(now, &mut added);
-        self.shared.disks.add_to_status(&mut status, &mut added);
+        if now >= self.disks_due {
+            self.disks = self.shared.disks.report();
+            self.disks_due = now + DISKS_REFRESH;
+        }
+        added.extend_from_slice(&self.disks.problems);
+        status.receiving = self.disks.receiving.or(status.receiving);
         // A problem that is being replaced is listed twice for a moment.
         added.dedup();
         // Publish the commit index in every iteration, because it causes no new view.

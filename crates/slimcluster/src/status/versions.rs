@@ -7,6 +7,7 @@
 //! The core's `Versions` describes one machine as the log knows it: the version on each node, the variants of the
 //! commands that each node can read, and whether a command was ever applied to it (`is_used`).
 
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use slimcluster_core::NodeId;
@@ -86,17 +87,18 @@ pub(crate) struct KnownVersions {
     pub in_snapshot: Vec<Versions>,
     /// This node's version of each machine in the snapshot that it loaded at its start. That version may have written
     /// the snapshot.
-    saved: Vec<(String, u32)>,
+    saved: HashMap<String, u32>,
 }
 
 impl KnownVersions {
     /// Takes the versions from the applied log. Returns whether anything has changed.
     pub fn update(&mut self, machines: Vec<Versions>) -> bool {
+        let in_log: HashMap<&str, u32> =
+            self.in_log.iter().map(|(before, written)| (before.name.as_str(), before.in_force.max(*written))).collect();
         let with_written = |now: Versions| {
             // The version in force falls if a node goes back too late. The data of the higher version stays.
-            let before = self.in_log.iter().find(|(before, _)| before.name == now.name && now.is_used);
-            let written = before.map_or(0, |(before, written)| before.in_force.max(*written));
-            let saved = self.saved.iter().find(|(name, _)| *name == now.name).map_or(0, |(_, version)| *version);
+            let written = if now.is_used { in_log.get(now.name.as_str()).copied().unwrap_or(0) } else { 0 };
+            let saved = self.saved.get(&now.name).copied().unwrap_or(0);
             (now, written.max(saved))
         };
         let known: Vec<_> = machines.into_iter().map(with_written).collect();
@@ -140,7 +142,8 @@ impl KnownVersions {
     pub fn names_with(&self, variant: &str) -> Vec<String> {
         let has_it = |machine: &&Versions| machine.variants.iter().flat_map(|(_, all)| all).any(|it| it == variant);
         // Add the machines that only the snapshot knows.
-        let stored = self.in_snapshot.iter().filter(|machine| machine.is_used && self.of(&machine.name).is_none());
+        let in_log: HashSet<&String> = self.in_log.iter().map(|(machine, _)| &machine.name).collect();
+        let stored = self.in_snapshot.iter().filter(|machine| machine.is_used && !in_log.contains(&machine.name));
         self.in_log.iter().map(|(machine, _)| machine).chain(stored).filter(has_it).map(|it| it.name.clone()).collect()
     }
 

@@ -97,9 +97,16 @@ pub(super) fn row(replica: &Replica) -> Vec<u64> {
 /// The metrics must not wait for a disk, so this reads the last migration in the background.
 pub(super) async fn follow_migrations(replica: Arc<Replica>) {
     let mut seen = None;
+    let mut head = replica.watch_head();
     loop {
         sleep(MIGRATION_READ_EVERY).await;
+        head.mark_unchanged();
         let version = Connection::reader(Arc::clone(&replica.pages)).ok().and_then(|reader| reader.version());
+        if version.is_some() && version == seen {
+            // An idle database sets no timer. The replica keeps the sender, so this cannot fail.
+            let _ = head.changed().await;
+            continue;
+        }
         // A `Database` of release 0.1.2 keeps its data in another engine until it is converted.
         if version == seen || replica.wrapper().is_some_and(|wrapper| !wrapper.has_pages()) {
             continue;

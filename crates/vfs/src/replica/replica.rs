@@ -324,13 +324,17 @@ impl Replica {
     /// Shows in the health that a write was given up, because these nodes lack the database.
     pub fn report_refusal(&self, nodes: &[String]) {
         let text = format!("{} cannot read the commands of {:?}", nodes.join(", "), self.name());
-        // The problem lasts until `forget_old_refusal` drops this value.
+        // The problem lasts until `keep_recent_refusal` drops this value.
         let shown = self.cluster().show_problem(Problem::new(ProblemKind::OlderBuild, text));
         *lock(&self.last_refusal) = Some((shown, self.now()));
+        self.signals.refusal.notify_one();
     }
 
-    pub(super) fn forget_old_refusal(&self) {
-        lock(&self.last_refusal).take_if(|(_, at)| self.now().since(*at) >= REFUSAL_SHOWN_FOR);
+    /// Ends the health problem of an old refusal. Returns whether a recent one remains.
+    pub(super) fn keep_recent_refusal(&self) -> bool {
+        let mut last = lock(&self.last_refusal);
+        last.take_if(|(_, at)| self.now().since(*at) >= REFUSAL_SHOWN_FOR);
+        last.is_some()
     }
 
     /// Replaces a vague failure by its cause: nodes that lack the database, or a full disk. A writer itself sees only

@@ -20,6 +20,8 @@ pub(super) struct Signals {
     pub commands: Notify,
     /// Wakes the task that runs the checkpoints.
     pub checkpoint: Notify,
+    /// Wakes the task that ends the health problem of a refused write.
+    pub refusal: Notify,
     /// The last commit that readers see, for live feeds.
     pub head: watch::Sender<CommitId>,
     #[cfg(test)]
@@ -34,6 +36,7 @@ impl Signals {
             sender: OnceLock::new(),
             commands: Notify::new(),
             checkpoint: Notify::new(),
+            refusal: Notify::new(),
             head: Default::default(),
             #[cfg(test)]
             manual_clock: Default::default(),

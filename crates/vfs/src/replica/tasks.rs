@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster::metrics::ShownTable;
+use slimcluster::status::SqlWrites;
 use slimcluster::{ProblemKind, Status};
 use tokio::time::sleep;
 
@@ -30,7 +31,6 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     let tasks = [
         tokio::spawn(Sender::run(Arc::clone(&replica))),
         tokio::spawn(run_checkpoints(Arc::clone(&replica))),
-        tokio::spawn(report_refusals(Arc::clone(&replica))),
         tokio::spawn(follow_status(Arc::clone(&replica))),
         tokio::spawn(metrics::follow_migrations(Arc::clone(&replica))),
     ];
@@ -43,21 +43,20 @@ pub(super) async fn run(replica: Arc<Replica>, _shown: ShownTable) {
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
-/// Shows a health problem while this node refuses writes because it is slow.
-async fn report_refusals(replica: Arc<Replica>) {
-    loop {
-        sleep(REFUSALS_READ_EVERY).await;
-        // This ends another problem: that of a write which was refused because some nodes lack the database.
-        replica.forget_old_refusal();
-        let text = || format!("this slow node refuses writes to {:?}, so that the others stay quick", replica.name());
-        replica.report_problem(ProblemKind::SlowWriter, replica.pages.figures().is_refusing.then(text));
-    }
+/// Shows a health problem while this node refuses writes because it is slow. Returns whether any refusal is shown.
+fn report_refusals(replica: &Replica) -> bool {
+    // This is another problem: that of a write which was refused because some nodes lack the database.
+    let is_recent = replica.keep_recent_refusal();
+    let is_refusing = replica.pages.figures().is_refusing;
+    let text = || format!("this slow node refuses writes to {:?}, so that the others stay quick", replica.name());
+    replica.report_problem(ProblemKind::SlowWriter, is_refusing.then(text));
+    is_recent || is_refusing
 }
 
 /// Tells the writers which writes the node's health allows, when a leader is elected, and whether this node is the
 /// *home*: the leader to which the other nodes forward their writes. The home keeps the write token while it is idle.
 async fn follow_status(replica: Arc<Replica>) {
-    let mut status = replica.cluster().watch_status();
+    let mut status = replica.cluster().watch_status().without_machines();
     let mut are_forwarded = replica.requests.are_forwarded.subscribe();
     let mut term = None;
     loop {
@@ -68,7 +67,11 @@ async fn follow_status(replica: Arc<Replica>) {
             replica.pages.on_new_leader();
         }
         replica.pages.set_home(*are_forwarded.borrow_and_update() && leader.is_some_and(|leader| leader.is_self));
+        // A node may have a thousand databases, so a sound one sets no timer.
+        let may_refuse = report_refusals(&replica) || condition.sql_writes() != SqlWrites::All;
         tokio::select! {
+            () = sleep(REFUSALS_READ_EVERY), if may_refuse => {}
+            () = replica.signals.refusal.notified() => {}
             changed = status.changed() => if changed.is_none() { return },
             _ = are_forwarded.changed() => {}
         }

@@ -17,6 +17,7 @@ use crate::format::FORMAT_RAISED;
 use crate::group::state::{ASK_AGAIN_AFTER, State};
 use crate::machine::{BUILT_IN, MachineEntry, REGISTERS_WITHIN, SessionEntry};
 use crate::peers::message::ForwardOutcome;
+use crate::sorted::VecMap;
 use crate::{Instant, RunKind};
 
 /// An appended entry is usually applied within this time.
@@ -27,6 +28,8 @@ pub(crate) struct Registration {
     session: Option<SentEntry>,
     /// The entries about this build that the log still lacks.
     unannounced: Vec<(MachineEntry, Option<SentEntry>)>,
+    /// One of them announces the built-in state machine.
+    lacks_built_in: bool,
 }
 
 /// An entry that was sent to the present leader.
@@ -56,9 +59,17 @@ impl Registration {
     /// The state machine host has found that the log lacks these entries.
     pub(crate) fn on_unannounced(&mut self, entries: Vec<MachineEntry>) {
         let before = std::mem::take(&mut self.unannounced);
-        // An entry that was already sent keeps that state, so that it is not sent again at once.
-        let asked = |entry: &MachineEntry| before.iter().find(|(known, _)| known == entry)?.1;
-        self.unannounced = entries.into_iter().map(|entry| (entry.clone(), asked(&entry))).collect();
+        // Each state machine has at most one entry.
+        let before: VecMap<&str, _> = before.iter().map(|known| (known.0.name.as_str(), known)).collect();
+        self.lacks_built_in = entries.iter().any(is_built_in);
+        for entry in entries {
+            // An entry that was already sent keeps that state, so that it is not sent again at once.
+            let asked = match before.get(entry.name.as_str()) {
+                Some((known, asked)) if *known == entry => *asked,
+                _ => None,
+            };
+            self.unannounced.push((entry, asked));
+        }
     }
 
     pub(crate) fn on_session_opened(&mut self) {
@@ -123,8 +134,7 @@ impl Registration {
     /// lacks a state machine only when the application had time to attach it. The library's built-in state machine
     /// comes first: if the process then crashes, the other nodes do not wait for the state machines of its application.
     fn announces_from(&self, entry: &MachineEntry, state: &State) -> Option<Instant> {
-        let is_built_in = |entry: &MachineEntry| entry.name == BUILT_IN && entry.readable.is_some();
-        if !is_built_in(entry) && self.unannounced.iter().any(|(other, _)| is_built_in(other)) {
+        if self.lacks_built_in && !is_built_in(entry) {
             return None;
         }
         let caught_up_at = state.caught_up_at?;
@@ -135,4 +145,8 @@ impl Registration {
     fn all_sent(&mut self) -> impl Iterator<Item = &mut Option<SentEntry>> {
         self.unannounced.iter_mut().map(|(_, asked)| asked).chain([&mut self.session])
     }
+}
+
+fn is_built_in(entry: &MachineEntry) -> bool {
+    entry.name == BUILT_IN && entry.readable.is_some()
 }

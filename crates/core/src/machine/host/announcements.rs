@@ -11,7 +11,7 @@ use crate::machine::codec::CODEC_HUMAN_READABLE;
 use crate::machine::entry::MachineEntry;
 use crate::machine::outcome::Waiting;
 use crate::machine::readable::ReadableCommands;
-use crate::machine::replicated::BUILT_IN;
+use crate::machine::replicated::{BUILT_IN, MachineInfo};
 use crate::mutants::mutant;
 use crate::run::EntryRef;
 use crate::sorted::VecMap;
@@ -63,11 +63,11 @@ impl Host {
     /// Compares this build with its announcements in the log. Returns the entries that this node must still write.
     /// `agreed` gets the machines whose announcements are up to date.
     pub(super) fn compare_announcements(&self, agreed: &mut Vec<(String, MachineId)>) -> Vec<MachineEntry> {
-        let announced: VecMap<&str, (MachineId, &ReadableCommands)> = self
+        let announced: VecMap<&str, (MachineId, &ReadableCommands, &MachineInfo)> = self
             .replicated
             .machines
             .iter()
-            .filter_map(|(id, info)| Some((info.name.as_str(), (*id, info.build_of(self.owner)?))))
+            .filter_map(|(id, info)| Some((info.name.as_str(), (*id, info.build_of(self.owner)?, info))))
             .collect();
         // The first announcement in a log of release 0.1.0 also converts that log.
         let format = if self.replicated.format == LogFormat::Postcard { Some(FORMAT_CONVERTED) } else { None };
@@ -75,7 +75,7 @@ impl Host {
         let mut unannounced = Vec::new();
         for (name, (_, readable)) in self.registered.iter() {
             match announced.get(name.as_str()) {
-                Some((id, announced))
+                Some((id, announced, _))
                     if **announced == *readable
                         || mutant!(RollbackUnannounced) && announced.version > readable.version =>
                 {
@@ -93,15 +93,13 @@ impl Host {
         }
         // Withdraw the announcements of machines that this build no longer has. A machine whose state is in the
         // snapshot or on disk is not withdrawn, because the application may still register it.
-        let on_disk = self.replicated.last_on_disk_by_name();
-        let is_here = |name: &str| {
-            self.registered.contains_key(name)
-                || self.unregistered_states.contains_key(name)
-                || on_disk.iter().any(|(known, _)| known == name)
-        };
-        let gone = announced.keys().filter(|name| !is_here(name));
-        // An entry without readable commands withdraws the machine.
-        unannounced.extend(gone.map(|name| entry(name, None)));
+        for (name, (.., info)) in announced.iter() {
+            let is_stored = self.unregistered_states.contains_key(*name) || info.last_on_disk.is_some();
+            if !is_stored && !self.registered.contains_key(*name) {
+                // An entry without readable commands withdraws the machine.
+                unannounced.push(entry(name, None));
+            }
+        }
         unannounced
     }
 

@@ -7,11 +7,9 @@
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use slimcluster_core::io::Status;
 use slimcluster_core::{Durability, Index, NodeId};
 use slimcluster_wal::MachineFiles;
 
@@ -22,8 +20,6 @@ use crate::status::{Problem, Receiving};
 pub(crate) struct Disks {
     node: OnceLock<NodeContext>,
     threads: Mutex<Threads>,
-    /// Whether any machine is registered. The event loop checks this first, to avoid the lock in each iteration.
-    has_any: AtomicBool,
     /// Allows one export at a time. A machine offers only one image at a time, so two exports could deadlock: each
     /// would hold the image of one machine, and wait for that of the other.
     pub exporting: AssertUnwindSafe<tokio::sync::Mutex<()>>,
@@ -61,6 +57,13 @@ pub(crate) struct DiskHealth {
     pub machine_problems: Vec<Problem>,
 }
 
+/// The problems of all machines, and the progress of a transfer.
+#[derive(Default)]
+pub(in crate::driver) struct DiskReport {
+    pub problems: Vec<Problem>,
+    pub receiving: Option<Receiving>,
+}
+
 impl Disks {
     /// Runs once, when the storage is open. `folder` is the data directory, if the storage has one.
     pub(super) fn start(
@@ -91,7 +94,6 @@ impl Disks {
             thread.stop();
         }
         threads.by_name.insert(name.to_owned(), thread);
-        self.has_any.store(true, Ordering::Relaxed);
     }
 
     pub fn all(&self) -> BTreeMap<String, Arc<DiskThread>> {
@@ -109,16 +111,14 @@ impl Disks {
         self.threads().by_name.values().for_each(|thread| thread.backlog.on_durable(index));
     }
 
-    /// Adds the problems of all machines, and the progress of a transfer.
-    pub(in crate::driver) fn add_to_status(&self, status: &mut Status, problems: &mut Vec<Problem>) {
-        if !self.has_any.load(Ordering::Relaxed) {
-            return;
-        }
+    pub(in crate::driver) fn report(&self) -> DiskReport {
+        let mut all = DiskReport::default();
         for thread in self.threads().by_name.values() {
-            let (of_machine, receiving) = thread.report();
-            status.receiving = receiving.or(status.receiving);
-            problems.extend(of_machine);
+            let (problems, receiving) = thread.report();
+            all.problems.extend(problems);
+            all.receiving = receiving.or(all.receiving);
         }
+        all
     }
 
     /// Tells all threads to end.

@@ -21,6 +21,7 @@ mod wakers;
 mod workers;
 
 pub(crate) use disk_thread::{Availability, DiskThread};
+pub(super) use disks::DiskReport;
 pub(crate) use disks::Disks;
 pub(crate) use traced::Traced;
 pub(crate) use wakers::Wakers;
