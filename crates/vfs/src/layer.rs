@@ -21,6 +21,8 @@ use crate::address::Reads;
 use crate::replica::Replica;
 use crate::{Cause, DatabaseFile, Failure};
 
+/// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
+const LOG_TARGET: &str = "slimcluster_vfs::layer";
 /// A node with this tag accepts forwarded writes. During the deployment that adds the layer, the leader may lack it.
 const TAG_NAME: &str = "slimcluster.sql";
 const TAG_VALUE: &str = "layer";
@@ -106,7 +108,12 @@ impl Confirm {
 fn forwarding(replica: &Replica) -> DelegateToLeader {
     let cluster = replica.cluster().clone();
     if let Err(error) = cluster.tag(TAG_NAME, TAG_VALUE) {
-        log!(WARN, node = cluster.node_name(), "other nodes will not forward their writes to this one: {error}");
+        log!(
+            target: LOG_TARGET,
+            WARN,
+            node = cluster.node_name(),
+            "other nodes will not forward their writes to this one: {error}"
+        );
     }
     // From now on, this node keeps the write token while it leads, even when it is idle.
     replica.requests.are_forwarded.send_replace(true);

@@ -17,6 +17,8 @@ use tokio::time::sleep;
 use crate::replica::Replica;
 use crate::{Cause, DatabaseFile, Error, Failure, transfer};
 
+/// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
+const LOG_TARGET: &str = "slimcluster_vfs::optional_import";
 const ASK_EVERY: Duration = Duration::from_millis(100);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(3);
@@ -59,7 +61,14 @@ impl DatabaseFile {
                 () = all_lack_file(replica) => {
                     let node = replica.cluster().node_name();
                     let file = std::path::absolute(file).map_err(transfer::at(file))?;
-                    log!(WARN, node, "no node has {}, so the database {:?} begins empty", file.display(), self.name());
+                    log!(
+                        target: LOG_TARGET,
+                        WARN,
+                        node,
+                        "no node has {}, so the database {:?} begins empty",
+                        file.display(),
+                        self.name()
+                    );
                 }
             }
             Ok(false)

@@ -18,6 +18,8 @@ use crate::ffi::{Handle, SqliteError};
 use crate::replica::{Replica, lock};
 use crate::transfer;
 
+/// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
+const LOG_TARGET: &str = "slimcluster_vfs::source";
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Lists the schema without the tables of statistics. `ANALYZE` writes those, also when a program only opens and closes
 /// its file.
@@ -100,6 +102,7 @@ pub(crate) fn remember(replica: &Replica, digest: &Result<String, SqliteError>, 
     if let Err(reason) = stored {
         let node = replica.cluster().node_name();
         log!(
+            target: LOG_TARGET,
             WARN,
             node,
             "no digest of the file for {:?} was stored, so a change after its import may go unreported: {reason}",
@@ -142,12 +145,13 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut checked: Option<FileSt
                     let (file, name) = (file.display(), replica.name());
                     let text =
                         format!("{file} is ignored, although it differs from the file that {name:?} has imported");
-                    log!(WARN, node, "{text}. {REMEDY}");
+                    log!(target: LOG_TARGET, WARN, node, "{text}. {REMEDY}");
                     shown = Some(cluster.show_problem(Problem::custom("import_differs", text, REMEDY)));
                 }
                 // The file was moved away while it was being read.
                 Err(_) if stamp_of(replica, file).await.is_none() => return,
                 Err(error) => log!(
+                    target: LOG_TARGET,
                     WARN,
                     node,
                     "the import file is ignored, and cannot be compared with the imported data: {error}"

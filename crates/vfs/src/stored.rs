@@ -11,6 +11,8 @@ use crate::boxed::SyncBoxFuture;
 use crate::replica::{Background, Machine, Replica};
 use crate::{Error, Options, address};
 
+/// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
+const LOG_TARGET: &str = "slimcluster_vfs::stored";
 /// The log lists the kinds of commands (*variants*) of each state machine, and all databases have `VARIANT`. A
 /// `Database` of `slimcluster-sqlite` also has this one, and only that crate can attach it.
 const VARIANT_OF_DATABASE: &str = "sql";
@@ -98,6 +100,7 @@ async fn attach_new_databases(cluster: Cluster) {
                 && failed.insert(name.clone())
             {
                 log!(
+                    target: LOG_TARGET,
                     WARN,
                     node = cluster.node_name(),
                     "attach_stored cannot attach {name:?}, and tries again: {error}"
@@ -116,7 +119,12 @@ async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Re
     // The warning comes once, with the first database beyond the limit.
     if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
         let remedy = "let tenants share a database, or use several clusters";
-        log!(WARN, node = cluster.node_name(), "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}");
+        log!(
+            target: LOG_TARGET,
+            WARN,
+            node = cluster.node_name(),
+            "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}"
+        );
     }
     Ok(replica)
 }

@@ -23,6 +23,8 @@ use crate::ffi::{Handle, SqliteError};
 use crate::replica::Replica;
 use crate::{Error, Failure, source};
 
+/// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
+const LOG_TARGET: &str = "slimcluster_vfs::transfer";
 const MAGIC: &[u8] = b"SQLite format 3\0";
 /// The files beside a database that belong to its content.
 const COMPANIONS: [&str; 2] = ["-wal", "-journal"];
@@ -50,7 +52,13 @@ pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
     }
     match copy_in(replica, path) {
         Ok(()) => {
-            log!(INFO, node = replica.cluster().node_name(), "{} is imported: you may move it away", path.display());
+            log!(
+                target: LOG_TARGET,
+                INFO,
+                node = replica.cluster().node_name(),
+                "{} is imported: you may move it away",
+                path.display()
+            );
             Ok(true)
         }
         // The copy also fails if another node's import came first. That is no error.
@@ -69,7 +77,13 @@ fn import_lock(replica: &Replica) -> Lock {
 /// needs the others for a majority, so they must not end with an error.
 fn arrives_from_elsewhere(replica: &Replica, path: &Path) -> Result<bool, Error> {
     let node = replica.cluster().node_name();
-    log!(INFO, node, "{} does not exist here, so this node waits for the import of another one", path.display());
+    log!(
+        target: LOG_TARGET,
+        INFO,
+        node,
+        "{} does not exist here, so this node waits for the import of another one",
+        path.display()
+    );
     let lock = import_lock(replica);
     let mut seen = replica.now();
     while replica.now().since(seen) < OTHERS_BEGIN_WITHIN && !replica.pages.is_imported() {
@@ -204,7 +218,12 @@ fn open_checked(path: &Path, flags: i32) -> Result<Handle, SqliteError> {
         Ok(_) => Ok(source),
         // The schema needs a function or a module that only the program's own connections have.
         Err(error @ SqliteError { code: SQLITE_ERROR, .. }) => {
-            log!(WARN, "{} cannot be checked, so run `PRAGMA integrity_check` yourself: {error}", path.display());
+            log!(
+                target: LOG_TARGET,
+                WARN,
+                "{} cannot be checked, so run `PRAGMA integrity_check` yourself: {error}",
+                path.display()
+            );
             Ok(source)
         }
         Err(error) => Err(error),

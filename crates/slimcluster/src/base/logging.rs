@@ -26,17 +26,23 @@ use tracing::{Dispatch, Level, Span, dispatcher};
 /// slimcluster::log!(WARN, customer, limit = 100, "a payment of {cents} cents is refused");
 /// ```
 ///
-/// The level comes first. Each field is copied with `to_owned`, and the message is formatted at once.
+/// The level comes first, after an optional `target: "name",`. Each field is copied with `to_owned`, and the message is
+/// formatted at once.
 #[macro_export]
 macro_rules! log {
-    ($level:ident, $($field:ident $(= $value:expr)?,)* $format:literal $($arguments:tt)*) => {{
+    (target: $target:expr, $level:ident, $($field:ident $(= $value:expr)?,)* $format:literal $($arguments:tt)*) => {{
         let text = ::std::format!($format $($arguments)*);
         $(let $field = { $(let $field = &$value;)? $field.to_owned().to_owned() };)*
         $crate::logging::defer(
             ::tracing::Level::$level,
-            ::std::boxed::Box::new(move || ::tracing::event!(::tracing::Level::$level, $($field,)* "{text}")),
+            ::std::boxed::Box::new(move || {
+                ::tracing::event!(target: $target, ::tracing::Level::$level, $($field,)* "{text}")
+            }),
         )
     }};
+    ($level:ident, $($rest:tt)*) => {
+        $crate::log!(target: ::std::module_path!(), $level, $($rest)*)
+    };
 }
 
 /// Lets the thread for logs call `emit`, in the present span. [`log!`](crate::log!) expands to this.
