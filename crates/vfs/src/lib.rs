@@ -47,44 +47,25 @@ mod differences {}
 //
 // A *driver* is the program's SQLite library. A *replica* is one database on one node. A node *catches up* by applying
 // the log as far as a read requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
-mod address;
-mod boxed;
-mod cache;
-mod commits;
-mod confirm;
-mod database_file;
+mod base;
 #[doc(hidden)]
 pub mod direct;
-mod error;
-mod failure;
-mod feed;
 #[allow(unsafe_code)]
 mod ffi;
+mod handle;
 #[cfg(test)]
 mod interleavings;
-#[cfg(feature = "http")]
-mod layer;
 mod mutants;
-mod optional_import;
-mod options;
 mod os;
 mod replica;
 mod session;
 mod shell;
-mod source;
-mod sqlx;
-mod stored;
 mod transfer;
 
-pub use cache::Cache;
-pub use commits::Commits;
-pub use database_file::{DatabaseFile, attach};
-pub use error::Error;
 #[cfg(feature = "http")]
-pub use error::http_status;
-pub use failure::{Cause, Failure};
+pub use base::http_status;
+pub use base::{Cause, Error, Failure, Options};
+pub use handle::{Cache, Commits, DatabaseFile, attach, attach_stored};
 #[cfg(feature = "http")]
-pub use layer::{Confirm, ConfirmService};
-pub use options::Options;
+pub use handle::{Confirm, ConfirmService};
 pub use session::schema_may_have_changed;
-pub use stored::attach_stored;

@@ -11,7 +11,7 @@ use std::path::Path;
 use libsqlite3_sys::SQLITE_IOERR;
 
 use super::hooks::Hooks;
-use crate::address;
+use crate::base::address;
 use crate::os::path_from_sqlite;
 use crate::session::Statement;
 use crate::{Cause, Failure};

@@ -14,7 +14,7 @@ use slimcluster::log;
 
 use super::file::{Content, File};
 use super::{direct, hooks, memory, two_files, veto, wal_answers};
-use crate::address::{self, Reads};
+use crate::base::address::{self, Reads};
 use crate::os::SYSTEM_VFS;
 use crate::session::{Journal, Purpose, Session, defer_sleep, temporary};
 use crate::{Cause, Error, Failure};
@@ -141,7 +141,7 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
         return Err(Failure::new(Cause::Refused, reason));
     }
     let purpose = match flags & SQLITE_OPEN_READONLY {
-        // Only `vfs/src/transfer.rs` sets this parameter, to copy a file into the empty database.
+        // Only `transfer/copy.rs` sets this parameter, to copy a file into the empty database.
         0 if is_set(c"import") => Purpose::Import,
         0 => Purpose::ReadWrite,
         _ => Purpose::ReadOnly,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use slimcluster::{Cluster, log};
 use tempfile::TempDir;
 
-use crate::address::{self, NO_FOLDER};
+use crate::base::address::{self, NO_FOLDER};
 
 /// The database's real files have their own folder, which a repair or a restore replaces. This one stays.
 const NAME: &str = "files";

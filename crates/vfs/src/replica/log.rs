@@ -15,7 +15,7 @@ use slimcluster::{Cluster, CommandId, ProblemKind, ReadError, SubmitError};
 use slimcluster_pages::{Command, PageError, VARIANT};
 
 use super::lock;
-use crate::address::Reads;
+use crate::base::address::Reads;
 
 type Outcome<'a, E> = Pin<Box<dyn Future<Output = Result<(), E>> + Send + 'a>>;
 #[cfg(feature = "http")]

@@ -10,7 +10,7 @@
 //! requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
 //!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
-//! (lets the queries of one request share a round trip, for `vfs/src/layer.rs`), `outages` (the failures that a request
+//! (lets the queries of one request share a round trip, for `handle/layer.rs`), `outages` (the failures that a request
 //! must not hide), `folder`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;

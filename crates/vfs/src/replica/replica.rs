@@ -27,9 +27,9 @@ use super::outages::Outages;
 use super::requests::Requests;
 use super::signals::Signals;
 use super::tasks;
-use crate::address::{self, Reads};
+use crate::base::address::{self, Reads};
 use crate::direct::Wrapper;
-use crate::feed::Feeds;
+use crate::handle::Feeds;
 use crate::session::{Migrations, Schemas, WritePredictor};
 use crate::{Cause, Error, Failure, Options};
 

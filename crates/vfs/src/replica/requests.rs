@@ -17,7 +17,7 @@ use slimcluster_pages::{Instant, PageError};
 use tokio::sync::watch;
 
 use super::{Replica, lock};
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::{Cause, Failure};
 
 /// A statement outside all requests lags by at most this time, even beside an endless request.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use slimcluster_pages::{Command, Instant};
 
 use super::Replica;
-use crate::address::Reads;
+use crate::base::address::Reads;
 
 /// Tells whether a waiting thread has been woken.
 pub(crate) type IsWoken = Box<dyn Fn() -> bool + Send>;

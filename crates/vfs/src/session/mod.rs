@@ -51,7 +51,7 @@
 //! | No writer reads a pending change of the schema | a lost schema stays cached | `writing` |
 //!
 //! The early commit of `RETURNING` is best effort: `ffi/early_commit.rs` has its conditions. Without it, the statement
-//! commits after its last row. `vfs/src/confirm.rs` covers a transaction that has read a pending commit, and then rolls
+//! commits after its last row. `handle/confirm.rs` covers a transaction that has read a pending commit, and then rolls
 //! back.
 //!
 //! Reading order: `session`, `writing`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::schema_watch;
 use super::statement::Statement;
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::ffi::Handle;
 use crate::replica::{Replica, lock};
 use crate::{Cause, Failure};

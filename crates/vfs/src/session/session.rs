@@ -21,7 +21,7 @@ use super::statement::{Statement, StatementKind};
 use super::write_predictor::Prediction;
 use super::writing::WriteState;
 use super::{busy_handler, temporary};
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::replica::{Replica, block_on};
 use crate::{Cause, Failure};
 

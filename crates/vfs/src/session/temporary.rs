@@ -16,7 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
 
 use super::journal::Journal;
-use crate::address;
+use crate::base::address;
 use crate::replica::Replica;
 
 thread_local! {

@@ -10,7 +10,7 @@ use libsqlite3_sys::{SQLITE_OPEN_READONLY, SQLITE_OPEN_READWRITE, SQLITE_OPEN_UR
 use tokio::sync::{Semaphore, oneshot};
 
 use super::script::Mode;
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::ffi::{Handle, SqliteError};
 use crate::replica::{Replica, lock};
 

@@ -20,7 +20,7 @@ use super::script::{Mode, Request};
 use super::steps::{RequestOptions, Steps};
 use super::tally::Tally;
 use super::{output, table};
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::replica::Replica;
 use crate::session::Journal;
 use crate::{Cause, Error, transfer};

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use slimcluster::Cluster;
 use slimcluster::discovery::BoxFuture;
 
-use crate::address::Reads;
-use crate::boxed::SyncBoxFuture;
+use crate::base::address::Reads;
+use crate::base::boxed::SyncBoxFuture;
 use crate::replica::Replica;
 use crate::session::{ExplicitLockGuard, Migrations};
-use crate::{Error, Failure, Options, source, transfer};
+use crate::transfer::{self, source};
+use crate::{Error, Failure, Options};
 
 tokio::task_local! {
     /// The databases whose calls of [`DatabaseFile::migrate`] are around the present code.

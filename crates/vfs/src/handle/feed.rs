@@ -11,7 +11,7 @@ use slimcluster::discovery::BoxFuture;
 use slimcluster_pages::Instant;
 use tokio::time::Sleep;
 
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::replica::{Replica, lock};
 use crate::{Commits, DatabaseFile};
 

@@ -6,7 +6,8 @@ use slimcluster::Cluster;
 use slimcluster::settings::{self, Variable};
 use slimcluster_pages::Limits;
 
-use crate::{DatabaseFile, Error, stored};
+use crate::handle::stored;
+use crate::{DatabaseFile, Error};
 
 const HOLD_MIN: Duration = Duration::from_millis(100);
 const TRANSACTION_BYTES_MIN: u64 = 64 << 10;

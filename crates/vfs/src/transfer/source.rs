@@ -14,9 +14,9 @@ use slimcluster::{Problem, WriteError, log};
 use tokio::time::sleep;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
+use super::copy;
 use crate::ffi::{Handle, SqliteError};
 use crate::replica::{Replica, lock};
-use crate::transfer;
 
 /// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
 const LOG_TARGET: &str = "slimcluster_vfs::source";
@@ -39,7 +39,7 @@ impl FileStamp {
     pub fn of(file: &Path) -> Option<FileStamp> {
         let real = file.canonicalize().ok()?;
         // A reader may leave an empty `-wal` behind.
-        let facts = |suffix| transfer::with_suffix(&real, suffix).metadata().ok().filter(|facts| facts.len() > 0);
+        let facts = |suffix| copy::with_suffix(&real, suffix).metadata().ok().filter(|facts| facts.len() > 0);
         Some(FileStamp(["", "-wal"].map(|suffix| facts(suffix).and_then(|it| Some((it.len(), it.modified().ok()?))))))
     }
 }
@@ -139,7 +139,7 @@ async fn compare(replica: &Arc<Replica>, file: &Path, mut checked: Option<FileSt
             // Without a stored digest, there is nothing to compare with.
             let Some(imported) = entry else { return };
             let (own, path) = (Arc::clone(replica), file.to_owned());
-            match replica.background.run_blocking(move || transfer::digest_of(own.cluster(), &path)).await.flatten() {
+            match replica.background.run_blocking(move || copy::digest_of(own.cluster(), &path)).await.flatten() {
                 Ok(digest) if digest.as_bytes() == &imported.value[..] => {}
                 Ok(_) => {
                     let (file, name) = (file.display(), replica.name());

@@ -7,9 +7,10 @@ use slimcluster::{Cluster, ReplicateError, log};
 use slimcluster_pages::VARIANT;
 use tokio::sync::Mutex;
 
-use crate::boxed::SyncBoxFuture;
+use crate::base::address;
+use crate::base::boxed::SyncBoxFuture;
 use crate::replica::{Background, Machine, Replica};
-use crate::{Error, Options, address};
+use crate::{Error, Options};
 
 /// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
 const LOG_TARGET: &str = "slimcluster_vfs::stored";

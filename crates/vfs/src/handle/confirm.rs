@@ -5,7 +5,7 @@
 //! has its rows and errors, such as a duplicate key of a row that will never exist. Making each transaction wait for
 //! the earlier commits would cost a round trip per commit. So only the answer waits.
 
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::{DatabaseFile, Failure};
 
 impl DatabaseFile {

@@ -18,10 +18,11 @@ use slimcluster::{Cluster, Lock, log};
 use slimcluster_pages::ScratchFolder;
 use tempfile::NamedTempFile;
 
-use crate::address::Reads;
+use super::source;
+use crate::base::address::Reads;
 use crate::ffi::{Handle, SqliteError};
 use crate::replica::Replica;
-use crate::{Error, Failure, source};
+use crate::{Error, Failure};
 
 /// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
 const LOG_TARGET: &str = "slimcluster_vfs::transfer";

@@ -17,7 +17,7 @@ use slimcluster::http::DelegateToLeader;
 use slimcluster::{Cluster, Member, log};
 use tower::{Layer, Service};
 
-use crate::address::Reads;
+use crate::base::address::Reads;
 use crate::replica::Replica;
 use crate::{Cause, DatabaseFile, Failure};
 

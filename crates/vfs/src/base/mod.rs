@@ -1,0 +1,15 @@
+//! The types that all layers use: errors, addresses and settings.
+//!
+//! Reading order: `failure` (of a statement), `error` (of this crate's own calls), `address`, `options`, `boxed`.
+
+pub(crate) mod address;
+pub(crate) mod boxed;
+mod error;
+mod failure;
+mod options;
+
+pub use error::Error;
+#[cfg(feature = "http")]
+pub use error::http_status;
+pub use failure::{Cause, Failure};
+pub use options::Options;

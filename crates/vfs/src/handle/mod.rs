@@ -1,0 +1,23 @@
+//! [`DatabaseFile`], the program's handle of a database, with its middleware. Most files add a group of its methods.
+//!
+//! Reading order: `database_file`, `stored` (attaches databases), `optional_import`, `confirm` (delays an answer),
+//! `layer` (does so for each HTTP request), `commits`, `cache`, `feed`, `sqlx`.
+
+mod cache;
+mod commits;
+mod confirm;
+mod database_file;
+mod feed;
+#[cfg(feature = "http")]
+mod layer;
+mod optional_import;
+mod sqlx;
+pub(crate) mod stored;
+
+pub use cache::Cache;
+pub use commits::Commits;
+pub use database_file::{DatabaseFile, attach};
+pub(crate) use feed::Feeds;
+#[cfg(feature = "http")]
+pub use layer::{Confirm, ConfirmService};
+pub use stored::attach_stored;
