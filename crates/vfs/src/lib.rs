@@ -40,10 +40,22 @@ mod feeds {}
 #[doc = include_str!("../differences.md")]
 mod differences {}
 
+// The layers, from the bottom. Each module imports only those before it. `xtask/src/layers.rs` checks that, and names
+// each exception with its reason.
+//
+// os mutants      all that asks the operating system; deliberate bugs for the tests
+// base/           errors, addresses and settings
+// replica/        one database on one node: connects `slimcluster-pages` to the log
+// session/        the files of one connection, in safe code
+// ffi/            SQLite's C interface, with all unsafe code
+// transfer/       import and export
+// handle/         `DatabaseFile`, with its middleware, caches and feeds
+// shell/          answers `slimcluster sql`
+// direct          all that this crate shares with `slimcluster-sqlite`
+// interleavings/  a test of real SQLite in random orders of events
+//
 // A call of SQLite goes through `ffi` to a `session`, and from there to `slimcluster-pages`, which has the decisions
-// that safety rests on. `session/mod.rs` follows a commit along that path, also through a failover. `replica` connects
-// that crate to the node, and `shell` answers `slimcluster sql`. `direct` has everything that this crate shares with
-// `slimcluster-sqlite`.
+// that safety rests on. `session/mod.rs` follows a commit along that path, also through a failover.
 //
 // A *driver* is the program's SQLite library. A *replica* is one database on one node. A node *catches up* by applying
 // the log as far as a read requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.

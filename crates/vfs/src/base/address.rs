@@ -1,19 +1,16 @@
-//! Addresses: the paths and URIs by which a driver opens a replicated database, and the registry behind them.
+//! Addresses: the paths and URIs by which a driver opens a replicated database.
 //!
 //! An address looks like `file:/data/files/shop.slimcluster-db?vfs=slimcluster`. No such file exists. The VFS
-//! recognizes the folder and the extension, and looks the id `shop` up among the databases of this process. A *shared*
+//! recognizes the folder and the extension, and looks the id `shop` up in `replica/registry.rs`. A *shared*
 //! database is a replicated one, unlike a *local* file that the same connection may attach.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ffi::{CStr, OsStr, OsString};
 use std::path::{Path, PathBuf, is_separator};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
 
-use slimcluster::Cluster;
-
-use crate::replica::{Replica, lock};
-use crate::{Cause, Failure};
+use super::lock;
 
 /// Other files in the folder of a shared database belong to the program.
 const EXTENSION: &str = ".slimcluster-db";
@@ -21,9 +18,6 @@ const EXTENSION: &str = ".slimcluster-db";
 /// directory exists. Programs of release 0.1.4 may have stored an address with it, without the extension.
 pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 
-/// The databases by their ids. An id is never used again, so that the pool of a stopped node cannot reach the database
-/// of another one.
-static REPLICAS: Mutex<BTreeMap<String, Weak<Replica>>> = Mutex::new(BTreeMap::new());
 /// The folders that appear in addresses, in their [`plain`] spelling. A file with the same name in any other folder is
 /// local, such as a backup.
 static FOLDERS: Mutex<BTreeSet<OsString>> = Mutex::new(BTreeSet::new());
@@ -49,17 +43,6 @@ impl Reads {
             Reads::PerRequest => c"slimcluster-per-request",
         }
     }
-}
-
-/// Gives a replica, one database on one node, its id. That is its name, with a number if another node of this process
-/// had the name before.
-pub(crate) fn register(name: &str, replica: impl FnOnce(String) -> Replica) -> Arc<Replica> {
-    let mut replicas = lock(&REPLICAS);
-    // No entry is ever removed, so the size of the map is a new number each time.
-    let id = if replicas.contains_key(name) { format!("{name}.{}", replicas.len()) } else { name.to_owned() };
-    let replica = Arc::new(replica(id.clone()));
-    replicas.insert(id, Arc::downgrade(&replica));
-    replica
 }
 
 pub(crate) fn register_folder(folder: &Path) {
@@ -106,17 +89,6 @@ fn plain(path: &Path) -> PathBuf {
     path.components().collect()
 }
 
-/// The databases of a running node.
-pub(crate) fn of_node(node: &Cluster) -> Vec<Arc<Replica>> {
-    running().into_iter().filter(|replica| replica.cluster().node_id() == node.node_id()).collect()
-}
-
-pub(crate) fn running() -> Vec<Arc<Replica>> {
-    let mut all: Vec<_> = lock(&REPLICAS).values().filter_map(Weak::upgrade).collect();
-    all.retain(|replica| !replica.cluster().is_stopped());
-    all
-}
-
 /// Gives each connection its own spelling of the path. Returns `None` for other files.
 ///
 /// With `cache=shared`, connections to an equal path would share their locks, and so read outdated versions. The path
@@ -136,14 +108,10 @@ pub(crate) fn unique(path: &str) -> Option<String> {
     Some(format!("{}/{spelling}{}", plain.parent()?.display(), plain.file_name()?.display()))
 }
 
-/// The database that a path or an id names.
-pub(crate) fn find(path: &str) -> Result<Arc<Replica>, Failure> {
-    let id = split(path).and_then(|(main, _)| main.rsplit(is_separator).next()?.strip_suffix(EXTENSION));
-    let path = id.unwrap_or(path);
-    let stopped = || Failure::new(Cause::Unavailable, format!("the node of {path:?} has stopped"));
-    let remedy = "after slimcluster_vfs::attach, give url() to sqlx and sea-orm, and uri() to diesel and rusqlite";
-    let unknown = || Failure::new(Cause::Refused, format!("{path:?} is no attached database: {remedy}"));
-    lock(&REPLICAS).get(path).ok_or_else(unknown)?.upgrade().ok_or_else(stopped)
+/// The id of the shared database that this path, or that of a journal, names.
+pub(crate) fn id_in(path: &str) -> Option<&str> {
+    let (main, _) = split(path)?;
+    main.rsplit(is_separator).next()?.strip_suffix(EXTENSION)
 }
 
 #[cfg(test)]

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use slimcluster::Cluster;
 use slimcluster::settings::{self, Variable};
 use slimcluster_pages::Limits;
 
-use crate::handle::stored;
-use crate::{DatabaseFile, Error};
+use crate::Error;
 
-const HOLD_MIN: Duration = Duration::from_millis(100);
 const TRANSACTION_BYTES_MIN: u64 = 64 << 10;
 const TRANSACTION_BYTES: Variable<u64> =
     Variable::new("SLIMCLUSTER_SQL_TRANSACTION_BYTES", "The data that one transaction may change.", settings::bytes);
@@ -56,9 +53,10 @@ impl Options {
 
     /// Whether a writer begins while earlier commits of this node are still on their way. This is the default.
     ///
-    /// Such a writer may read rows that are lost a moment later. It then cannot commit. [`DatabaseFile::confirm`] holds
-    /// the answers that rest on such reads. Switch this off if your program acts on them in another way before its
-    /// commit. Each commit then needs its own round trip to a majority.
+    /// Such a writer may read rows that are lost a moment later. It then cannot commit.
+    /// [`DatabaseFile::confirm`](crate::DatabaseFile::confirm) holds the answers that rest on such reads. Switch this
+    /// off if your program acts on them in another way before its commit. Each commit then needs its own round trip to
+    /// a majority.
     #[must_use]
     pub fn pipelined(mut self, is_pipelined: bool) -> Self {
         self.is_pipelined = is_pipelined;
@@ -75,18 +73,6 @@ impl Options {
     pub fn stable_query_plans(mut self, is_stable: bool) -> Self {
         self.has_stable_plans = is_stable;
         self
-    }
-
-    /// Like [`attach`](crate::attach), with these settings.
-    ///
-    /// # Errors
-    /// Like [`attach`](crate::attach), or a setting is out of its range.
-    pub async fn attach(self, cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error> {
-        let hold_max = self.hold_max;
-        if hold_max < HOLD_MIN {
-            return Err(Error::Setting(format!("hold_max is {hold_max:?}: give it at least {HOLD_MIN:?}")));
-        }
-        Ok(DatabaseFile::new(cluster, stored::attach_or_find(cluster, name, self).await?))
     }
 
     /// Only `transaction_bytes_max` can be set. The other limits keep their defaults.

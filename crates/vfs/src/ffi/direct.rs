@@ -10,14 +10,16 @@ use libsqlite3_sys::*;
 
 use super::file::{Content, File};
 use super::vfs::put_path;
-use crate::direct::{DirectFile, VFS};
+use crate::session::DirectFile;
 
+/// The VFS of direct connections.
+pub const DIRECT_VFS: &CStr = c"slimcluster-direct";
 /// 1970 in SQLite's time: milliseconds of the Julian day. A `WallTime` counts microseconds from then.
 const EPOCH: i64 = 210_866_760_000_000;
 
 pub(super) fn vfs(base: sqlite3_vfs) -> sqlite3_vfs {
     sqlite3_vfs {
-        zName: VFS.as_ptr(),
+        zName: DIRECT_VFS.as_ptr(),
         xOpen: Some(open),
         xDelete: Some(delete),
         xAccess: Some(access),

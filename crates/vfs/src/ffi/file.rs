@@ -23,10 +23,9 @@ use slimcluster::log;
 use super::hooks::Hooks;
 use super::owner::{LockRequester, Owner};
 use super::{pragmas, two_files};
-use crate::direct::DirectFile;
 use crate::mutants::mutant;
 use crate::replica::Replica;
-use crate::session::{Journal, Session, temporary};
+use crate::session::{DirectFile, Journal, Session, temporary};
 use crate::{Cause, Failure};
 
 const ATTACHED: &str = "a local database cannot attach a shared one: open the shared one, and attach the local one";

@@ -36,8 +36,8 @@ use super::owner::{describe, running};
 use super::private_fields::has_violated_constraint;
 use super::veto::{self, Veto};
 use super::vfs::is_ours;
+use crate::base::lock;
 use crate::mutants::mutant;
-use crate::replica::lock;
 use crate::session::{Session, TransactionTracker, WAIT_MIN, temporary};
 
 // `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.

@@ -58,6 +58,7 @@ mod veto;
 mod vfs;
 mod wal_answers;
 
+pub use direct::DIRECT_VFS;
 pub(crate) use handle::{Handle, SqliteError};
 pub use memory::{count_memory, memory_used, set_room};
 pub use operator::RawConnection;

@@ -16,6 +16,7 @@ use super::file::{Content, File};
 use super::{direct, hooks, memory, two_files, veto, wal_answers};
 use crate::base::address::{self, Reads};
 use crate::os::SYSTEM_VFS;
+use crate::replica::registry;
 use crate::session::{Journal, Purpose, Session, defer_sleep, temporary};
 use crate::{Cause, Error, Failure};
 
@@ -135,7 +136,7 @@ unsafe extern "C" fn open(
 }
 
 fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) -> bool) -> Result<Content, Failure> {
-    let replica = address::find(path)?;
+    let replica = registry::find(path)?;
     if is_set(c"immutable") || is_set(c"nolock") {
         let reason = "with immutable or nolock, SQLite misses the commits of other nodes: leave them out";
         return Err(Failure::new(Cause::Refused, reason));
@@ -152,7 +153,7 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
 }
 
 fn open_journal(path: &str) -> Result<Content, Failure> {
-    let replica = address::find(path)?;
+    let replica = registry::find(path)?;
     match two_files::main_path(path) {
         Some(main) => Ok(Content::SuperJournal(replica, main.to_owned())),
         None if path.ends_with("-journal") => Ok(Content::Journal(Journal::new(replica))),
@@ -162,7 +163,7 @@ fn open_journal(path: &str) -> Result<Content, Failure> {
 
 /// Logs why a file cannot be opened, and returns the code for SQLite.
 fn refuse(path: &str, failure: Failure) -> c_int {
-    match address::find(path) {
+    match registry::find(path) {
         Ok(replica) => replica.record_failure(&failure),
         Err(_) => log!(WARN, "a statement fails: {failure}"),
     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use slimcluster_pages::CommitId;
 
 use crate::DatabaseFile;
-use crate::replica::lock;
+use crate::base::lock;
 
 /// Values from queries, from [`DatabaseFile::cache`]. Clones share them, and keep the node running.
 #[derive(Clone)]

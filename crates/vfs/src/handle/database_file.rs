@@ -3,16 +3,20 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use slimcluster::Cluster;
 use slimcluster::discovery::BoxFuture;
 
+use super::stored;
 use crate::base::address::Reads;
 use crate::base::boxed::SyncBoxFuture;
 use crate::replica::Replica;
 use crate::session::{ExplicitLockGuard, Migrations};
 use crate::transfer::{self, source};
 use crate::{Error, Failure, Options};
+
+const HOLD_MIN: Duration = Duration::from_millis(100);
 
 tokio::task_local! {
     /// The databases whose calls of [`DatabaseFile::migrate`] are around the present code.
@@ -30,6 +34,20 @@ tokio::task_local! {
 /// `-` and `_`.
 pub async fn attach(cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error> {
     Options::default().attach(cluster, name).await
+}
+
+impl Options {
+    /// Like [`attach`], with these settings.
+    ///
+    /// # Errors
+    /// Like [`attach`], or a setting is out of its range.
+    pub async fn attach(self, cluster: &Cluster, name: &str) -> Result<DatabaseFile, Error> {
+        let hold_max = self.hold_max;
+        if hold_max < HOLD_MIN {
+            return Err(Error::Setting(format!("hold_max is {hold_max:?}: give it at least {HOLD_MIN:?}")));
+        }
+        Ok(DatabaseFile::new(cluster, stored::attach_or_find(cluster, name, self).await?))
+    }
 }
 
 /// A SQLite file that all nodes share. Clones are cheap, and keep the node running, like a [`Cluster`].

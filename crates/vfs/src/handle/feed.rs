@@ -3,16 +3,16 @@
 //! Each commit wakes all feeds of a database, and most of their queries find no new row. So a feed that was woken in
 //! vain reserves a time slot for its next query, in a rate limit that all feeds share.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use slimcluster::discovery::BoxFuture;
-use slimcluster_pages::Instant;
 use tokio::time::Sleep;
 
 use crate::base::address::Reads;
-use crate::replica::{Replica, lock};
+use crate::base::lock;
+use crate::replica::{Feeds, Replica};
 use crate::{Commits, DatabaseFile};
 
 /// The time between two slots. A semaphore would not do: a feed with a slow client is not polled, and would keep its
@@ -22,18 +22,6 @@ const SPACING: Duration = Duration::from_millis(3);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// After this much silence, a feed checks that its node still follows the cluster.
 const CHECK_AFTER: Duration = Duration::from_secs(3);
-
-/// The state that the feeds of one database share. Each has a clone.
-#[derive(Clone, Default)]
-pub(crate) struct Feeds(Arc<Mutex<SharedTimes>>);
-
-#[derive(Default)]
-struct SharedTimes {
-    /// The latest slot that a feed has reserved.
-    last_slot: Instant,
-    /// When a feed has last confirmed that this node follows the cluster.
-    caught_up: Instant,
-}
 
 /// Lets one feed wait for the next commit.
 struct FeedWaiter {

@@ -12,12 +12,11 @@ mod feed;
 mod layer;
 mod optional_import;
 mod sqlx;
-pub(crate) mod stored;
+mod stored;
 
 pub use cache::Cache;
 pub use commits::Commits;
 pub use database_file::{DatabaseFile, attach};
-pub(crate) use feed::Feeds;
 #[cfg(feature = "http")]
 pub use layer::{Confirm, ConfirmService};
 pub use stored::attach_stored;

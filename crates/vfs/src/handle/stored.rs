@@ -7,9 +7,8 @@ use slimcluster::{Cluster, ReplicateError, log};
 use slimcluster_pages::VARIANT;
 use tokio::sync::Mutex;
 
-use crate::base::address;
 use crate::base::boxed::SyncBoxFuture;
-use crate::replica::{Background, Machine, Replica};
+use crate::replica::{Background, Machine, Replica, registry};
 use crate::{Error, Options};
 
 /// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
@@ -59,7 +58,7 @@ fn attach_stored_boxed(cluster: &Cluster) -> SyncBoxFuture<'_, Result<(), Error>
 }
 
 /// Attaches a database for the program, unless [`attach_stored`] is active and the node has it already.
-pub(crate) fn attach_or_find<'a>(
+pub(super) fn attach_or_find<'a>(
     cluster: &'a Cluster,
     name: &'a str,
     options: Options,
@@ -74,7 +73,7 @@ pub(crate) fn attach_or_find<'a>(
                 auto_attaching.iter().any(|node| node.node_id() == cluster.node_id() && !node.is_stopped());
             // Without its own state machine, the replica belongs to a `Database`, which must not be handed out.
             let is_meant = |it: &Arc<Replica>| may_repeat && it.name() == name && it.has_own_machine;
-            let Some(replica) = address::of_node(&cluster).into_iter().find(is_meant) else {
+            let Some(replica) = registry::of_node(&cluster).into_iter().find(is_meant) else {
                 return start(&cluster, &name, options).await;
             };
             replica.set_options(options)?;
@@ -94,7 +93,7 @@ async fn attach_new_databases(cluster: Cluster) {
         // first list alone.
         let names = cluster.machines_with(VARIANT);
         let mut known = BTreeSet::from_iter(cluster.machines_with(VARIANT_OF_DATABASE));
-        known.extend(address::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
+        known.extend(registry::of_node(&cluster).iter().map(|replica| replica.name().to_owned()));
         for name in names.into_iter().filter(|name| !known.contains(name)) {
             // Each change of the status brings another attempt, but only the first failure of a name is logged.
             if let Err(error) = start(&cluster, &name, Options::default()).await
@@ -118,7 +117,7 @@ async fn attach_new_databases(cluster: Cluster) {
 async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Replica>, Error> {
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
     // The warning comes once, with the first database beyond the limit.
-    if address::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
+    if registry::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
         let remedy = "let tenants share a database, or use several clusters";
         log!(
             target: LOG_TARGET,

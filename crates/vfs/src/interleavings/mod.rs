@@ -33,8 +33,8 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use crate::base::lock;
 use crate::mutants::Mutant;
-use crate::replica::lock;
 
 /// Generous: only a hang exceeds it.
 const HANG: Duration = Duration::from_secs(120);

@@ -13,8 +13,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
-use super::lock;
 use crate::Error;
+use crate::base::lock;
 
 /// The thread ends when this value is dropped.
 pub(crate) struct Background {

@@ -14,8 +14,8 @@ use slimcluster::disk::{DiskStateMachine, OnDisk};
 use slimcluster::{Cluster, CommandId, ProblemKind, ReadError, SubmitError};
 use slimcluster_pages::{Command, PageError, VARIANT};
 
-use super::lock;
 use crate::base::address::Reads;
+use crate::base::lock;
 
 type Outcome<'a, E> = Pin<Box<dyn Future<Output = Result<(), E>> + Send + 'a>>;
 #[cfg(feature = "http")]

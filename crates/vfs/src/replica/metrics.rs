@@ -11,10 +11,11 @@ use slimcluster::metrics::Table;
 use slimcluster_pages::{Connection, Instant, Intent};
 use tokio::time::sleep;
 
-use super::{Replica, RewriteKind, lock};
+use super::{Replica, RewriteKind};
 use crate::Failure;
-use crate::direct::{DirectFile, VFS};
-use crate::ffi::Handle;
+use crate::base::lock;
+use crate::ffi::{DIRECT_VFS, Handle};
+use crate::session::DirectFile;
 
 /// The interval between reads of the last migration's number. Each read parses the schema.
 const MIGRATION_READ_EVERY: Duration = Duration::from_secs(2);
@@ -125,7 +126,7 @@ fn last_migration(file: &DirectFile) -> Option<u64> {
     let _entered = file.enter(WallTime(0));
     // A reader takes no write lock, so the wait and `is_essential` (the `false`) have no effect.
     file.begin(Intent::Read, Duration::ZERO, false).ok()?;
-    let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), VFS.to_string_lossy());
+    let uri = format!("file:/{}?cache=private&vfs={}", file.replica().name(), DIRECT_VFS.to_string_lossy());
     let connection = Handle::open(uri.as_ref(), SQLITE_OPEN_READONLY | SQLITE_OPEN_URI).ok()?;
     let number_of = |query: &str| -> Option<u64> { connection.run(&CString::new(query).ok()?).ok()?.parse().ok() };
     let number = MIGRATION_TABLES.iter().find_map(|(table, number)| {

@@ -11,14 +11,16 @@
 //!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
 //! (lets the queries of one request share a round trip, for `handle/layer.rs`), `outages` (the failures that a request
-//! must not hide), `folder`, `rewrite`, `metrics`, `seams` (only for tests).
+//! must not hide), `registry`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;
+mod feeds;
 mod folder;
 mod log;
 mod machine;
 mod metrics;
 mod outages;
+pub(crate) mod registry;
 #[allow(clippy::module_inception)]
 mod replica;
 mod requests;
@@ -30,7 +32,8 @@ mod signals;
 mod tasks;
 
 pub(crate) use background::{Background, block_on};
+pub(crate) use feeds::Feeds;
 pub(crate) use machine::Machine;
 pub(crate) use metrics::TransactionStart;
-pub(crate) use replica::{Replica, lock};
+pub(crate) use replica::Replica;
 pub(crate) use rewrite::{Rewrite, RewriteKind};

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use slimcluster::disk::{DiskStateMachine, OnDisk};
@@ -20,16 +20,17 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::background::Background;
+use super::feeds::Feeds;
 use super::folder::Folder;
 use super::log::{AnyOnDisk, MarkedCommits};
 use super::metrics::Gauges;
 use super::outages::Outages;
 use super::requests::Requests;
 use super::signals::Signals;
-use super::tasks;
+use super::{registry, tasks};
 use crate::base::address::{self, Reads};
+use crate::base::lock;
 use crate::direct::Wrapper;
-use crate::handle::Feeds;
 use crate::session::{Migrations, Schemas, WritePredictor};
 use crate::{Cause, Error, Failure, Options};
 
@@ -125,7 +126,7 @@ impl Replica {
         if let Some(data) = cluster.wal_directory().map(PathBuf::from) {
             background.runtime.spawn_blocking(move || ScratchFolder::remove_leftovers(&data));
         }
-        let replica = address::register(name, |id| Replica {
+        let replica = registry::register(name, |id| Replica {
             pages,
             options: Mutex::new(options),
             has_own_machine: TypeId::of::<M>() == TypeId::of::<super::Machine>(),
@@ -383,9 +384,4 @@ impl Replica {
     fn can_read_locally(&self, reads: Reads) -> bool {
         reads == Reads::Local && self.has_found_state.load(Ordering::Relaxed)
     }
-}
-
-/// Locks a mutex, and ignores poisoning. Only `Cache` runs the user's code under a lock, and a panic leaves it valid.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

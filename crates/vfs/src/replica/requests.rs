@@ -16,8 +16,9 @@ use slimcluster::ReadError;
 use slimcluster_pages::{Instant, PageError};
 use tokio::sync::watch;
 
-use super::{Replica, lock};
+use super::Replica;
 use crate::base::address::Reads;
+use crate::base::lock;
 use crate::{Cause, Failure};
 
 /// A statement outside all requests lags by at most this time, even beside an endless request.

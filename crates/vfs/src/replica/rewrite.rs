@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use slimcluster::log;
 use slimcluster_pages::{BLOCK_BYTES, Connection};
 
-use super::{Replica, lock};
+use super::Replica;
 use crate::Failure;
+use crate::base::lock;
 use crate::session::Header;
 
 /// The progress when SQLite has written all pages to a temporary file. Sending them to the nodes takes the rest.

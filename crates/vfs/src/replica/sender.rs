@@ -26,7 +26,8 @@ use tokio::runtime::Handle;
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
-use super::{Replica, lock};
+use super::Replica;
+use crate::base::lock;
 
 /// A command is tried again for this time, which covers several elections.
 const SUBMIT_FOR: Duration = Duration::from_secs(3);

@@ -8,8 +8,8 @@ use slimcluster::{Cluster, ElasticCache, log};
 use slimcluster_pages::{BlockCache, CommitId, Host, Instant};
 use tokio::sync::{Notify, watch};
 
-use super::lock;
 use super::sender::Sender;
+use crate::base::lock;
 
 pub(super) struct Signals {
     began: std::time::Instant,

@@ -25,7 +25,8 @@ use slimcluster_pages::Instant;
 use tokio::time::{sleep, timeout};
 
 use super::statement::{Statement, StatementKind};
-use crate::replica::{Replica, lock};
+use crate::base::lock;
+use crate::replica::Replica;
 use crate::{Cause, Failure};
 
 /// The longest time of an inferred lock. A migration under it may hold up other writers for as long.

@@ -55,9 +55,10 @@
 //! back.
 //!
 //! Reading order: `session`, `writing`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
-//! `migrations`, `same_schema`, `schema_watch`, `page_file`, `zero_copy`, `journal`, `temporary`.
+//! `migrations`, `same_schema`, `schema_watch`, `page_file`, `zero_copy`, `journal`, `temporary`, `direct_file`.
 
 mod busy_handler;
+mod direct_file;
 mod journal;
 mod migrations;
 mod page_file;
@@ -73,9 +74,10 @@ mod writing;
 mod zero_copy;
 
 pub(crate) use busy_handler::defer_sleep;
+pub use direct_file::{DirectFile, Entered};
 pub(crate) use journal::Journal;
 pub(crate) use migrations::{ExplicitLockGuard, Migrations};
-pub(crate) use page_file::{Header, PageFile};
+pub(crate) use page_file::Header;
 pub(crate) use same_schema::Schemas;
 pub use schema_watch::schema_may_have_changed;
 pub(crate) use session::{Purpose, Session, WAIT_MIN};

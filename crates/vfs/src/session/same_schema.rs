@@ -14,8 +14,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::schema_watch;
 use super::statement::Statement;
 use crate::base::address::Reads;
+use crate::base::lock;
 use crate::ffi::Handle;
-use crate::replica::{Replica, lock};
+use crate::replica::Replica;
 use crate::{Cause, Failure};
 
 const DEFINITIONS: &CStr = c"SELECT group_concat(hex(sql), ' ') FROM sqlite_master WHERE type IN ('table', 'view')";

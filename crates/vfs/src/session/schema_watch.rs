@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use slimcluster_pages::{CommitId, Pages};
 
 use super::page_file::Header;
-use crate::replica::lock;
+use crate::base::lock;
 
 /// Each acquisition visits all databases under one lock. With more than these, the pragma is cheaper.
 const WATCHED_MAX: usize = 64;

@@ -16,8 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
 
 use super::journal::Journal;
-use crate::base::address;
-use crate::replica::Replica;
+use crate::replica::{Replica, registry};
 
 thread_local! {
     static LAST_USED: RefCell<Weak<Replica>> = const { RefCell::new(Weak::new()) };
@@ -35,7 +34,7 @@ pub(super) fn on_transaction(replica: &Arc<Replica>) {
 pub(crate) fn open() -> Option<Journal> {
     let last = LAST_USED.try_with(|last| last.borrow().upgrade()).ok().flatten();
     let last = last.filter(|replica| !replica.cluster().is_stopped());
-    last.or_else(|| address::running().pop()).map(Journal::new)
+    last.or_else(|| registry::running().pop()).map(Journal::new)
 }
 
 pub(crate) fn note_failure() {

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use super::statement::{Statement, StatementKind};
-use crate::replica::lock;
+use crate::base::lock;
 
 /// Bounds the memory for a program that builds its SQL from values. Each table keeps up to twice as many statements.
 const STATEMENTS_MAX: usize = 1_024;

@@ -11,8 +11,9 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::script::Mode;
 use crate::base::address::Reads;
+use crate::base::lock;
 use crate::ffi::{Handle, SqliteError};
-use crate::replica::{Replica, lock};
+use crate::replica::Replica;
 
 /// Each running request has a thread, and keeps an old version of the database.
 pub(super) const RUNNING_MAX: usize = 8;

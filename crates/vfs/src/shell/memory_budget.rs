@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use slimcluster::Cluster;
 use slimcluster::metrics::Value;
 
+use crate::base::lock;
 use crate::ffi::{count_memory, memory_used, set_room};
-use crate::replica::lock;
 
 /// An operator must be able to delete rows on a full node.
 const BYTES_MIN: u64 = 8 << 20;

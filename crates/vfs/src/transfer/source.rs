@@ -15,8 +15,9 @@ use tokio::time::sleep;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::copy;
+use crate::base::lock;
 use crate::ffi::{Handle, SqliteError};
-use crate::replica::{Replica, lock};
+use crate::replica::Replica;
 
 /// The `RUST_LOG` filters of users name this target, so it does not follow the path of the module.
 const LOG_TARGET: &str = "slimcluster_vfs::source";
