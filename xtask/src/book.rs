@@ -1,4 +1,4 @@
-//! The repository rules for the book: every reference to a page leads somewhere, and its recipes are tested code.
+//! The repository rules for the book: every reference to a page leads somewhere, and its examples are tested code.
 
 use crate::rules::Tree;
 
@@ -6,12 +6,14 @@ const CONFIGURATION: &str = "docs/book.toml";
 const DRIVERS: &str = "docs/sqlite-drivers.md";
 /// The tests that run the recipes of [`DRIVERS`].
 pub const RECIPES: &str = "compatibility/driver-recipes/tests/recipes.rs";
+/// Includes the pages whose examples rustdoc tests.
+const EXAMPLES: &str = "xtask/book/src/lib.rs";
 
 /// Each link leads to a file, and to a heading that it has. The book links only to itself, to source files, to folders
 /// and to the web, because mdBook shows no other page.
 pub fn links(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
-    // The pages in `crates` are copies from the book, or are read outside the repository.
+    // The pages in `crates` are read outside the repository.
     let is_document = |path: &str| path.ends_with(".md") && !path.starts_with("crates/");
     for (path, text) in tree.iter().filter(|(path, _)| is_document(path)) {
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
@@ -63,7 +65,7 @@ pub fn redirects(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// A doctest of `slimcluster-vfs` cannot use most drivers, because they link another SQLite. So each block of their
+/// A doctest of this workspace cannot use most drivers, because they link another SQLite. So each block of their
 /// page that rustdoc ignores must stand in a test that has these drivers.
 pub fn recipes(tree: &Tree) -> Vec<String> {
     let [page, tests] = [DRIVERS, RECIPES].map(|path| tree.get(path).map(String::as_str).unwrap_or_default());
@@ -71,6 +73,26 @@ pub fn recipes(tree: &Tree) -> Vec<String> {
     let blocks = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next());
     let untested = blocks.filter(|block| !without_gaps(tests).contains(&without_gaps(block)));
     untested.map(|block| format!("{RECIPES} lacks this recipe of {DRIVERS}:\n{block}")).collect()
+}
+
+/// Rustdoc gets each page that has an example for it.
+pub fn examples(tree: &Tree) -> Vec<String> {
+    let tested = tree.get(EXAMPLES).map(String::as_str).unwrap_or_default();
+    let begins_example = |line: &str| line.starts_with("```rust") && line != "```rust,ignore";
+    let mut found = Vec::new();
+    for (path, text) in tree.iter().filter(|(path, _)| path.starts_with("docs/")) {
+        if text.lines().map(str::trim).any(begins_example) && !tested.contains(&format!("/{path}\"")) {
+            found.push(format!("{path} has an untested example: include the page in {EXAMPLES}"));
+        }
+    }
+    found
+}
+
+/// A package names a page by its path. In a copy, the relative links would be dead.
+pub fn copies(tree: &Tree) -> Vec<String> {
+    let is_page = |path: &&String| path.starts_with("crates/") && path.ends_with(".md");
+    let pages = tree.keys().filter(is_page).filter(|path| !path.ends_with("/README.md"));
+    pages.map(|path| format!("{path}: a package has only its README, so put this page into the book")).collect()
 }
 
 fn resolved(page: &str, link: &str) -> String {
@@ -124,6 +146,19 @@ mod tests {
         assert_eq!(lost(r#""/old/b.html" = "../use/a.html#the-b-too""#), 0);
         assert_eq!(lost(r#""/old/b.html" = "a.html""#), 1);
         assert_eq!(lost(r#""/use/b.html" = "a.html#b""#), 1);
+    }
+
+    #[test]
+    fn a_page_with_an_untested_example_is_found() {
+        let page = ("docs/b.md", "* A list\n  ```rust,no_run\n  b();\n  ```");
+        assert_eq!(violations(examples, &[page]), 1);
+        assert_eq!(violations(examples, &[page, (EXAMPLES, r#"include_str!("../docs/b.md")"#)]), 0);
+        assert_eq!(violations(examples, &[("docs/b.md", "```rust,ignore\nb();\n```")]), 0);
+    }
+
+    #[test]
+    fn a_page_in_a_package_is_found() {
+        assert_eq!(violations(copies, &[("crates/a/README.md", ""), ("crates/a/guide.md", "")]), 1);
     }
 
     #[test]

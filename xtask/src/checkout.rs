@@ -1,6 +1,7 @@
 //! The rules that let a checkout work on Windows, where Git creates no symbolic links by default.
 //!
-//! A published package may read only its own files. So it has a copy of each shared one.
+//! A published package may read only its own files. So it has a copy of each shared one that it needs to build or
+//! test itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,41 +12,17 @@ use crate::{ROOT, Result};
 
 /// Each copy, and its original.
 const COPIES: &[(&str, &str)] = &[
-    ("crates/backup/guide.md", "docs/operate/backups.md"),
     ("crates/cli/src/kubernetes/deployment.yaml", "examples/kubernetes/deployment.yaml"),
     ("crates/cli/src/kubernetes/statefulset.yaml", "examples/kubernetes/statefulset.yaml"),
     ("crates/cli/tests/cli/0.1.2.tar.gz", "crates/slimcluster/tests/archives/0.1.2-protobuf.tar.gz"),
     ("crates/cli/tests/cli/alerts.yml", "examples/prometheus/alerts.yml"),
     ("crates/cli/tests/cli/notes.rs", "crates/slimcluster/tests/cluster/archives/notes.rs"),
     ("crates/cli/tests/cli/shop.rs", "crates/slimcluster/tests/cluster/archives/shop.rs"),
-    ("crates/etcd/guide.md", "docs/use/etcd.md"),
     ("crates/etcd/src/tests/golden.rs", "crates/queue/src/state/tests/golden.rs"),
     ("crates/etcd/src/tests/golden_log.rs", "crates/queue/src/state/tests/golden_log.rs"),
     ("crates/pages/src/writers/tests/golden.rs", "crates/queue/src/state/tests/golden.rs"),
     ("crates/pages/tests/pages/golden.rs", "crates/queue/src/state/tests/golden.rs"),
-    ("crates/queue/guide.md", "docs/use/queues.md"),
-    ("crates/queue/testing.md", "docs/use/testing.md"),
-    ("crates/sim/guide.md", "docs/use/testing.md"),
-    ("crates/vfs/differences.md", "docs/reference/sqlite-differences.md"),
-    ("crates/vfs/feeds.md", "docs/sql/caches-and-feeds.md"),
-    ("crates/vfs/guide.md", "docs/sqlite-drivers.md"),
-    ("crates/vfs/porting.md", "docs/sql/port-a-service.md"),
     ("docs/README.md", "docs/SUMMARY.md"),
-];
-/// The tests of the crate `slimcluster` read these pages of the book from its folder `docs`.
-const PAGES: &[&str] = &[
-    "operate/operations.md",
-    "operate/your-own-server.md",
-    "reference/metrics.md",
-    "state-machines/changing-your-state-machine.md",
-    "state-machines/state-on-disk.md",
-    "state-machines/types-and-encodings.md",
-    "state-machines/writing-a-state-machine.md",
-    "use/forwarding.md",
-    "use/keys.md",
-    "use/locks.md",
-    "use/membership.md",
-    "use/tasks.md",
 ];
 /// Each package in `crates` has them.
 const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
@@ -57,7 +34,6 @@ const DEVICES: [&str; 6] = ["con", "prn", "aux", "nul", "com", "lpt"];
 pub fn copies() -> Result<BTreeMap<String, String>> {
     let mut all: BTreeMap<_, _> =
         COPIES.iter().map(|(copy, original)| (copy.to_string(), original.to_string())).collect();
-    all.extend(PAGES.iter().map(|page| (format!("crates/slimcluster/docs/{page}"), format!("docs/{page}"))));
     for package in fs::read_dir(Path::new(ROOT).join("crates"))? {
         let package = package?.file_name();
         all.extend(LICENSES.map(|name| (format!("crates/{}/{name}", package.display()), name.to_owned())));

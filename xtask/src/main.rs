@@ -31,7 +31,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const USAGE: &str = "\
 usage: cargo xtask check    formatting, lints, documentation, public items, repository rules; writes nothing
        cargo xtask fix      formats the code, rewrites golden scripts, pictures and the README's program, lists interfaces
-       cargo xtask copy     updates the copies that packages have of guides and other shared files; `fix` does so too
+       cargo xtask copy     updates the copies that packages have of licences and other shared files; `fix` does so too
        cargo xtask test [PACKAGE.. | --others]
                             runs the tests of these packages, or of all, with several programs side by side;
                             --others chooses those that plain `cargo test` leaves out

@@ -208,6 +208,8 @@ pub fn check(tree: &Tree) -> Vec<String> {
         book::named_pages,
         book::redirects,
         book::recipes,
+        book::examples,
+        book::copies,
     ];
     rules.iter().flat_map(|rule| rule(tree)).collect()
 }

@@ -18,6 +18,8 @@ const PROGRAMS_AT_ONCE: usize = 3;
 const DRIVER: &str = "slimcluster";
 /// Holds the chosen packages while cargo calls this program in place of rustdoc.
 const DOCUMENTED: &str = "XTASK_DOCUMENTED";
+/// The package that tests the examples of the book.
+const BOOK: &str = "book";
 
 /// A program that cargo has built.
 #[derive(Deserialize)]
@@ -47,7 +49,24 @@ pub fn build() -> Result<Vec<Built>> {
 
 /// Tests the packages with these names, or all. Returns whether all tests have passed.
 pub fn run(names: &[&str]) -> Result<bool> {
-    let waiting = Mutex::new(commands(names)?.into_iter());
+    let mut commands = commands(names)?;
+    if names.is_empty() || names.contains(&BOOK) {
+        commands.push(pages_of_extensions()?);
+    }
+    Ok(execute_all(commands))
+}
+
+/// Tests the packages and the pages of the book that plain `cargo test` leaves out.
+pub fn run_others() -> Result<bool> {
+    let packages = workspace::packages()?;
+    let others = packages.iter().filter(|package| !package.is_default).map(|package| &*package.name);
+    let mut commands = commands(&Vec::from_iter(others))?;
+    commands.push(pages_of_extensions()?);
+    Ok(execute_all(commands))
+}
+
+fn execute_all(commands: Vec<(String, Command)>) -> bool {
+    let waiting = Mutex::new(commands.into_iter());
     let next = || waiting.lock().expect("no thread panics").next();
     let work = || {
         let failed = std::iter::from_fn(next)
@@ -64,13 +83,7 @@ pub fn run(names: &[&str]) -> Result<bool> {
     if failed.is_empty() {
         println!("all tests have passed");
     }
-    Ok(failed.is_empty())
-}
-
-/// Tests the packages that plain `cargo test` leaves out.
-pub fn run_others() -> Result<bool> {
-    let packages = workspace::packages()?;
-    run(&Vec::from_iter(packages.iter().filter(|package| !package.is_default).map(|package| &*package.name)))
+    failed.is_empty()
 }
 
 fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
@@ -83,12 +96,10 @@ fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
         )
         .into());
     }
-    let mut examples = cargo_command(&["test", "--workspace", "--doc", "--no-fail-fast"]);
     if !names.is_empty() {
         packages.retain(|package| names.contains(&&*package.name));
-        examples.env("RUSTDOC", std::env::current_exe()?).env(DOCUMENTED, names.join(" "));
     }
-    let mut commands = vec![("the examples in the documentation".to_owned(), examples)];
+    let mut commands = vec![("the examples in the documentation".to_owned(), examples(names)?)];
     let mut programs = build()?;
     // Large programs tend to take long, so they begin first.
     programs.sort_by_cached_key(|it| std::cmp::Reverse(it.executable.metadata().map_or(0, |file| file.len())));
@@ -105,6 +116,21 @@ fn commands(names: &[&str]) -> Result<Vec<(String, Command)>> {
         }
     }
     Ok(commands)
+}
+
+/// The documentation tests of the packages with these names, or of all.
+fn examples(names: &[&str]) -> Result<Command> {
+    let mut cargo = cargo_command(&["test", "--workspace", "--doc", "--no-fail-fast"]);
+    if !names.is_empty() {
+        cargo.env("RUSTDOC", std::env::current_exe()?).env(DOCUMENTED, names.join(" "));
+    }
+    Ok(cargo)
+}
+
+fn pages_of_extensions() -> Result<(String, Command)> {
+    let mut cargo = examples(&[BOOK])?;
+    cargo.arg(format!("--features={BOOK}/extensions"));
+    Ok(("the examples of the book for the extensions".to_owned(), cargo))
 }
 
 /// Prints the output in one piece, after the end.

@@ -8,14 +8,10 @@
 //! # }
 //! ```
 //!
-//! [`Backups`] has the settings, and the calls that list, verify and restore.
+//! [`Backups`] has the settings, and the calls that list, verify and restore. The guide is
+//! `docs/operate/backups.md` in the repository.
 
 #![warn(missing_docs)]
-
-/// Compiles the examples of the book.
-#[cfg(doctest)]
-#[doc = include_str!("../guide.md")]
-mod guide {}
 
 // Code map. `start` and `tools` are the calls of users, and `settings` is their configuration. `scheduling` (backups),
 // `shipping` (the log) and `restoring` work beside a node, each on a `thread`. `repository` defines the stored objects,

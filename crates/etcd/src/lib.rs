@@ -15,7 +15,7 @@
 //!
 //! # Edge cases of the API
 //!
-//! `docs/use/etcd.md` (`guide.md` in this package) lists the supported calls and their main differences from etcd.
+//! The guide, `docs/use/etcd.md` in the repository, lists the supported calls and their main differences from etcd.
 //!
 //! Calls with etcd's "require leader" option fail after the node has had no leader for 2 s. Malformed JSON gets HTTP
 //! status 400, with an error message that differs from etcd's. `/livez` and `/readyz` respond with the same JSON as
@@ -82,11 +82,6 @@
 //!   valid certificate. An open connection continues even after its certificate expires.
 
 #![warn(missing_docs)]
-
-/// Compiles the examples of the book.
-#[cfg(doctest)]
-#[doc = include_str!("../guide.md")]
-mod guide {}
 
 // The layers, from the top: `server` (the port) and `import` (the client that copies from another etcd), `tls`,
 // `service` (the calls), `watch` (the logic of watches), `store` (the state machine), `proto` (the messages). This is a

@@ -19,18 +19,9 @@
 //! * [`Job`] and [`JobError`]: what a handler gets, and what it can answer.
 //! * [`Schedules`]: recurring jobs that change at run time.
 //! * [`Jobs`]: a queue inside your own state machine.
+//! * `docs/use/queues.md` in the repository: the guide. `docs/use/testing.md` shows how to test a service.
 
 #![warn(missing_docs)]
-
-/// Compiles the examples of the book.
-#[cfg(doctest)]
-#[doc = include_str!("../guide.md")]
-mod guide {}
-
-/// The page on testing uses both `slimcluster` and the simulator, as the tests of this crate do.
-#[cfg(all(doctest, feature = "http"))]
-#[doc = include_str!("../testing.md")]
-mod testing_guide {}
 
 // The layers, from the top: `http`; the public handles (`queues`, `queue` with `operations`, and `jobs`); the
 // background tasks (`worker`, `schedules`, `rescuer`, `warnings`); `service` and `store`, through which all of them

@@ -42,23 +42,9 @@
 //! * [`Extension`]: adds a part of your own, with its [`settings`], problems, metrics and routes.
 //! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
 //! * `contract`, with the feature `contract`: tests for your own storage, transport, codec or machine on disk.
+//! * The book, in the repository: `docs/tutorial.md` is its beginning, and `docs/SUMMARY.md` lists its pages.
 
 #![warn(missing_docs)]
-
-/// Compiles the examples of the book.
-#[cfg(doctest)]
-#[doc = include_str!("../docs/state-machines/writing-a-state-machine.md")]
-#[doc = include_str!("../docs/state-machines/changing-your-state-machine.md")]
-#[doc = include_str!("../docs/use/tasks.md")]
-#[doc = include_str!("../docs/use/locks.md")]
-#[doc = include_str!("../docs/use/keys.md")]
-#[cfg_attr(feature = "http", doc = include_str!("../docs/use/forwarding.md"))]
-#[doc = include_str!("../docs/use/membership.md")]
-#[doc = include_str!("../docs/operate/operations.md")]
-#[doc = include_str!("../docs/operate/your-own-server.md")]
-#[cfg_attr(feature = "testing", doc = include_str!("../docs/state-machines/types-and-encodings.md"))]
-#[cfg_attr(feature = "contract", doc = include_str!("../docs/state-machines/state-on-disk.md"))]
-mod guides {}
 
 // The layers, from the bottom. Each module imports only those before it. `xtask/src/layers.rs` checks that, and names
 // each exception with its reason.

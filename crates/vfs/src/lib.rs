@@ -18,27 +18,11 @@
 //! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
 //! * [`Options`]: the limits.
-//! * `docs/sqlite-drivers.md` (`guide.md` in this package): a recipe for each driver.
+//! * `docs/sqlite-drivers.md` in the repository: a recipe for each driver. See also `docs/sql/port-a-service.md`,
+//!   `docs/sql/caches-and-feeds.md` and `docs/reference/sqlite-differences.md`.
 //! * The head of `src/ffi/mod.rs`: what this crate assumes about SQLite beyond its documented interface.
 
 #![warn(missing_docs)]
-
-/// Compiles the examples of the book.
-#[cfg(doctest)]
-#[doc = include_str!("../guide.md")]
-mod guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../porting.md")]
-mod porting {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../feeds.md")]
-mod feeds {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../differences.md")]
-mod differences {}
 
 // The layers, from the bottom. Each module imports only those before it. `xtask/src/layers.rs` checks that, and names
 // each exception with its reason.

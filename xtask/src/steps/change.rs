@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_change_touches_the_users_of_its_code() {
-        let users = "slimcluster-queue slimcluster-outbox webhooks tests lints page";
+        let users = "slimcluster-queue slimcluster-outbox book webhooks tests lints page";
         assert_touches("crates/queue/src/lib.rs", users, "slimcluster slimcluster-vfs worlds sqlx scripts");
         assert_touches("crates/queue/tests/queue/main.rs", "slimcluster-queue tests", "slimcluster-outbox page");
         assert_touches("crates/sim/src/lib.rs", "slimcluster-queue worlds", "slimcluster-outbox");
@@ -151,8 +151,8 @@ mod tests {
 
     #[test]
     fn a_change_touches_the_readers_of_its_file() {
-        assert_touches("docs/use/queues.md", "slimcluster-queue xtask", "slimcluster-outbox");
-        assert_touches("docs/operate/your-own-server.md", "slimcluster", "slimcluster-queue");
+        assert_touches("docs/use/queues.md", "book xtask", "slimcluster-queue");
+        assert_touches("docs/reference/metrics.md", "book", "slimcluster");
         assert_touches("examples/kubernetes/deployment.yaml", "slimcluster-cli", "slimcluster");
         assert_touches("fuzz/corpus/run.hex", "slimcluster-fuzz-targets", "slimcluster");
     }

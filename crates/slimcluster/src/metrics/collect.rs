@@ -206,22 +206,3 @@ impl Metrics {
 }
 
 const PREFIX: &str = "slimcluster_";
-
-#[cfg(test)]
-mod tests {
-    /// Every metric is explained in the guide, and the guide explains no other, except those of other crates.
-    #[test]
-    #[cfg(feature = "http")]
-    fn the_guide_explains_each_metric() {
-        let metrics = crate::Cluster::new(crate::driver::shared().into(), Default::default()).metrics();
-        let mut names: Vec<&str> = metrics.iter().map(|metric| metric.name.as_str()).collect();
-        let guide = include_str!("../../docs/reference/metrics.md");
-        let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next());
-        let mut explained: Vec<&str> = rows.filter(|name| name.starts_with("slimcluster_")).collect();
-        let of_other_crates = ["database", "queue", "outbox", "backup"].map(|table| format!("slimcluster_{table}_"));
-        explained.retain(|name| !of_other_crates.iter().any(|prefix| name.starts_with(prefix.as_str())));
-        names.sort_unstable();
-        explained.sort_unstable();
-        assert_eq!(names, explained);
-    }
-}
