@@ -16,12 +16,9 @@ const COPIES: &[(&str, &str)] = &[
     ("crates/cli/src/kubernetes/statefulset.yaml", "examples/kubernetes/statefulset.yaml"),
     ("crates/cli/tests/cli/0.1.2.tar.gz", "crates/slimcluster/tests/archives/0.1.2-protobuf.tar.gz"),
     ("crates/cli/tests/cli/alerts.yml", "examples/prometheus/alerts.yml"),
+    // These two use `slimcluster`, whose tests use `harness`. There, they would make a cycle that cannot be published.
     ("crates/cli/tests/cli/notes.rs", "crates/slimcluster/tests/cluster/archives/notes.rs"),
     ("crates/cli/tests/cli/shop.rs", "crates/slimcluster/tests/cluster/archives/shop.rs"),
-    ("crates/etcd/src/tests/golden.rs", "crates/queue/src/state/tests/golden.rs"),
-    ("crates/etcd/src/tests/golden_log.rs", "crates/queue/src/state/tests/golden_log.rs"),
-    ("crates/pages/src/writers/tests/golden.rs", "crates/queue/src/state/tests/golden.rs"),
-    ("crates/pages/tests/pages/golden.rs", "crates/queue/src/state/tests/golden.rs"),
     ("docs/README.md", "docs/SUMMARY.md"),
 ];
 /// Each package in `crates` has them.

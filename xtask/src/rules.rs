@@ -113,7 +113,7 @@ const BEHIND_SERVICES: &[&str] = &["coordination", "Command::", "submit(", "serv
 /// The packages of this repository that a package may use.
 const PACKAGES: &[(&str, &[&str])] = &[
     ("crates/core", &[]),
-    ("crates/harness", &[]),
+    ("crates/harness", &["slimcluster-core"]),
     ("crates/script", &[]),
     ("crates/seal", &["slimcluster-core"]),
     ("crates/wal", &["slimcluster-core"]),

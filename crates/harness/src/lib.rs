@@ -1,8 +1,11 @@
 //! Starts processes for the tests and the demo of SlimCluster, gives them ports, and waits for them.
 //!
 //! Reading order: `wait`, `ports`, `process` (one child), `nodes` (three of them as a cluster), `http`, `this_test`.
+//! The module `golden` runs golden scripts.
 
 mod files;
+#[cfg(feature = "golden")]
+pub mod golden;
 mod http;
 mod nodes;
 mod os;

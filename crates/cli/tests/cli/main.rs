@@ -18,7 +18,7 @@ mod log;
 #[cfg(target_os = "linux")]
 mod memory;
 mod moments;
-// `notes.rs` and `shop.rs` are links to the state machines that the archives hold.
+// `notes.rs` and `shop.rs` are copies of the state machines that the archives hold.
 mod notes;
 mod numbers;
 mod owners;

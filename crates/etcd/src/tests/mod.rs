@@ -9,8 +9,6 @@ mod certificates;
 mod differential;
 mod failures;
 mod format;
-mod golden;
-mod golden_log;
 mod limits;
 mod locks;
 mod monitoring;

@@ -8,9 +8,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::FutureExt as _;
 use prost::Message;
 use serde_json::Value;
+use slimcluster_harness::golden::{Args, Log, Script, few, run_scripts, short};
 
-use super::golden::{Args, Script, few, run_scripts, short};
-use super::golden_log::Log;
 use crate::proto::*;
 use crate::store::{Budget, Command, Payload, Reply, Store, check};
 use crate::watch::{Notifier, WatchStream};

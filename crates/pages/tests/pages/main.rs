@@ -2,7 +2,6 @@
 
 mod batches;
 mod files;
-mod golden;
 mod guarded;
 mod large;
 mod node;

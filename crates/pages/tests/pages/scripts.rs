@@ -8,12 +8,12 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use slimcluster_core::machine::disk::DiskError;
+use slimcluster_harness::golden::{Args, Script, run_scripts};
 use slimcluster_pages::{
     BLOCK_BYTES, Connection, Folder, Kind, Limits, MAIN_FILE, PageError, StdFolder, bytes_in_image,
 };
 use tempfile::TempDir;
 
-use crate::golden::{Args, Script, run_scripts};
 use crate::node::{Node, lock, poll, run, step};
 use crate::traced::Traced;
 

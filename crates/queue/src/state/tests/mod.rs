@@ -1,8 +1,6 @@
 //! The state in golden scripts and in simulated clusters, and its stored format.
 
 mod format;
-mod golden;
-mod golden_log;
 mod model;
 #[cfg(feature = "http")]
 mod scripts;

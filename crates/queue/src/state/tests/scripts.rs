@@ -5,9 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::de::DeserializeOwned;
 use slimcluster::{ApplyContext, LogTime};
+use slimcluster_harness::golden::{Args, Log, START, Script, few, run_scripts, short};
 
-use super::golden::{Args, Script, few, run_scripts, short};
-use super::golden_log::{Log, START};
 use crate::state::*;
 
 #[test]

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use slimcluster::{ApplyContext, LogTime, StateMachine, WallTime};
+use slimcluster_core::machine::{ApplyContext, StateMachine};
+use slimcluster_core::{LogTime, WallTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::golden::{Args, Time};
+use super::script::{Args, Time};
 
 /// The date at which each script begins.
 pub const START: WallTime = WallTime(1_800_000_000_000_000);

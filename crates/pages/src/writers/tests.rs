@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use slimcluster_core::Instant;
+use slimcluster_harness::golden::{Args, Script, Time, run_scripts};
 
-use super::golden::{Args, Script, Time, run_scripts};
 use crate::writers::token::{LocalDemand, WriteToken};
 use crate::{CommitId, WriterId};
 

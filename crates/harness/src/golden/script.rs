@@ -1,9 +1,4 @@
-//! Runs golden scripts. `cargo xtask fix` rewrites their expected output.
-//!
-//! * `times=N` repeats a command, and shows its last output. `@` in an argument is the number of the repetition.
-//! * An argument such as `x.500` is 500 times `x`. Times end with `us`, `ms` or `s`.
-
-#![allow(dead_code, reason = "several crates share this file")]
+//! Passes the commands of a script, with their arguments, to the code under test.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -31,8 +26,10 @@ pub struct Time(pub Duration);
 
 struct Adapter<S>(S);
 
-pub fn run_scripts<S: Script>(folder: &str) {
-    let folder = format!("{}/testscripts/{folder}", env!("CARGO_MANIFEST_DIR"));
+/// Runs each script in the folder `testscripts/NAME` of the package under test, with a new `S`.
+pub fn run_scripts<S: Script>(name: &str) {
+    // Cargo starts a test in the folder of its package.
+    let folder = format!("testscripts/{name}");
     let mut scripts: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.sort();
     assert!(!scripts.is_empty());

@@ -1,4 +1,0 @@
-//! The golden scripts of the token.
-
-mod golden;
-mod scripts;
