@@ -43,16 +43,10 @@ struct Archive {
 }
 
 impl Archive {
-    fn all() -> Vec<Archive> {
-        let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/archives")).unwrap();
-        files.map(|file| Archive::unpack(&file.unwrap().path())).collect()
-    }
-
     fn unpack(file: &Path) -> Archive {
         let directory = TempDir::new().unwrap();
         assert!(Command::new("tar").arg("-xzf").arg(file).arg("-C").arg(directory.path()).status().unwrap().success());
-        let name = file.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz").to_owned();
-        Archive { name, directory, notes: Mutex::default(), memos: Mutex::default() }
+        Archive { name: name_of(file).to_owned(), directory, notes: Mutex::default(), memos: Mutex::default() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -137,41 +131,45 @@ async fn kill(nodes: Vec<Node>) {
     }
 }
 
-/// Runs `test` for many archives at the same time, because it mostly waits. That takes more descriptors than a process
-/// with other tests can spare.
-async fn for_each<F: Future<Output = ()> + Send + 'static>(archives: Vec<Archive>, test: fn(Archive) -> F) {
-    const DESCRIPTORS_PER_ARCHIVE: usize = 128;
-    if ran_in_own_process() {
-        return;
-    }
-    assert!(archives.len() >= 2);
-    let running_max = limit_descriptors(4_096) as usize / DESCRIPTORS_PER_ARCHIVE;
-    let mut running = JoinSet::new();
-    for archive in archives {
-        running.spawn(test(archive));
-        if running.len() >= running_max {
-            running.join_next().await.unwrap().unwrap();
-        }
-    }
-    running.join_all().await;
+fn name_of(file: &Path) -> &str {
+    file.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz")
 }
 
-#[test]
-fn each_format_has_an_archive_for_each_serialization() {
-    let found: Vec<_> = Archive::all().iter().map(|archive| (archive.version("n1"), archive.serialization())).collect();
-    for version in 1..=FORMAT_MAX {
-        for serialization in [Serialization::Protobuf, Serialization::Json] {
-            assert!(
-                found.contains(&(version, serialization)),
-                "add an archive of version {version}, {serialization:?}"
-            );
+/// Release 0.1.0 had no backups, and a node converts its log.
+fn is_of_first_release(name: &str) -> bool {
+    name.starts_with("0.1.0-")
+}
+
+/// Unpacks the archives with the chosen names, and runs `test` for many at the same time, because it mostly waits. That
+/// takes more descriptors than a process with other tests can spare, so the caller must have its own.
+async fn for_each<T, F>(is_chosen: fn(&str) -> bool, test: fn(Archive) -> F) -> Vec<T>
+where
+    T: Send + 'static,
+    F: Future<Output = T> + Send + 'static,
+{
+    const DESCRIPTORS_PER_ARCHIVE: usize = 128;
+    let running_max = limit_descriptors(4_096) as usize / DESCRIPTORS_PER_ARCHIVE;
+    let mut running = JoinSet::new();
+    let mut results = Vec::new();
+    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/archives")).unwrap();
+    for file in files.map(|file| file.unwrap().path()).filter(|file| is_chosen(name_of(file))) {
+        running.spawn(test(Archive::unpack(&file)));
+        if running.len() >= running_max {
+            results.push(running.join_next().await.unwrap().unwrap());
         }
     }
+    results.extend(running.join_all().await);
+    assert!(results.len() >= 2, "each serialization has an archive");
+    results
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_archive_opens_whole_and_goes_on() {
-    for_each(Archive::all(), |archive| async move {
+async fn each_format_has_an_archive_and_every_archive_opens_whole_and_goes_on() {
+    if ran_in_own_process() {
+        return;
+    }
+    let every = |_: &str| true;
+    let found = for_each(every, |archive| async move {
         // Two nodes are a majority. The third comes after they have converted the log, or continued it.
         let (network, version) = (MemoryNetwork::new(), archive.version("n1"));
         let mut nodes = archive.start(&network, &[1, 2]).await;
@@ -183,8 +181,7 @@ async fn every_archive_opens_whole_and_goes_on() {
         shop::trade(&nodes).await;
         let state = shop::state(&nodes[0].1).await;
         kill(nodes).await;
-        let is_converted = archive.name.starts_with("0.1.0");
-        let expected = if is_converted { 2 } else { version };
+        let expected = if is_of_first_release(&archive.name) { 2 } else { version };
         assert_eq!(["n1", "n2", "n3"].map(|node| archive.version(node)), [expected; 3], "{}", archive.name);
 
         let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
@@ -192,15 +189,26 @@ async fn every_archive_opens_whole_and_goes_on() {
             assert_eq!(shop::state(shop).await, state, "{}", archive.name);
         }
         kill(nodes).await;
+        (version, archive.serialization())
     })
     .await;
+    for version in 1..=FORMAT_MAX {
+        for serialization in [Serialization::Protobuf, Serialization::Json] {
+            assert!(
+                found.contains(&(version, serialization)),
+                "add an archive of version {version}, {serialization:?}"
+            );
+        }
+    }
 }
 
 /// A node reads no Postcard command after this snapshot, so the application may change its types.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_converted_node_saves_its_state_at_once() {
-    let archives = Archive::all().into_iter().filter(|archive| archive.name.starts_with("0.1.0"));
-    for_each(archives.collect(), |archive| async move {
+    if ran_in_own_process() {
+        return;
+    }
+    for_each(is_of_first_release, |archive| async move {
         let nodes = archive.start(&MemoryNetwork::new(), &[1, 2, 3]).await;
         let last = archive.expected("shop.json").unwrap()["seen"].as_array().unwrap().last().unwrap()[0].as_u64();
         for (cluster, _) in &nodes {
@@ -216,8 +224,11 @@ async fn a_converted_node_saves_its_state_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_backup_is_restored_whole_with_its_locks_and_schedules() {
-    let archives = Archive::all().into_iter().filter(|archive| archive.path("backup").exists());
-    for_each(archives.collect(), |archive| async move {
+    if ran_in_own_process() {
+        return;
+    }
+    let has_backup = |name: &str| !is_of_first_release(name);
+    for_each(has_backup, |archive| async move {
         // A backup is a snapshot, so it has no fenced commands.
         let version = if archive.version("n1") == FORMAT_FENCED { FORMAT_FIRST } else { archive.version("n1") };
         fs::remove_dir_all(archive.path("n1")).unwrap();
