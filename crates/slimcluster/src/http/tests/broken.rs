@@ -162,9 +162,10 @@ async fn a_request_that_breaks_off_is_the_clients_fault() {
     let mut stream = TcpStream::connect(app).await.unwrap();
     stream.write_all(b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 10\r\n\r\nhalf").await.unwrap();
     stream.shutdown().await.unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    assert!(!answer.starts_with(b"HTTP/1.1 200"));
+    let mut answer = String::new();
+    soon(stream.read_to_string(&mut answer)).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
+    assert!(answer.contains("\r\nslimcluster-outcome: not-applied\r\n"), "{answer}");
     assert_eq!((node.handled(), leader.handled()), (0, 0));
 }
 
