@@ -19,7 +19,6 @@ const COPIES: &[(&str, &str)] = &[
     // These two use `slimcluster`, whose tests use `harness`. There, they would make a cycle that cannot be published.
     ("crates/cli/tests/cli/notes.rs", "crates/slimcluster/tests/cluster/archives/notes.rs"),
     ("crates/cli/tests/cli/shop.rs", "crates/slimcluster/tests/cluster/archives/shop.rs"),
-    ("docs/README.md", "docs/SUMMARY.md"),
 ];
 /// Each package in `crates` has them.
 const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
