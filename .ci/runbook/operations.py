@@ -240,7 +240,7 @@ class Operator:
         self.cluster.kubectl("delete", "pod", "counter-1")
         until("the advice to recover", lambda: "slimcluster recover" in self.cluster.kubectl("logs", "counter-1"))
         require(time.monotonic() - began >= 60, "a node has suggested a recovery within a minute")
-        self.follow("A lost majority", POD="counter-1")
+        self.follow("A lost majority", POD="counter-1", REPLICAS="3")
 
     def lost_host(self) -> None:
         host = self.cluster.hosts[2]
