@@ -136,7 +136,7 @@ pub(super) async fn stop_after_jobs(shared: Arc<Shared>) {
     let mut failure = shared.watch_failure();
     let node = &shared.settings.node_name;
     let time = shared.settings.job_grace_period;
-    log!(INFO, node, "the stop waits up to {time:?} for the running jobs");
+    log!(INFO, node, "the stop waits up to {time:?} for the running jobs of queues");
     tokio::select! {
         biased;
         // A second signal has begun the stop, or the node has left the cluster.
