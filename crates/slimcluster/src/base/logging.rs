@@ -40,8 +40,8 @@ macro_rules! log {
             }),
         )
     }};
-    ($level:ident, $($rest:tt)*) => {
-        $crate::log!(target: ::std::module_path!(), $level, $($rest)*)
+    ($level:ident, $($field:ident $(= $value:expr)?,)* $format:literal $($arguments:tt)*) => {
+        $crate::log!(target: ::std::module_path!(), $level, $($field $(= $value)?,)* $format $($arguments)*)
     };
 }
 
