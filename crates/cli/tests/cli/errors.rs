@@ -133,6 +133,7 @@ fn errors_of_queues() {
     check! { kept, 500, UNKNOWN; QueueError::NoReply }
     check! { kept, 504, UNKNOWN; QueueError::PartlyCleared { cleared: 1, reason: text() } }
     check! { kept, 500, None; QueueError::Replicate(ReplicateError::NoConsensus) }
+    check! { Error::from, 400, None; QueueError::Schedule(WriteError::Invalid { problem: text() }) }
 }
 
 #[test]

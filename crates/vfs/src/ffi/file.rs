@@ -214,8 +214,8 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
     })
 }
 
-/// A query fails as `Busy` if its awaited commit is lost, so that a program's retry loop goes on. Other work gets an I/O
-/// error. After `SQLITE_BUSY`, SQLite may keep half of a write to a temporary table, and a backup skips the page.
+/// A query fails as `Busy` if its awaited commit is lost, so that a program's retry loop goes on. Other work gets an
+/// I/O error. After `SQLITE_BUSY`, SQLite may keep half of a write to a temporary table, and a backup skips the page.
 fn read_failure(failure: Failure, owner: &Owner) -> Failure {
     if failure.cause() == Cause::Busy && !owner.begins_query() && !mutant!(BackupGetsBusy) {
         return Failure::new(Cause::Interrupted, failure);

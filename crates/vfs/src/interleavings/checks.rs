@@ -40,7 +40,7 @@ struct Episode {
     is_plain: bool,
     /// It may count as a write transaction from its beginning, because confirmed code has run on its node then.
     is_exposed: bool,
-    /// The cluster has failed one of its steps, such as its commit. The program then trusts none of its uncertain reads.
+    /// The cluster has failed one of its steps, such as its commit. The program then trusts no uncertain read.
     has_failed: bool,
 }
 
