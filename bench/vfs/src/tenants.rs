@@ -20,8 +20,8 @@ use crate::table::{Row, Table};
 
 /// The pause between the inserts that show whether a node still works while it attaches.
 const INSERT_EVERY: Duration = Duration::from_millis(50);
-/// The work that follows the first commit of a database is over after this time.
-const SETTLES_WITHIN: Duration = Duration::from_secs(5);
+/// The work that follows the first commit of a database is over after this time, and its spare thread has ended.
+const SETTLES_WITHIN: Duration = Duration::from_secs(18);
 
 pub async fn run(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let mut table = Table::new(["databases", "system"]);
@@ -30,13 +30,18 @@ pub async fn run(plan: &Plan, goals: &mut Goals) -> Result<()> {
         for system in plan.turns(&[Leader, Earlier]) {
             let mut cluster = Cluster::start(plan, system).await?;
             let mut row = add_databases(&mut cluster, count).await?;
+            sleep(SETTLES_WITHIN).await;
             row.extend(idle_costs(&cluster, plan.run_time()).await?);
             table.add(count.into(), system.name(), row);
+        }
+        if !plan.wants(Single) {
+            continue;
         }
         let mut clusters = start_all(plan, &[Single, Leader, Earlier], "").await?;
         for (_, cluster) in clusters.iter_mut().filter(|(system, _)| *system != Single) {
             add_databases(cluster, count).await?;
         }
+        sleep(SETTLES_WITHIN).await;
         for &connections in &plan.connections {
             let slices = in_slices(plan, &mut clusters, connections, Workload::Insert)?;
             let load = format!("{count} databases, {connections} connections");
@@ -66,7 +71,6 @@ async fn add_databases(cluster: &mut Cluster, count: u16) -> Result<Row> {
     let began = Instant::now();
     cluster.order::<()>(1, &Order::FillAttached)?;
     let fill_seconds = began.elapsed().as_secs_f64();
-    sleep(SETTLES_WITHIN).await;
     Ok(vec![
         ("attach_seconds", attach_seconds),
         ("longest_insert_ms", inserts.nanos.iter().max().map_or(0.0, |nanos| *nanos as f64 / 1e6)),

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster_core::Instant;
 use slimcluster_core::machine::disk::Comparison;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::Bookmark;
 use crate::base::spawn::boxed;
@@ -17,6 +18,8 @@ use crate::services::{RuntimeWatch, difference};
 use crate::{Cluster, Message, MessageError, NodeId, Problem, ProblemKind};
 
 const SEND_EVERY: Duration = Duration::from_secs(1);
+/// All machines of a node send at multiples of this time, so that their messages share turns and system calls.
+const SHARED_TICK: Duration = Duration::from_millis(100);
 
 pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> Result<(), MessageError> {
     let topic = format!("slimcluster/digest/{name}");
@@ -30,8 +33,9 @@ pub(super) fn start(cluster: &Cluster, name: &str, thread: &Arc<DiskThread>) -> 
     tokio::spawn(boxed(async move {
         let mut comparison = Comparison::default();
         let clock = cluster.shared().clock();
-        let mut ticks = interval(SEND_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let first = Instant::from_micros(clock.now().as_micros().next_multiple_of(SHARED_TICK.as_micros() as u64));
+        let mut ticks = interval_at(clock.at(first), SEND_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             tokio::select! {
                 message = heard.next() => match message {

@@ -16,8 +16,10 @@ const LOG_TARGET: &str = "slimcluster_vfs::stored";
 /// The log lists the kinds of commands (*variants*) of each state machine, and all databases have `VARIANT`. A
 /// `Database` of `slimcluster-sqlite` also has this one, and only that crate can attach it.
 const VARIANT_OF_DATABASE: &str = "sql";
-/// Each database has threads, timers and an entry in each status. 300 of them hardly work.
+/// The warning comes well before the databases use up the usual limit of 1,024 file descriptors.
 const DATABASES_ADVISED_MAX: usize = 128;
+/// From `bench-vfs tenants`.
+const MEASURED: &str = "1,000 have run, and took 330 MiB, 2,000 threads and 5,000 file descriptors on each node";
 
 /// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and the task of that
 /// function may want the same name at the same time.
@@ -118,12 +120,12 @@ async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Re
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
     // The warning comes once, with the first database beyond the limit.
     if registry::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
-        let remedy = "let tenants share a database, or use several clusters";
+        let remedy = "check `ulimit -n`. For more, let tenants share a database, or use several clusters";
         log!(
             target: LOG_TARGET,
             WARN,
             node = cluster.node_name(),
-            "more than {DATABASES_ADVISED_MAX} databases are slow: {remedy}"
+            "this node has more than {DATABASES_ADVISED_MAX} databases. {MEASURED}: {remedy}"
         );
     }
     Ok(replica)

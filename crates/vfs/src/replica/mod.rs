@@ -9,9 +9,9 @@
 //! The *store* of that crate has the files of the database. A node *catches up* by applying the log as far as a read
 //! requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
 //!
-//! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `sender`, `background` (their thread), `requests`
-//! (lets the queries of one request share a round trip, for `handle/layer.rs`), `outages` (the failures that a request
-//! must not hide), `registry`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
+//! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `standing`, `sender`, `background` (their thread),
+//! `requests` (lets the queries of one request share a round trip, for `handle/layer.rs`), `outages` (the failures that
+//! a request must not hide), `registry`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;
 mod feeds;
@@ -29,6 +29,7 @@ mod rewrite;
 pub(crate) mod seams;
 mod sender;
 mod signals;
+mod standing;
 mod tasks;
 
 pub(crate) use background::{Background, block_on};

@@ -27,6 +27,7 @@ use super::metrics::Gauges;
 use super::outages::Outages;
 use super::requests::Requests;
 use super::signals::Signals;
+use super::standing::Standing;
 use super::{registry, tasks};
 use crate::base::address::{self, Reads};
 use crate::base::lock;
@@ -83,6 +84,8 @@ pub(crate) struct Replica {
     pub(super) machine: Box<dyn AnyOnDisk>,
     /// The clock, and the wake-ups of the background tasks.
     pub(super) signals: Arc<Signals>,
+    /// All replicas of a node share this channel.
+    pub(super) standing: watch::Receiver<Standing>,
     /// The name of the database in its address, unique in this process.
     id: String,
     /// The folder in the addresses for drivers.
@@ -111,6 +114,7 @@ impl Replica {
         let limits = options.limits()?;
         crate::ffi::register()?;
         let background = Background::start().await?;
+        let standing = Standing::watch(cluster).await?;
         let signals = Signals::new(cluster);
         // `RandomState` makes the id random, so a restarted node is a new writer.
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));
@@ -142,6 +146,7 @@ impl Replica {
             wrapper: OnceLock::new(),
             machine: Box::new(machine.unowned()),
             signals,
+            standing,
             id,
             folder: OnceLock::new(),
             feeds: Feeds::default(),

@@ -5,12 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use slimcluster::ProblemKind;
 use slimcluster::metrics::ShownTable;
 use slimcluster::status::SqlWrites;
-use slimcluster::{ProblemKind, Status};
 use tokio::time::sleep;
 
 use super::sender::Sender;
+use super::standing::Standing;
 use super::{Replica, metrics};
 use crate::shell;
 
@@ -56,23 +57,24 @@ fn report_refusals(replica: &Replica) -> bool {
 /// Tells the writers which writes the node's health allows, when a leader is elected, and whether this node is the
 /// *home*: the leader to which the other nodes forward their writes. The home keeps the write token while it is idle.
 async fn follow_status(replica: Arc<Replica>) {
-    let mut status = replica.cluster().watch_status().without_machines();
+    let mut standing = replica.standing.clone();
     let mut are_forwarded = replica.requests.are_forwarded.subscribe();
     let mut term = None;
     loop {
-        let Status { leader, condition, .. } = status.current();
-        replica.pages.allow(condition.sql_writes());
+        let Standing { writes, leader_term, is_leader } = *standing.borrow_and_update();
+        replica.pages.allow(writes);
         // After an election, a silent holder of the write token was probably the old leader, and loses it sooner.
-        if leader.as_ref().is_some_and(|leader| term.replace(leader.term) != Some(leader.term)) {
+        if leader_term.is_some() && leader_term != term {
+            term = leader_term;
             replica.pages.on_new_leader();
         }
-        replica.pages.set_home(*are_forwarded.borrow_and_update() && leader.is_some_and(|leader| leader.is_self));
+        replica.pages.set_home(*are_forwarded.borrow_and_update() && is_leader);
         // A node may have a thousand databases, so a sound one sets no timer.
-        let may_refuse = report_refusals(&replica) || condition.sql_writes() != SqlWrites::All;
+        let may_refuse = report_refusals(&replica) || writes != SqlWrites::All;
         tokio::select! {
             () = sleep(REFUSALS_READ_EVERY), if may_refuse => {}
             () = replica.signals.refusal.notified() => {}
-            changed = status.changed() => if changed.is_none() { return },
+            changed = standing.changed() => if changed.is_err() { return },
             _ = are_forwarded.changed() => {}
         }
     }

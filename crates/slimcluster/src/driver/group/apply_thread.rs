@@ -426,7 +426,11 @@ impl<O> Applier<O> {
         // The clock counts microseconds, and a quick slice takes less.
         let took = end.since(begin).max(Duration::from_micros(1));
         let count = self.host.applied().0 - before.0;
-        if count > 0 {
+        if applied.as_ref().is_some_and(|applied| applied.builds.is_some()) {
+            // This slice has ended with a description of all state machines, whose cost does not depend on its size.
+            // With a thousand databases, the estimate would fall to one entry, and each entry would pay that cost.
+            self.entries_max = self.entries_max.max(DESCRIBING_SLICE_ENTRIES_MIN);
+        } else if count > 0 {
             // The number of entries that would take one `SLICE` at this speed.
             let of_slice = u128::from(count) * SLICE.as_nanos() / took.as_nanos();
             self.entries_max = usize::try_from(of_slice).unwrap_or(usize::MAX).clamp(1, SLICE_ENTRIES_MAX);
@@ -438,6 +442,7 @@ impl<O> Applier<O> {
 // After each slice, the apply thread publishes the replies and takes new commands.
 const SLICE: Duration = Duration::from_millis(1);
 const SLICE_ENTRIES_MAX: usize = 4096;
+const DESCRIBING_SLICE_ENTRIES_MIN: usize = 128;
 const SLICE_BYTES_MAX: usize = 4 << 20;
 /// A slice on the event loop may take this long without a warning. On a busy machine, quick slices take some ms, too.
 const INLINE_TIME_MAX: Duration = Duration::from_millis(25);
@@ -515,6 +520,21 @@ mod tests {
         let block = Block { session: SessionId(3), first_number: first, count, acked_below: 1 };
         let commands = (0..count).map(|_| &one[..]);
         vec![Run::commands(header(RunKind::Command, first), vec![block], commands).unwrap()]
+    }
+
+    #[test]
+    fn many_announcements_share_a_slice() {
+        let mut host = Host::new(OWNER, GENERATION, Arc::new(MemorySnapshots::default()), u64::MAX);
+        host.restore(Baseline { last: LogId::new(Term(1), Index(1)), ..Baseline::default() }).unwrap();
+        let announce = |index| {
+            let readable = Some(Typed::<Sum>::new().readable());
+            let entry = MachineEntry { name: format!("tenant-{index}"), node: OWNER, readable, format: None };
+            Run::single(header(RunKind::Machine, index), entry.encode())
+        };
+        host.apply((2..1_002).map(announce).collect());
+        let mut applier = Applier { host, observer: Nobody, entries_max: 1, warned_at: None };
+        let slices = std::iter::from_fn(|| applier.step(Clock::start())).count();
+        assert_eq!((slices, applier.host.applied()), (9, Index(1_001)));
     }
 
     #[test]

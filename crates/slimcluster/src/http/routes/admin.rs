@@ -196,7 +196,10 @@ async fn voters(cluster: &Cluster, query: &[(String, String)]) -> Response {
 async fn run(cluster: &Cluster, name: &str) -> Response {
     // A task is a schedule if it has due times.
     if !cluster.tasks().any(|(known, progress)| *known == *name && progress.times.is_some()) {
-        let text = format!("{} is no schedule of this node: check the name in `slimcluster tasks`, or ask a node that has it", Excerpt(name));
+        let text = format!(
+            "{} is no schedule of this node: check the name in `slimcluster tasks`, or ask a node that has it",
+            Excerpt(name)
+        );
         return answers::text(StatusCode::CONFLICT, text);
     }
     cluster.request_run(name).await.map(|_| Json(json!({ "requested": name }))).map_err(Error::from).into_response()
