@@ -288,7 +288,7 @@ mod tests {
             acceptor.opener.open(&mut sealed, &mut plain).unwrap();
             assert!(plain == sent[..length], "{length}");
         }
-        assert_eq!(hex(&wire.finalize()), "");
+        assert_eq!(hex(&wire.finalize()), "b0768410cb975d5a2626b3a849b109cc9cca8c02abee9c369752311fe6d1f70f");
     }
 
     #[test]
