@@ -81,7 +81,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     }
 }
 
-fn system(error: impl std::fmt::Display) -> Error {
+pub(super) fn system(error: impl std::fmt::Display) -> Error {
     Error::System(error.to_string())
 }
 

@@ -114,7 +114,7 @@ impl Replica {
         let limits = options.limits()?;
         crate::ffi::register()?;
         let background = Background::start().await?;
-        let standing = Standing::watch(cluster).await?;
+        let standing = Standing::watch(cluster)?;
         let signals = Signals::new(cluster);
         // `RandomState` makes the id random, so a restarted node is a new writer.
         let own = WriterId(RandomState::new().hash_one(cluster.node_id().0));

@@ -4,13 +4,19 @@
 //! attaching would grow with the cube of their number. So one thread per node watches, and wakes the replicas only if
 //! these facts change.
 
+use std::sync::Mutex;
+use std::thread;
+
 use slimcluster::status::SqlWrites;
 use slimcluster::{Cluster, Status};
 use tokio::sync::watch;
 
-use super::background::Background;
-use super::registry;
+use super::background::{block_on, system};
 use crate::Error;
+use crate::base::lock;
+
+/// The nodes that have such a thread.
+static WATCHED: Mutex<Vec<(Cluster, watch::Receiver<Standing>)>> = Mutex::new(Vec::new());
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Standing {
@@ -23,22 +29,25 @@ pub(super) struct Standing {
 
 impl Standing {
     /// The channel closes when the node has stopped.
-    pub async fn watch(node: &Cluster) -> Result<watch::Receiver<Standing>, Error> {
-        // Two first databases may each start a thread, which does no harm.
-        if let Some(other) = registry::of_node(node).first() {
-            return Ok(other.standing.clone());
+    pub fn watch(node: &Cluster) -> Result<watch::Receiver<Standing>, Error> {
+        let mut watched = lock(&WATCHED);
+        // A restarted node has the id of its predecessor.
+        let is_meant = |other: &Cluster| other.node_id() == node.node_id() && !other.is_stopped();
+        if let Some((_, receiver)) = watched.iter().find(|(other, _)| is_meant(other)) {
+            return Ok(receiver.clone());
         }
         let mut statuses = node.watch_status();
         let (sender, receiver) = watch::channel(Standing::of(&statuses.current()));
-        let background = Background::start().await?;
-        // The task owns `background`, so the thread lives until the node stops.
-        background.runtime.clone().spawn(async move {
-            while let Some(status) = statuses.changed().await {
+        let follow = move || {
+            while let Some(status) = block_on(statuses.changed()) {
                 let new = Standing::of(&status);
                 sender.send_if_modified(|standing| std::mem::replace(standing, new) != new);
             }
-            drop(background);
-        });
+            let own = sender.subscribe();
+            lock(&WATCHED).retain(|(_, receiver)| !receiver.same_channel(&own));
+        };
+        thread::Builder::new().name("vfs-status".to_owned()).spawn(follow).map_err(system)?;
+        watched.push((node.unowned(), receiver.clone()));
         Ok(receiver)
     }
 
@@ -48,5 +57,24 @@ impl Standing {
             leader_term: leader.as_ref().map(|leader| leader.term.0),
             is_leader: leader.as_ref().is_some_and(|leader| leader.is_self),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slimcluster::testing::TestCluster;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_replicas_of_a_node_share_one_channel_until_it_stops() {
+        let mut nodes = TestCluster::start(1, |node| async move { Ok(Standing::watch(&node)?) }).await.unwrap();
+        let mut first = nodes[0].clone();
+        assert!(first.same_channel(&Standing::watch(nodes.node(0)).unwrap()));
+        first.wait_for(|standing| standing.is_leader).await.unwrap();
+        nodes.restart(0).await.unwrap();
+        assert!(!first.same_channel(&nodes[0]));
+        while first.changed().await.is_ok() {}
+        assert!(lock(&WATCHED).iter().all(|(_, receiver)| !receiver.same_channel(&first)));
     }
 }

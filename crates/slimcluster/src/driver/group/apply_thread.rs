@@ -426,14 +426,14 @@ impl<O> Applier<O> {
         // The clock counts microseconds, and a quick slice takes less.
         let took = end.since(begin).max(Duration::from_micros(1));
         let count = self.host.applied().0 - before.0;
-        if applied.as_ref().is_some_and(|applied| applied.builds.is_some()) {
-            // This slice has ended with a description of all state machines, whose cost does not depend on its size.
-            // With a thousand databases, the estimate would fall to one entry, and each entry would pay that cost.
-            self.entries_max = self.entries_max.max(DESCRIBING_SLICE_ENTRIES_MIN);
-        } else if count > 0 {
+        if count > 0 {
+            // A slice with an announcement ends with a description of all state machines. With a thousand databases,
+            // that alone takes longer than `SLICE`. So enough entries must share it, or each would pay for its own.
+            let described = applied.as_ref().and_then(|it| it.builds.as_ref()).map_or(0, |it| it.versions.len());
+            let entries_min = (described / DESCRIBED_PER_ENTRY).clamp(1, SLICE_ENTRIES_MAX);
             // The number of entries that would take one `SLICE` at this speed.
             let of_slice = u128::from(count) * SLICE.as_nanos() / took.as_nanos();
-            self.entries_max = usize::try_from(of_slice).unwrap_or(usize::MAX).clamp(1, SLICE_ENTRIES_MAX);
+            self.entries_max = usize::try_from(of_slice).unwrap_or(usize::MAX).clamp(entries_min, SLICE_ENTRIES_MAX);
         }
         applied
     }
@@ -442,7 +442,8 @@ impl<O> Applier<O> {
 // After each slice, the apply thread publishes the replies and takes new commands.
 const SLICE: Duration = Duration::from_millis(1);
 const SLICE_ENTRIES_MAX: usize = 4096;
-const DESCRIBING_SLICE_ENTRIES_MIN: usize = 128;
+/// Each entry of a slice pays for the description of at most this many state machines.
+const DESCRIBED_PER_ENTRY: usize = 8;
 const SLICE_BYTES_MAX: usize = 4 << 20;
 /// A slice on the event loop may take this long without a warning. On a busy machine, quick slices take some ms, too.
 const INLINE_TIME_MAX: Duration = Duration::from_millis(25);
@@ -534,7 +535,8 @@ mod tests {
         host.apply((2..1_002).map(announce).collect());
         let mut applier = Applier { host, observer: Nobody, entries_max: 1, warned_at: None };
         let slices = std::iter::from_fn(|| applier.step(Clock::start())).count();
-        assert_eq!((slices, applier.host.applied()), (9, Index(1_001)));
+        // From 16 machines on, each slice adds at least an eighth, however slow the machine is.
+        assert!(slices < 70 && applier.host.applied() == Index(1_001), "{slices}");
     }
 
     #[test]
