@@ -1,4 +1,4 @@
-//! More WebSockets than a server has descriptors for. The test lowers that limit, so it has its own process.
+//! More WebSockets or files than a server has descriptors for. Each test lowers that limit, so it has its own process.
 
 use axum::extract::WebSocketUpgrade;
 use axum::{Router, routing::get};
@@ -46,4 +46,24 @@ async fn idle_web_sockets_leave_room_for_a_health_check() {
     };
     assert_eq!((open.len(), &refusal[9..]), (288, &b"503"[..]));
     assert!(within("the health check", crate::http_common::call(address, "GET", "/livez")).await.is_ok());
+}
+
+#[tokio::test]
+async fn the_files_of_the_program_leave_room_for_a_health_check() {
+    if ran_in_own_process() {
+        return;
+    }
+    if limit_descriptors(512) < 512 {
+        return leave_out("512 file descriptors");
+    }
+    let nodes = TestCluster::start(1, |_| async { Ok(()) }).await.unwrap();
+    let cluster = nodes.node(0).clone();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    // The reserve begins at 384.
+    let _files: Vec<_> = (0..400).map(|_| rustix::io::dup(&listener).unwrap()).collect();
+    tokio::spawn(async move { cluster.serve_on(listener, cluster.ops_router()).await });
+    for _ in 0..3 {
+        assert!(within("the health check", crate::http_common::call(address, "GET", "/livez")).await.is_ok());
+    }
 }

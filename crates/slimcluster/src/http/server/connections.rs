@@ -66,6 +66,11 @@ impl Connections {
     /// Evicts other connections until this one is within the limits of connections and of file descriptors.
     async fn find_room(&mut self, mut stream: std::net::TcpStream) -> io::Result<TcpStream> {
         while self.tasks.len() >= CONNECTIONS_MAX || !descriptors::clients_may_keep(&stream) {
+            // The program's own files, such as those of many databases, may fill all but the reserve. One connection at
+            // a time may then use it, or no health check would get an answer.
+            if self.sockets.is_closed() && self.tasks.is_empty() {
+                break;
+            }
             if !self.make_room().await && !self.evict_stream().await {
                 self.warn();
             }
