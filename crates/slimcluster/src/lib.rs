@@ -42,6 +42,7 @@
 //! * [`Extension`]: adds a part of your own, with its [`settings`], problems, metrics and routes.
 //! * `testing`, with the feature `testing`: a cluster for your tests, with faults and a time that can be advanced.
 //! * `contract`, with the feature `contract`: tests for your own storage, transport, codec or machine on disk.
+//! * The feature `ring` encrypts large commands faster, and needs a C compiler.
 //! * The book, in the repository: `docs/tutorial.md` is its beginning, and `docs/SUMMARY.md` lists its pages.
 
 #![warn(missing_docs)]

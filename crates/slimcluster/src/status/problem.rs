@@ -128,8 +128,8 @@ kinds! {
         "Delete keys, or let them expire";
     /// A state machine on disk lacks its state on this node, or its disk has no space.
     StateOnDisk = "state_on_disk", stops_writes: true, grace: Some(5), cause: Some(Cause::CannotServe) =>
-        "A full disk needs space. A missing or damaged state comes from another node. If none has it, put the files \
-         back and restart this node, or else restore a backup";
+        "A full disk needs space, and too many open files a higher `ulimit -n`. A missing or damaged state comes from \
+         another node. If none has it, put the files back and restart this node, or else restore a backup";
     /// A voter has stopped in order.
     VoterStopped = "voter_stopped", stops_writes: false, grace: None, cause: None, in_core: VoterStopped =>
         "Stop no other voter until it is back, or remove it";

@@ -19,7 +19,7 @@ const VARIANT_OF_DATABASE: &str = "sql";
 /// The warning comes well before the databases use up the usual limit of 1,024 file descriptors.
 const DATABASES_ADVISED_MAX: usize = 128;
 /// From `bench-vfs tenants`.
-const MEASURED: &str = "1,000 have run, and took 330 MiB, 2,000 threads and 5,000 file descriptors on each node";
+const MEASURED: &str = "1,000 have run, and took 200 MiB, 2,000 threads and 5,000 file descriptors on each node";
 
 /// The nodes that have called [`attach_stored`]. Each attach holds this lock, because the program and the task of that
 /// function may want the same name at the same time.
@@ -120,7 +120,7 @@ async fn start(cluster: &Cluster, name: &str, options: Options) -> Result<Arc<Re
     let (replica, _) = Replica::start(cluster, name, options, Machine::new).await?;
     // The warning comes once, with the first database beyond the limit.
     if registry::of_node(cluster).len() == DATABASES_ADVISED_MAX + 1 {
-        let remedy = "check `ulimit -n`. For more, let tenants share a database, or use several clusters";
+        let remedy = "raise `ulimit -n` to match. Beyond 1,000, let tenants share a database, or use several clusters";
         log!(
             target: LOG_TARGET,
             WARN,
