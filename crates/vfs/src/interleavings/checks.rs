@@ -114,7 +114,7 @@ impl Observer {
         if self.has_failed {
             self.episode.has_failed |= outcome != Err(SQLITE_BUSY);
             self.episode.on_failure(before, after);
-        } else if let Some(step) = self.as_on_plain_database(step, &outcome) {
+        } else if let Some(step) = self.as_on_plain_database(step, &outcome, before) {
             let has_result = step.is_read() || outcome != Ok(String::new());
             self.episode.records.push(Record { step, outcome: Some(outcome.clone()), is_certain });
             if is_commit {
@@ -166,8 +166,10 @@ impl Observer {
     }
 
     /// The step that gives the same result on a plain database, or `None` for a step without a result.
-    fn as_on_plain_database(&mut self, step: Step, outcome: &Outcome) -> Option<Step> {
+    fn as_on_plain_database(&mut self, step: Step, outcome: &Outcome, before: State) -> Option<Step> {
         match step {
+            // After a failure, the VFS lets a driver's `ROLLBACK` succeed although SQLite has no transaction.
+            Step::Run(sql) if sql == "ROLLBACK" && !before.is_in_transaction => None,
             Step::Prepare(sql) => {
                 self.prepared = Some(sql);
                 None
