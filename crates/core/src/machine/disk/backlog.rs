@@ -8,7 +8,8 @@
 //! A *bookmark* is the last applied command of a state, with a digest of all its changes.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::bookmark::Bookmark;
 use super::transfer::{ExportedImage, ImageWish};
@@ -71,6 +72,8 @@ pub(super) struct BacklogState {
     pub(super) failure: Option<String>,
     /// The replica cannot apply commands because of an error, or has recently found its disk full.
     pub(super) has_trouble: bool,
+    /// Set before `failure` or `has_trouble`, and never cleared. The backlogs of a host share it.
+    pub(super) was_troubled: Arc<AtomicBool>,
     /// The image that peers and backups can read now.
     pub(super) exported: Option<ExportedImage>,
     /// A peer has asked for an image that includes this command.
@@ -185,6 +188,13 @@ impl Backlog {
         let result = change(&mut self.lock());
         (self.wake)();
         result
+    }
+
+    /// The lock for a change of `failure` or `has_trouble`.
+    pub(super) fn lock_for_trouble(&self) -> MutexGuard<'_, BacklogState> {
+        let state = self.lock();
+        state.was_troubled.store(true, Ordering::Release);
+        state
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BacklogState> {

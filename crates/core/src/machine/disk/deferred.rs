@@ -11,6 +11,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::backlog::{Backlog, BacklogState, QueuedCommand, SnapshotOrigin};
 use crate::LogId;
@@ -97,43 +98,55 @@ pub(in crate::machine) type RequiredCommands = Vec<(String, LogId)>;
 
 /// The backlogs of the registered machines on disk.
 #[derive(Default)]
-pub(in crate::machine) struct DiskBacklogs(VecMap<String, Arc<Backlog>>);
+pub(in crate::machine) struct DiskBacklogs {
+    by_name: VecMap<String, Arc<Backlog>>,
+    /// The host asks for trouble at each commit. Until a replica has had some, that need not lock every backlog.
+    was_troubled: Arc<AtomicBool>,
+}
 
 impl DiskBacklogs {
     pub fn add(&mut self, name: &str, backlog: Option<Arc<Backlog>>) {
         if let Some(backlog) = backlog {
-            self.0.insert(name.to_owned(), backlog);
+            let mut state = backlog.lock();
+            // The replica may have run already.
+            let own = std::mem::replace(&mut state.was_troubled, Arc::clone(&self.was_troubled));
+            self.was_troubled.fetch_or(own.load(Ordering::Acquire), Ordering::Release);
+            drop(state);
+            self.by_name.insert(name.to_owned(), backlog);
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_name.is_empty()
     }
 
     /// The last command that was passed on to this machine, if it is on disk.
     pub fn last(&self, name: &str) -> Option<LogId> {
-        self.0.get(name).map(|backlog| backlog.last())
+        self.by_name.get(name).map(|backlog| backlog.last())
     }
 
     pub fn is_full(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|backlog| backlog.is_full())
+        self.by_name.get(name).is_some_and(|backlog| backlog.is_full())
     }
 
     /// Whether some replica cannot apply commands because of an error, such as a full disk.
     pub fn has_trouble(&self) -> bool {
-        self.0.values().any(|backlog| backlog.lock().has_trouble)
+        self.maybe_troubled().any(|(_, backlog)| backlog.lock().has_trouble)
     }
 
     /// The reason why some replica has stopped for the rest of this process.
     pub fn failure(&self) -> Option<String> {
-        self.0
-            .iter()
+        self.maybe_troubled()
             .find_map(|(name, backlog)| Some(format!("machine {name:?}: {}", backlog.lock().failure.as_ref()?)))
+    }
+
+    fn maybe_troubled(&self) -> impl Iterator<Item = (&String, &Arc<Backlog>)> {
+        self.was_troubled.load(Ordering::Acquire).then(|| self.by_name.iter()).into_iter().flatten()
     }
 
     /// The host continues after a snapshot in which `last` is the last command of this registered machine.
     pub fn continue_after(&self, name: &str, last: LogId) -> Result<(), MachineError> {
-        let backlog = self.0.get(name).ok_or(MachineError::OtherKind { is_on_disk: false })?;
+        let backlog = self.by_name.get(name).ok_or(MachineError::OtherKind { is_on_disk: false })?;
         // The files must include this command, because the log will not replay it.
         backlog.change(|state| (state.last_in_snapshot, state.last) = (last, last));
         Ok(())
@@ -142,7 +155,7 @@ impl DiskBacklogs {
     /// The host begins a snapshot. A backup needs images (full copies) of the same moment, so a pending request of a
     /// backup is fixed to the last command now.
     pub fn on_snapshot_begun(&self) {
-        for backlog in self.0.values() {
+        for backlog in self.by_name.values() {
             backlog.change(|state| {
                 // The request is a weak reference, which has a strong one only while a backup waits.
                 if state.backup_request.strong_count() > 0 {
@@ -158,15 +171,16 @@ impl DiskBacklogs {
     /// Whether a snapshot of this node may count. A machine that is not registered has had no command since the
     /// previous snapshot.
     pub fn have_synced(&self, needs: &RequiredCommands) -> bool {
-        let waiting =
-            needs.iter().filter_map(|(name, last)| Some(self.0.get(name)?.has_synced(SnapshotOrigin::Own, *last)));
+        let waiting = needs
+            .iter()
+            .filter_map(|(name, last)| Some(self.by_name.get(name)?.has_synced(SnapshotOrigin::Own, *last)));
         // Do not stop at the first `false`: each call also asks its replica to sync.
         waiting.fold(true, |all, one| all & one)
     }
 
     /// Whether a snapshot from the leader may count. The machines fetch what they lack.
     pub fn have_fetched(&self, needs: &RequiredCommands) -> Result<bool, String> {
-        needs.iter().try_fold(true, |all, (name, last)| match self.0.get(name) {
+        needs.iter().try_fold(true, |all, (name, last)| match self.by_name.get(name) {
             Some(backlog) => Ok(all & backlog.has_synced(SnapshotOrigin::Leader, *last)),
             None => Err(format!("it needs the state machine {name:?} on disk: attach it, or deploy a build that does")),
         })

@@ -137,7 +137,7 @@ impl Replica {
         let mut step = self.attempt(now)?;
         let has_trouble = self.trouble.is_some() || now < self.counts_as_full_until;
         if std::mem::replace(&mut self.has_reported_trouble, has_trouble) != has_trouble {
-            self.backlog.lock().has_trouble = has_trouble;
+            self.backlog.lock_for_trouble().has_trouble = has_trouble;
             step.concerns_host = true;
         }
         Some(step)
@@ -366,7 +366,7 @@ impl Replica {
             DiskError::Failed(reason) => {
                 // `None`: an image would not help, because the replica has stopped.
                 self.forget_state(None);
-                self.backlog.lock().failure = Some(reason.clone());
+                self.backlog.lock_for_trouble().failure = Some(reason.clone());
                 Trouble::Failed(reason)
             }
         });

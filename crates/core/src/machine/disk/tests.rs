@@ -118,6 +118,15 @@ fn the_node_learns_when_the_trouble_of_a_replica_begins_and_ends() {
 }
 
 #[test]
+fn a_failure_from_before_the_registration_counts() {
+    let backlog = Arc::new(Backlog::new(1, Box::new(|| ())));
+    backlog.lock_for_trouble().failure = Some("broken".to_owned());
+    let mut backlogs = DiskBacklogs::default();
+    backlogs.add("sql", Some(backlog));
+    assert_eq!(backlogs.failure().as_deref(), Some("machine \"sql\": broken"));
+}
+
+#[test]
 fn any_engine_fits_into_an_announcement() {
     let (long, longer) = (on_disk(&"x".repeat(255)), on_disk(&"x".repeat(256)));
     assert!(long.is_allowed() && longer.is_allowed() && long != longer);
