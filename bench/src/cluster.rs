@@ -22,7 +22,7 @@ pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The running processes of one system. Dropping this value stops them.
 pub struct Cluster {
-    system: System,
+    pub system: System,
     layout: Layout,
     folder: PathBuf,
     nodes: Vec<Process>,

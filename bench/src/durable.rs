@@ -136,7 +136,7 @@ fn measure_short(cluster: &mut Cluster, clients: usize, work: Workload) -> Resul
     let stopwatch = Stopwatch::start(&cluster.process_ids())?;
     let order = Order::Slice { clients, work, warm_up: RAMP_UP, time: SLICE };
     let Figures { per_second, answered, errors, .. } = cluster.order(cluster.leader(), order)?;
-    check(errors)?;
+    check(cluster, errors)?;
     Ok(Slice {
         per_second,
         cpu_micros: stopwatch.processor_time().as_secs_f64() * 1e6 / answered as f64,
@@ -167,12 +167,13 @@ fn measure_long(cluster: &mut Cluster, clients: usize, work: Workload) -> Result
 }
 
 fn run_counted(cluster: &mut Cluster, clients: usize, work: Workload, commands: u32) -> Result<()> {
-    check(cluster.order(cluster.leader(), Order::Count { clients, work, commands })?)
+    let errors = cluster.order(cluster.leader(), Order::Count { clients, work, commands })?;
+    check(cluster, errors)
 }
 
-fn check(errors: u64) -> Result<()> {
+fn check(cluster: &Cluster, errors: u64) -> Result<()> {
     if errors > 0 {
-        return Err(format!("{errors} commands have failed, perhaps after an election").into());
+        return Err(format!("{errors} commands of {} have failed", cluster.system).into());
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -92,7 +92,7 @@ pub async fn run_counted<C: Client>(clients: Vec<C>, work: Workload, commands: u
             while let number = next.fetch_add(1, Ordering::Relaxed)
                 && number < commands
             {
-                errors += u64::from(client.put(work.command(number)).await.is_err());
+                errors += u64::from(client.put(work.command(number)).await.inspect_err(|it| report_first(it)).is_err());
             }
             errors
         });
@@ -142,11 +142,12 @@ async fn keep_busy(
     let (mut tally, mut sent) = (Tally::default(), Instant::now());
     for number in first_key.. {
         let result = client.put(work.command(number)).await;
-        if result.is_ok() {
-            tally.answered += 1;
-        } else {
+        if let Err(error) = &result {
+            report_first(error);
             tally.errors += 1;
             tokio::time::sleep(PAUSE).await;
+        } else {
+            tally.answered += 1;
         }
         let now = Instant::now();
         // The last request counts, too. Otherwise a stall at the end would be missing from the latencies.
@@ -160,4 +161,10 @@ async fn keep_busy(
         sent = now;
     }
     tally
+}
+
+/// The figures only count the errors.
+fn report_first(error: &str) {
+    static FIRST: Once = Once::new();
+    FIRST.call_once(|| eprintln!("the first failed command of this process: {error}"));
 }
