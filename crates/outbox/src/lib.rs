@@ -23,6 +23,7 @@
 //! * [`Outbox`]: starts the relay.
 //! * `statement`, `statement_for_each` and `push`: the calls for a `Database`.
 //! * [`sqlx_push!`]: the call for sqlx. Other drivers use [`INSERT`] and [`param`].
+//! * `docs/use/queues.md` in the repository: queues and the outbox, with the call for each driver.
 
 #![warn(missing_docs)]
 

@@ -17,6 +17,7 @@
 //! * [`DatabaseFile::migrate`] and [`DatabaseFile::confirm_layer`]: the two lines that every service should have.
 //! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
+//! * [`attach_stored`]: the databases of all tenants, after a restart.
 //! * [`Options`]: the limits.
 //! * `docs/sqlite-drivers.md` in the repository: a recipe for each driver. See also `docs/sql/port-a-service.md`,
 //!   `docs/sql/caches-and-feeds.md` and `docs/reference/sqlite-differences.md`.
