@@ -35,6 +35,8 @@ mod planting {
         LoneWriteOnPending,
         /// A query goes on after the rollback of its transaction, in a commit that is lost.
         CursorOutlivesLostCommit,
+        /// A pragma beside that query counts the pages of the lost commit.
+        WholeFileAfterFailure,
         /// A backup whose awaited commit is lost gets `SQLITE_BUSY`, and goes on without that page.
         BackupGetsBusy,
     }

@@ -329,7 +329,10 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
         // queries.
         let may_read_on = level != SQLITE_LOCK_NONE && !mutant!(CursorOutlivesLostCommit);
         let code = match &ended {
-            Err(failure) if may_read_on => failure.code(SQLITE_IOERR),
+            Err(failure) if may_read_on => {
+                session.on_failed_end(failure);
+                failure.code(SQLITE_IOERR)
+            }
             _ => SQLITE_OK,
         };
         // SQLite ignores the errors of a rollback, so the veto fails the statement instead. A statement that has failed
@@ -357,7 +360,8 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
     match operation {
         _ if matches!(file.content, Content::Temporary(_)) => SQLITE_NOTFOUND,
         SQLITE_FCNTL_COMMIT_PHASETWO => file.call_session(SQLITE_IOERR, |session, owner| {
-            session.commit(owner.ignores_commit_error(), owner.has_open_query())
+            let committed = session.commit(owner.ignores_commit_error(), owner.has_open_query());
+            committed.inspect_err(|failure| session.on_failed_end(failure))
         }),
         // SAFETY: this operation comes with such an array.
         SQLITE_FCNTL_PRAGMA => unsafe { pragmas::on_pragma(file, &mut *argument.cast()) },

@@ -55,6 +55,15 @@ fn a_write_beside_the_cursor_of_an_ended_transaction_shows_no_lost_duplicate() {
 }
 
 #[test]
+fn a_pragma_beside_the_cursor_of_a_failed_transaction_counts_no_lost_pages() {
+    for end in ["ROLLBACK", "COMMIT"] {
+        let steps = [run("INSERT INTO note VALUES (1)"), run(end)];
+        let events = || after_a_lost_commit(&[], &steps).into_iter().chain([Begin(0, run("PRAGMA page_count"))]);
+        check(|| events().collect(), None, Mutant::WholeFileAfterFailure);
+    }
+}
+
+#[test]
 fn a_backup_skips_no_page_of_a_lost_commit() {
     let retries = || (0..40).map(|_| Begin(0, Step::Backup(-1)));
     let events = || after_a_lost_commit(&[], &[Step::Backup(-1)]).into_iter().chain(retries()).collect();

@@ -11,6 +11,8 @@ pub(super) const DUMP: &str = "
     SELECT * FROM pragma_integrity_check, checking, savings, (SELECT hex(body) FROM file),
         (SELECT group_concat(name) FROM name), (SELECT group_concat(name) FROM note),
         (SELECT group_concat(id || ':' || length(body)) FROM item), (SELECT count(*) FROM sqlite_master)";
+/// After an I/O error while it loads the schema, SQLite says this until the open cursor ends. A plain file does so too.
+const HALF_LOADED_SCHEMA: &CStr = c"malformed database schema (sqlite_master) - table x already exists";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -176,9 +178,13 @@ impl Sqlite {
 
     fn prepare(&self, sql: &str) -> Result<*mut sqlite3_stmt, c_int> {
         let mut statement = null_mut();
-        // SAFETY: the SQL is a C string.
-        check(unsafe { sqlite3_prepare_v2(self.connection, text(sql).as_ptr(), -1, &mut statement, null_mut()) })?;
-        Ok(statement)
+        // SAFETY: the SQL is a C string, and so is the message until the next call.
+        let (code, message) = unsafe {
+            let code = sqlite3_prepare_v2(self.connection, text(sql).as_ptr(), -1, &mut statement, null_mut());
+            (code, CStr::from_ptr(sqlite3_errmsg(self.connection)))
+        };
+        let is_earlier_error = !self.cursor.is_null() && message == HALF_LOADED_SCHEMA;
+        check(if is_earlier_error { SQLITE_IOERR } else { code }).map(|()| statement)
     }
 
     /// Closes the cursor after its last row, after an error, and for a `count` of 0.

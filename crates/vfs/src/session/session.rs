@@ -22,6 +22,7 @@ use super::write_predictor::Prediction;
 use super::writing::WriteState;
 use super::{busy_handler, temporary};
 use crate::base::address::Reads;
+use crate::mutants::mutant;
 use crate::replica::{Replica, block_on};
 use crate::{Cause, Failure};
 
@@ -74,6 +75,8 @@ struct Transaction {
     first: Attempt,
     /// The first statement that has asked for the write lock.
     writer: Option<Statement>,
+    /// Its commit or rollback has failed, and an open query keeps the read lock.
+    failure: Option<Failure>,
 }
 
 /// A statement's wait for a lock. It lasts across the retries of SQLite's busy handler, and keeps its place in the
@@ -133,7 +136,7 @@ impl Session {
         self.migration.iter_mut().for_each(MigrationTransaction::on_reading);
         // For the metric of the oldest open transaction.
         self.file.start.set(Some(first.since));
-        self.transaction = Some(Transaction { first, writer: None });
+        self.transaction = Some(Transaction { first, writer: None, failure: None });
         Ok(())
     }
 
@@ -238,7 +241,17 @@ impl Session {
     /// A guard covers neither the header's counts of pages, nor work that hides the error of a read. So such work waits
     /// at its start, where it can still fail.
     pub fn before_whole_file_work(&mut self) -> Result<(), Failure> {
-        block_on(self.file.connection.lift_guard()).map_err(Failure::of)
+        match &self.transaction {
+            Some(Transaction { failure: Some(failure), .. }) if !mutant!(WholeFileAfterFailure) => Err(failure.clone()),
+            _ => block_on(self.file.connection.lift_guard()).map_err(Failure::of),
+        }
+    }
+
+    /// A commit or a rollback has failed. SQLite then refuses to read pages, but still tells their uncommitted count.
+    pub fn on_failed_end(&mut self, failure: &Failure) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.failure = Some(failure.clone());
+        }
     }
 
     /// The earlier attempt, if SQLite's busy handler repeats this statement.
