@@ -141,6 +141,9 @@ impl File {
             // A temporary file does not know its connection. The trace hook finds this flag on the thread instead.
             temporary::note_failure();
         }
+        if let Some(session) = self.session().filter(|session| session.is_writing() && code != SQLITE_BUSY) {
+            session.on_failed_write(&failure);
+        }
         // For `Failure::take_from_thread`, because the code has no room for the details.
         failure.leave_on_thread();
         // This code ends no transaction, and the busy handler may try again.
@@ -330,7 +333,7 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
         let may_read_on = level != SQLITE_LOCK_NONE && !mutant!(CursorOutlivesLostCommit);
         let code = match &ended {
             Err(failure) if may_read_on => {
-                session.on_failed_end(failure);
+                session.on_failed_write(failure);
                 failure.code(SQLITE_IOERR)
             }
             _ => SQLITE_OK,
@@ -360,8 +363,7 @@ unsafe extern "C" fn file_control(file: *mut sqlite3_file, operation: c_int, arg
     match operation {
         _ if matches!(file.content, Content::Temporary(_)) => SQLITE_NOTFOUND,
         SQLITE_FCNTL_COMMIT_PHASETWO => file.call_session(SQLITE_IOERR, |session, owner| {
-            let committed = session.commit(owner.ignores_commit_error(), owner.has_open_query());
-            committed.inspect_err(|failure| session.on_failed_end(failure))
+            session.commit(owner.ignores_commit_error(), owner.has_open_query())
         }),
         // SAFETY: this operation comes with such an array.
         SQLITE_FCNTL_PRAGMA => unsafe { pragmas::on_pragma(file, &mut *argument.cast()) },

@@ -75,7 +75,7 @@ struct Transaction {
     first: Attempt,
     /// The first statement that has asked for the write lock.
     writer: Option<Statement>,
-    /// Its commit or rollback has failed, and an open query keeps the read lock.
+    /// Why its writes have failed. An open query may still keep the read lock.
     failure: Option<Failure>,
 }
 
@@ -247,8 +247,9 @@ impl Session {
         }
     }
 
-    /// A commit or a rollback has failed. SQLite then refuses to read pages, but still tells their uncommitted count.
-    pub fn on_failed_end(&mut self, failure: &Failure) {
+    /// A write transaction has failed. Beside an open query, SQLite then reads no page, but still counts those that it
+    /// has not committed.
+    pub fn on_failed_write(&mut self, failure: &Failure) {
         if let Some(transaction) = &mut self.transaction {
             transaction.failure = Some(failure.clone());
         }

@@ -42,6 +42,24 @@ async fn a_transaction_beyond_its_limit_changes_nothing() {
     assert_sound(&db);
 }
 
+#[tokio::test]
+async fn a_pragma_beside_an_open_query_counts_no_refused_pages() {
+    let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
+    let db = connect(&copies[0]);
+    run(&db, &fill(500));
+    let pages = || db.query_row("PRAGMA page_count", [], |row| row.get::<_, i64>(0));
+    let committed = pages().unwrap();
+    for rows in [1_200, 9_000] {
+        let mut query = db.prepare("SELECT * FROM t").unwrap();
+        let mut cursor = query.raw_query();
+        cursor.next().unwrap();
+        assert_eq!(cause(db.execute_batch(&fill(rows))), Some(Cause::TooLarge));
+        assert_eq!(cause(pages()), Some(Cause::TooLarge));
+        drop(cursor);
+        assert_eq!(pages(), Ok(committed));
+    }
+}
+
 /// These are the statements of sqlx 0.8.
 #[tokio::test]
 async fn sqlx_can_roll_back_a_transaction_that_has_already_failed() {
