@@ -98,6 +98,17 @@ impl Shared {
         self.was_ready.load(Relaxed)
     }
 
+    pub fn may_read_locally(&self) -> bool {
+        self.was_ready() || self.has_read_latest.load(Relaxed)
+    }
+
+    pub fn on_read_latest(&self) {
+        // A store in each read would make the threads contend for the cache line.
+        if !self.may_read_locally() {
+            self.has_read_latest.store(true, Relaxed);
+        }
+    }
+
     pub fn commit_index(&self) -> u64 {
         self.commit_index.load(Relaxed)
     }

@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     /// Whether this node has caught up since it started. From then on, its state includes everything that it showed
     /// before a restart.
     pub(super) was_ready: AtomicBool,
+    /// Whether a linearizable read has succeeded. It proves the same, and can come before the node is ready.
+    pub(super) has_read_latest: AtomicBool,
     /// The ids that the log has assigned to the attached state machines, by name.
     pub(super) machines: watch::Sender<BTreeMap<String, MachineId>>,
     /// The state machines that this process has attached, by name.
@@ -193,6 +195,7 @@ impl Shared {
             applied: watch::Sender::default(),
             read_marks: Mutex::default(),
             was_ready: AtomicBool::new(false),
+            has_read_latest: AtomicBool::new(false),
             machines: watch::Sender::default(),
             format: Latest::default(),
             versions: Mutex::default(),

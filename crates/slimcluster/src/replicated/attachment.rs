@@ -175,9 +175,12 @@ impl Attachment {
             self.machine_id(deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
         }
         let index = read_index(shared, by_lease, deadline).await.map_err(|refused| ReadError::new(refused, shared))?;
+        wait_applied(shared, index, deadline).await?;
+        shared.on_read_latest();
         // `on_waited` records that the program has waited for the cluster. A state machine that it attaches from now on
         // causes a warning; see `late_attach.rs`.
-        wait_applied(shared, index, deadline).await.inspect(|()| shared.late_attach().on_waited())
+        shared.late_attach().on_waited();
+        Ok(())
     }
 
     /// Like [`Attachment::catch_up`], but a leader does not ask a quorum first. It returns a `ReadMark` instead, and
@@ -221,7 +224,7 @@ impl Attachment {
         if !is_loaded && shared.applied().halted.is_some() {
             return Err(ReadError::failed(shared));
         }
-        if is_loaded && shared.was_ready() { Ok(()) } else { Err(ReadError::Behind) }
+        if is_loaded && shared.may_read_locally() { Ok(()) } else { Err(ReadError::Behind) }
     }
 
     /// Fails if the state on this node will never change again.

@@ -96,6 +96,21 @@ async fn without_a_quorum_submits_and_reads_are_answered_in_time() {
     within("a shutdown", cluster.shutdown()).await;
 }
 
+/// After a restart, the first read can end before the node is ready.
+#[tokio::test]
+async fn a_local_read_works_after_a_linearizable_one() {
+    let folder = tempfile::tempdir().unwrap();
+    for starts in 0..5 {
+        let node = builder(&MemoryNetwork::new(), 1).consensus(Raft::nodes(1)).request_timeout(LONG);
+        let cluster = node.storage(Wal::at(folder.path())).start().await.unwrap();
+        let counter = cluster.replicate::<Counter>("counter").await.unwrap();
+        assert_eq!(counter.read(|counter| counter.value).await, Ok(starts));
+        assert_eq!(counter.read_local(|counter| counter.value), Ok(starts));
+        counter.submit(Command::Add(1)).await.unwrap();
+        within("a shutdown", cluster.shutdown()).await;
+    }
+}
+
 #[tokio::test]
 async fn without_consensus_there_are_members_and_events_only() {
     let network = MemoryNetwork::new();
