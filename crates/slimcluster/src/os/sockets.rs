@@ -37,8 +37,6 @@ pub(crate) fn forbid_sigpipe(_stream: &TcpStream) {
 /// Writes with one `sendmsg`. tokio calls `writev`, which takes no `MSG_NOSIGNAL`.
 #[cfg(target_os = "linux")]
 pub(crate) fn poll_send_vectored(stream: &mut TcpStream, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Sent {
-    // The kernel refuses more parts.
-    let parts = &parts[..parts.len().min(libc::UIO_MAXIOV as usize)];
     let send = || socket2::SockRef::from(&*stream).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL);
     loop {
         std::task::ready!(stream.poll_write_ready(cx))?;

@@ -9,6 +9,9 @@ use tokio::net::TcpStream;
 
 use crate::os::sockets;
 
+/// Linux refuses a write with more parts, and so does Wine.
+const PARTS_MAX: usize = 1_024;
+
 /// A TCP stream that never raises SIGPIPE. Use it in a transport or a server of your own.
 ///
 /// A vectored write on tokio's `TcpStream` raises that signal if the peer has gone. Rust programs ignore it, but it
@@ -41,7 +44,7 @@ impl AsyncWrite for NoSigpipeStream {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        sockets::poll_send_vectored(&mut self.0, cx, parts)
+        sockets::poll_send_vectored(&mut self.0, cx, &parts[..parts.len().min(PARTS_MAX)])
     }
 
     fn is_write_vectored(&self) -> bool {
