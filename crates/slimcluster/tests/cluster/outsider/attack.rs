@@ -19,6 +19,8 @@ use crate::common::{greeting, within};
 
 /// An answer on this host takes less than a millisecond.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
+/// The first message of an encrypted stream.
+pub const OPENING_BYTES: usize = 58;
 
 /// Messages that a node without a key would answer, and sealed ones of a sender that only knows the name of the key.
 pub fn forged_datagrams() -> Vec<Vec<u8>> {
@@ -34,7 +36,7 @@ pub fn forged_datagrams() -> Vec<Vec<u8>> {
 /// A greeting in plaintext, the beginnings of other protocols, and a handshake with another key.
 pub fn forged_openings() -> Vec<Vec<u8>> {
     let mut handshake = b"SEAL\x01\x01".to_vec();
-    handshake.resize(58, 0xa5);
+    handshake.resize(OPENING_BYTES, 0xa5);
     let tls = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
     vec![greeting("outsider"), b"GET / HTTP/1.1\r\n\r\n".to_vec(), tls.to_vec(), handshake]
 }
@@ -66,6 +68,19 @@ pub async fn answer_to_stream(port: u16, bytes: &[u8]) -> usize {
     // The node may close the connection before it has read everything.
     let _ = stream.write_all(bytes).await;
     let mut answer = Vec::new();
+    let _ = within("the end of the connection", stream.read_to_end(&mut answer)).await;
+    answer.len()
+}
+
+/// Like `answer_to_stream`, but awaits the answer to the opening before it sends the rest, as a dialler does. Otherwise
+/// the node may reset the connection first, and Windows then discards the unread answer.
+pub async fn answer_to_recording(port: u16, bytes: &[u8]) -> usize {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let (opening, rest) = bytes.split_at(OPENING_BYTES);
+    stream.write_all(opening).await.unwrap();
+    let mut answer = Vec::with_capacity(1_024);
+    within("the answer to the opening", stream.read_buf(&mut answer)).await.unwrap();
+    let _ = stream.write_all(rest).await;
     let _ = within("the end of the connection", stream.read_to_end(&mut answer)).await;
     answer.len()
 }

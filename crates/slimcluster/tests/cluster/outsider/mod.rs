@@ -47,9 +47,10 @@ async fn a_sender_without_the_key_gets_no_answer() {
             assert_eq!(attack::answer_to_stream(port, &opening).await, 0, "{opening:?}");
         }
         // The node cannot know yet that the handshake is a recording. Its answer has 48 bytes.
-        let (_, recorded) = streams.iter().find(|(to, _)| *to == node).expect("others dial each node");
-        assert_eq!(attack::answer_to_stream(port, recorded).await, 48);
-        assert_eq!(attack::answer_to_stream(port, &attack::damaged(recorded)).await, 48);
+        let is_link = |(to, bytes): &&(usize, Vec<u8>)| *to == node && bytes.len() > attack::OPENING_BYTES;
+        let (_, recorded) = streams.iter().find(is_link).expect("others dial each node");
+        assert_eq!(attack::answer_to_recording(port, recorded).await, 48);
+        assert_eq!(attack::answer_to_recording(port, &attack::damaged(recorded)).await, 48);
     }
     nodes.say().await.unwrap();
     assert_eq!(attack::answer_to_stream(nodes.ports[0].node, b"").await, 0);
