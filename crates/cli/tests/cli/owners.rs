@@ -53,7 +53,7 @@ fn a_trial_and_a_copy_write_nothing_until_the_owner_is_gone_and_an_operator_asks
     fs::remove_file(&heartbeat).unwrap();
     start(&mut trial, place, &[]);
     assert_says(ask(&trial, "backup --now").unwrap_err(), "has had heartbeats");
-    assert_eq!((content(), fs::read_to_string(&heartbeat).ok()), (before, None), "{}", trial.log());
+    assert_eq!((content(), heartbeat.exists()), (before, false), "{}", trial.log());
     ask(&trial, "run slimcluster/backup").unwrap();
     until(PATIENCE, "a backup", || content()[1] > before[1]);
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use slimcluster_core::swim::{Body, Message, Seq};
 use slimcluster_core::wire::{Codec, Envelope, cluster_tag, encode_datagram};
 use slimcluster_core::{Generation, NodeId};
+use slimcluster_seal::OPENING_BYTES;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
@@ -19,8 +20,6 @@ use crate::common::{greeting, within};
 
 /// An answer on this host takes less than a millisecond.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
-/// The first message of an encrypted stream.
-pub const OPENING_BYTES: usize = 58;
 
 /// Messages that a node without a key would answer, and sealed ones of a sender that only knows the name of the key.
 pub fn forged_datagrams() -> Vec<Vec<u8>> {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use attack::Flood;
 use nodes::{NAMES, Nodes, SECRET};
 use slimcluster_harness::ran_in_own_process;
+use slimcluster_seal::OPENING_BYTES;
 
 const KEY: &str = "5e0cd1a72c3f4b6a8897f0e1d2c3b4a5968778695a4b3c2d1e0f112233445566";
 /// How long the flood lasts.
@@ -47,7 +48,7 @@ async fn a_sender_without_the_key_gets_no_answer() {
             assert_eq!(attack::answer_to_stream(port, &opening).await, 0, "{opening:?}");
         }
         // The node cannot know yet that the handshake is a recording. Its answer has 48 bytes.
-        let is_link = |(to, bytes): &&(usize, Vec<u8>)| *to == node && bytes.len() > attack::OPENING_BYTES;
+        let is_link = |(to, bytes): &&(usize, Vec<u8>)| *to == node && bytes.len() > OPENING_BYTES;
         let (_, recorded) = streams.iter().find(is_link).expect("others dial each node");
         assert_eq!(attack::answer_to_recording(port, recorded).await, 48);
         assert_eq!(attack::answer_to_recording(port, &attack::damaged(recorded)).await, 48);
