@@ -278,9 +278,14 @@ impl Hooks {
                 && sqlite3_stmt_readonly(statement) != 0
                 && !mutant!(WholeFileRunAtOnce)
                 && describe(statement).is_about_whole_file
-                && self.with_session(Session::before_whole_file_work).is_some_and(|waited| waited.is_err())
             {
-                sqlite3_interrupt(self.connection);
+                // Beside an open query, the interrupt lasts. It must not fail the rollback of a failed transaction,
+                // whose results are void anyway.
+                let admit =
+                    if self.is_in_transaction() { Session::lift_guard } else { Session::before_whole_file_work };
+                if self.with_session(admit).is_some_and(|admitted| admitted.is_err()) {
+                    sqlite3_interrupt(self.connection);
+                }
             }
             // Triggers, and the statements that SQLite runs within another one, come with a comment as their text.
             if sql != sqlite3_sql(statement) {
@@ -354,7 +359,10 @@ impl Hooks {
         }
         self.release_leaked_read_lock(statement);
         // SAFETY: see `Hooks`. The statement lives during its event.
-        if unsafe { has_violated_constraint(statement) } && !mutant!(ViolationShownAtOnce) {
+        if unsafe { has_violated_constraint(statement) }
+            && !self.is_within_write(statement)
+            && !mutant!(ViolationShownAtOnce)
+        {
             self.with_session(Session::on_violation);
         }
         // After a failure in an inner statement, the outer one still runs. Its end updates the tracker.
@@ -382,6 +390,16 @@ impl Hooks {
         // A running statement with a row only waits for the program. Without a row, it is in the middle of a step.
         // SAFETY: see `Hooks`.
         unsafe { running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0) }
+    }
+
+    /// Whether another write has run the statement, as a full-text index does. That write may ignore its violation.
+    fn is_within_write(&self, statement: *mut sqlite3_stmt) -> bool {
+        // An open blob looks like such a write, but has no SQL.
+        // SAFETY: see `Hooks`.
+        unsafe {
+            let is_write = |it| sqlite3_stmt_readonly(it) == 0 && !sqlite3_sql(it).is_null();
+            running(self.connection).any(|it| it != statement && sqlite3_data_count(it) == 0 && is_write(it))
+        }
     }
 
     /// This statement ends. SQLite does not say when an open query takes its next step, so that counts as running.

@@ -1,7 +1,7 @@
-//! Orders of events that the seeds reach too seldom. Each passes the checks, and fails them with its mutant.
+//! Orders of events that the seeds reach too seldom. Each passes the checks, and most fail them with a mutant.
 
 use super::sqlite::{OwnHook, Step};
-use super::world::Event::{self, Begin, Finish, Lose};
+use super::world::Event::{self, Begin, Finish, HasFinished, Lose};
 use super::world::run_script;
 use crate::mutants::Mutant;
 
@@ -68,4 +68,22 @@ fn a_backup_skips_no_page_of_a_lost_commit() {
     let retries = || (0..40).map(|_| Begin(0, Step::Backup(-1)));
     let events = || after_a_lost_commit(&[], &[Step::Backup(-1)]).into_iter().chain(retries()).collect();
     check(events, None, Mutant::BackupGetsBusy);
+}
+
+#[test]
+fn a_full_text_index_waits_for_a_pending_commit_only_if_the_program_sees_a_violation() {
+    let script = |verb: &str| {
+        let insert = |verb: &str| format!("{verb} INTO words (rowid, text) VALUES (1, 'rent')");
+        let set_up = ["CREATE VIRTUAL TABLE words USING fts5(text)", &insert("INSERT")].map(run);
+        let mut events: Vec<Event> = set_up.into_iter().flat_map(|step| [Begin(1, step), Finish(1)]).collect();
+        for (number, last) in [(1, "COMMIT"), (0, &insert(verb))] {
+            let steps = ["BEGIN IMMEDIATE", &format!("INSERT INTO name VALUES ({number})")].map(run);
+            events.extend(steps.map(|step| Begin(number, step)));
+            events.extend([Finish(number), Begin(number, run(last))]);
+        }
+        events.push(HasFinished(0));
+        run_script(events, None, None)
+    };
+    assert_eq!(script("INSERT OR IGNORE"), Ok(()));
+    assert!(script("INSERT").is_err_and(|violation| violation.starts_with("no needless wait")));
 }

@@ -75,6 +75,8 @@ pub(super) enum Event {
     Begin(usize, Step),
     /// A connection finishes its step. Commands reach the log as required.
     Finish(usize),
+    /// A connection must have finished its step.
+    HasFinished(usize),
     /// The node gives up all its commands.
     Lose,
 }
@@ -100,6 +102,10 @@ pub(super) fn run_script(events: Vec<Event>, hook: Option<OwnHook>, mutant: Opti
         events.into_iter().try_for_each(|event| match event {
             Event::Begin(number, step) => world.begin(number, Order::Perform(step)),
             Event::Finish(number) => world.finish(number, None),
+            Event::HasFinished(number) => match &world.connections[number].waiting {
+                Some((order, _)) => Err(format!("no needless wait: {order:?}")),
+                None => Ok(()),
+            },
             Event::Lose => {
                 world.pass(MOMENT);
                 world.send(0);

@@ -243,8 +243,13 @@ impl Session {
     pub fn before_whole_file_work(&mut self) -> Result<(), Failure> {
         match &self.transaction {
             Some(Transaction { failure: Some(failure), .. }) if !mutant!(WholeFileAfterFailure) => Err(failure.clone()),
-            _ => block_on(self.file.connection.lift_guard()).map_err(Failure::of),
+            _ => self.lift_guard(),
         }
+    }
+
+    /// Waits for the pending commits that a guard hides from the transaction.
+    pub fn lift_guard(&mut self) -> Result<(), Failure> {
+        block_on(self.file.connection.lift_guard()).map_err(Failure::of)
     }
 
     /// A write transaction has failed. Beside an open query, SQLite then reads no page, but still counts those that it

@@ -69,7 +69,7 @@ impl Statement {
             is_of_transaction: is_in_transaction || begins(&"begin"),
             has_star: text.contains(&b'*'),
             is_vacuum: kind == StatementKind::Other && begins(&"vacuum"),
-            is_about_whole_file: begins(&"pragma") && WHOLE_FILE_PRAGMAS.iter().any(names),
+            is_about_whole_file: begins(&"pragma") && words_before_arguments(head).any(is_whole_file_pragma),
         }
     }
 
@@ -81,6 +81,11 @@ impl Statement {
     pub fn records_migration(self) -> bool {
         self.is_about_migrations && matches!(self.kind, StatementKind::Change | StatementKind::Other)
     }
+}
+
+fn words_before_arguments(pragma: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let name = pragma.split(|byte| b"(=".contains(byte)).next().unwrap_or_default();
+    name.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_')
 }
 
 pub(crate) fn is_whole_file_pragma(name: &[u8]) -> bool {
@@ -129,6 +134,9 @@ mod tests {
         for (sql, is_about_whole_file) in [
             ("SELECT page_count FROM quick_checkouts", false),
             ("PRAGMA table_list", false),
+            ("PRAGMA max_page_count", false),
+            ("PRAGMA table_info(page_count)", false),
+            ("PRAGMA quick_check(t)", true),
             ("/* check */ pragma main.Integrity_Check", true),
             ("PRAGMA \"main\".page_count", true),
         ] {

@@ -60,6 +60,23 @@ async fn a_pragma_beside_an_open_query_counts_no_refused_pages() {
     }
 }
 
+#[tokio::test]
+async fn a_cached_pragma_beside_an_open_query_does_not_prevent_the_rollback() {
+    let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
+    let db = connect(&copies[0]);
+    run(&db, &fill(500));
+    let mut pragma = db.prepare("PRAGMA freelist_count").unwrap();
+    let mut query = db.prepare("SELECT * FROM t").unwrap();
+    let mut cursor = query.raw_query();
+    cursor.next().unwrap();
+    run(&db, "BEGIN");
+    assert_eq!(cause(db.execute_batch(&fill(9_000))), Some(Cause::TooLarge));
+    drop(pragma.query_row([], |_| Ok(())));
+    run(&db, "ROLLBACK");
+    drop(cursor);
+    assert_eq!(count(&db), 500);
+}
+
 /// These are the statements of sqlx 0.8.
 #[tokio::test]
 async fn sqlx_can_roll_back_a_transaction_that_has_already_failed() {
