@@ -147,7 +147,7 @@ fn table() -> Table {
         .counter("failed", "The attempts that have failed.")
         .gauge("bytes", "The size with which the queue counts towards its limit.")
         .gauge("paused", "Whether the queue is paused.")
-        .counter("interrupted", "The attempts that were cut short because their worker had to stop.")
+        .counter("interrupted", "The attempts that a stop has cut short, on nodes with a grace period.")
 }
 
 /// The name of each queue, with its values in the order of `table`. A node that has not caught up yet shows no queue.

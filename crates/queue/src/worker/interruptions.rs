@@ -1,9 +1,38 @@
-//! Counts the attempts that were interrupted because their worker had to stop.
+//! Logs and counts the attempts that were interrupted because their worker had to stop.
 //!
 //! The process usually ends a moment later, so nobody would read a counter in its memory. And a new field in the state
-//! of the queue would rule out a downgrade. So each queue has its count in the key-value store.
+//! of the queue would rule out a downgrade. So each queue has its count in the key-value store. Only a node
+//! with a grace period writes it, because other programs may expect only their own keys there.
 
-use slimcluster::{Entry, Kv, WriteError};
+use slimcluster::settings::variables;
+use slimcluster::{Entry, Kv, WriteError, log};
+
+use super::handle::WorkerContext;
+use crate::JobId;
+
+/// A worker may have thousands of slots, and its one line must stay readable.
+const LOGGED_IDS_MAX: usize = 20;
+
+/// Reports the jobs that the end of one worker has interrupted.
+pub(super) async fn report(context: &WorkerContext, jobs: &[JobId]) {
+    if jobs.is_empty() {
+        return;
+    }
+    let ids: Vec<String> = jobs.iter().take(LOGGED_IDS_MAX).map(JobId::to_string).collect();
+    let more = if jobs.len() > ids.len() { format!(" and {} more", jobs.len() - ids.len()) } else { String::new() };
+    log!(
+        WARN,
+        node = context.cluster().node_name(),
+        queue = &*context.queue,
+        "a worker stops or is cut off, so these jobs are interrupted, and will run again: {}{more}. To let jobs \
+         finish, raise {} for a shutdown, or the time of `Worker::stop`",
+        ids.join(", "),
+        variables::JOB_GRACE_PERIOD.name
+    );
+    if !context.shutdown.grace_period().is_zero() {
+        add(&context.cluster().kv(), context.service.full_name(&context.queue), jobs.len() as u64).await;
+    }
+}
 
 /// The count as this node knows it. `queue` is the full name.
 pub(crate) fn read(kv: &Kv, queue: &str) -> u64 {
@@ -11,7 +40,7 @@ pub(crate) fn read(kv: &Kv, queue: &str) -> u64 {
 }
 
 /// Adds to the count. It gives up after an error, because a repeated write might count twice.
-pub(super) async fn add(kv: &Kv, queue: &str, count: u64) {
+async fn add(kv: &Kv, queue: &str, count: u64) {
     let key = key_of(queue);
     loop {
         let write = match kv.get_local(&key) {

@@ -17,7 +17,7 @@
 //!
 //! Reading order: `job` is what a handler sees, `handle` starts and stops a worker, `runner` is its main loop,
 //! `attempt` runs one job, `isolation` runs suspected poison jobs alone, `reports` submits the results, and
-//! `interruptions` counts the jobs that a stop has cut short.
+//! `interruptions` logs and counts the jobs that a stop has cut short.
 
 mod attempt;
 mod handle;

@@ -15,13 +15,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slimcluster::settings::variables;
 use slimcluster::{Cluster, Guard, Hold, HoldPart, log};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{self, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::level_filters::LevelFilter;
-use tracing::{Instrument as _, Span, info_span};
+use tracing::{Instrument as _, Span, debug_span};
 
 use super::handle::WorkerContext;
 use super::isolation::{CLOSED_MAX, Permit};
@@ -54,7 +53,7 @@ pub(super) async fn run_all(context: Arc<WorkerContext>) {
 }
 
 impl WorkerContext {
-    fn cluster(&self) -> &Cluster {
+    pub(super) fn cluster(&self) -> &Cluster {
         self.service.store.cluster()
     }
 
@@ -139,21 +138,14 @@ impl JobRunner<'_> {
         tokio::select! {
             biased;
             interrupted = self.run_jobs(report) => {
-                let _ = timeout(LEAVE_TIMEOUT, async { tokio::join!(leaving, self.count(interrupted)) }).await;
+                let _ = timeout(LEAVE_TIMEOUT, async { tokio::join!(leaving, interruptions::report(self.context, &interrupted)) }).await;
             }
             () = &mut leaving => {}
         }
     }
 
-    async fn count(&self, interrupted: u64) {
-        if interrupted > 0 {
-            let queue = self.context.service.full_name(&self.context.queue);
-            interruptions::add(&self.context.cluster().kv(), queue, interrupted).await;
-        }
-    }
-
-    /// Runs jobs until the runner takes no more, and all handlers have ended. Returns how many were interrupted.
-    async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) -> u64 {
+    /// Runs jobs until the runner takes no more, and all handlers have ended. Returns those that were interrupted.
+    async fn run_jobs(&self, report: UnboundedSender<(Ended, Option<Permit>)>) -> Vec<JobId> {
         let (assignment_sender, mut assignments) = unbounded_channel();
         let mut running = Running::default();
         let mut watching = pin!(self.watch(assignment_sender));
@@ -165,7 +157,7 @@ impl JobRunner<'_> {
         // polled again.
         let mut is_refused = false;
         let mut is_grace_over = false;
-        let mut interrupted = 0;
+        let mut interrupted = Vec::new();
         while takes_jobs || !running.tasks.is_empty() {
             tokio::select! {
                 biased;
@@ -176,8 +168,7 @@ impl JobRunner<'_> {
                         running.holds.remove(&job.token);
                         // While the worker goes on, only an operator or a trial makes it return a job.
                         if ending == Ending::Returned && (is_grace_over || !self.hold.is_held()) {
-                            interrupted += 1;
-                            job.span.in_scope(|| self.log_interruption(job.id));
+                            interrupted.push(job.id);
                         }
                         self.log_failure(&job, &ending);
                         // The receiver lives as long as this function runs.
@@ -207,9 +198,10 @@ impl JobRunner<'_> {
     fn start(&self, running: &mut Running, job: Claimed) {
         let Claimed { id, token, attempt, attempts, is_last_offer, .. } = job;
         // The span has neither the payload nor the job key, because these may be personal data.
+        // A subscriber may write a line for each span on this thread, so only one that asks for `debug` gets it.
         // Without a subscriber, `tracing` would pass each span to the program's `log` logger as a line.
-        let span = if LevelFilter::current() >= LevelFilter::INFO {
-            info_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt)
+        let span = if LevelFilter::current() >= LevelFilter::DEBUG {
+            debug_span!("job", queue = &*self.context.queue, id = u64::from(id), attempt)
         } else {
             Span::none()
         };
@@ -351,17 +343,6 @@ impl JobRunner<'_> {
             () = async { sleep(self.context.stop_requested().await).await } => {}
             () = async { self.hold.lost().await; sleep(GRACE_AFTER_LOSS).await } => {}
         }
-    }
-
-    fn log_interruption(&self, id: JobId) {
-        log!(
-            WARN,
-            node = self.context.cluster().node_name(),
-            queue = &*self.context.queue,
-            "job {id} is interrupted, and will run again: its worker stops or is cut off. To let jobs finish at a \
-             shutdown, raise {}",
-            variables::JOB_GRACE_PERIOD.name
-        );
     }
 
     fn log_failure(&self, job: &Started, ending: &Ending) {

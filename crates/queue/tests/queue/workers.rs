@@ -54,7 +54,7 @@ async fn an_orderly_stop_lets_jobs_end_or_returns_them_without_a_cost() {
     soon(async { tokio::join!(test.node(0).shutdown(), ending) }).await;
     let counts = until(&test[1], |counts| counts.slots == 0 && counts.running == 0).await;
     assert_eq!((counts.finished, counts.failed, counts.ready), (1, 0, 2));
-    assert_eq!(interrupted(&test[1]).await, 2);
+    assert_eq!(test.node(1).kv().list("").await.unwrap(), [], "only a grace period lets the queue write a key");
     desk.work(&test[1], 2);
     assert_eq!([desk.next().await, desk.next().await].map(|started| started.is()), [(2, 1), (3, 1)]);
 }

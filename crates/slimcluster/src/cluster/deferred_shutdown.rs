@@ -2,6 +2,8 @@
 //!
 //! `driver/stop.rs` has that wait, and the phases after it.
 
+use std::time::Duration;
+
 use crate::Cluster;
 
 /// A worker that a shutdown waits for. Dropping this value says that its jobs have ended.
@@ -24,6 +26,12 @@ impl Cluster {
 }
 
 impl DeferredShutdown {
+    /// The longest time that a shutdown waits: the node's
+    /// [`job_grace_period`](crate::ClusterBuilder::job_grace_period).
+    pub fn grace_period(&self) -> Duration {
+        self.cluster.shared().settings().job_grace_period
+    }
+
     /// Waits until the worker must take no new job. Without a grace period, this is [`Cluster::stopping`].
     ///
     /// # Cancel safety

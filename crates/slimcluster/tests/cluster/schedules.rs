@@ -154,6 +154,25 @@ async fn a_run_that_hangs_makes_its_schedule_late_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failed_run_of_a_schedule_with_a_start_can_be_abandoned() {
+    let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
+    let (begun, mut runs) = tokio::sync::mpsc::unbounded_channel();
+    let abandon = move |tick: slimcluster::Tick| {
+        let begun = begun.clone();
+        async move {
+            tick.kv().delete("slimcluster/schedule/report").await?;
+            begun.send(tick.due())?;
+            Err("no disk".into())
+        }
+    };
+    let _task = cluster.schedule_since("report", &daily(&cluster), SystemTime::now() - DAY, abandon).unwrap();
+    let abandoned = within("the run that was due", runs.recv()).await.unwrap();
+    // A due time that is still open would come before this request, and take its place.
+    cluster.kv().put("slimcluster/run/report", "").await.unwrap();
+    assert!(within("the requested run", runs.recv()).await.unwrap() > abandoned);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_that_is_removed_during_a_run_leaves_no_key() {
     let cluster = alone(&MemoryNetwork::new()).start().await.unwrap();
     let (begun, mut runs) = tokio::sync::mpsc::unbounded_channel();

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use slimcluster_core::WallTime;
 use slimcluster_core::coordination::{DueTimes as _, Notes, Schedule, Step};
 use tracing::level_filters::LevelFilter;
-use tracing::{Instrument as _, Span, info_span};
+use tracing::{Instrument as _, Span, debug_span};
 
 use super::cron::CronTimes;
 use super::runner::TaskFn;
@@ -270,7 +270,9 @@ impl ScheduleRunner {
         // An earlier run may have failed, or may have been cancelled.
         tasks.change(&self.name, |progress| progress.run_began = None);
         let notes = [kv.get(&progress_key).await?, kv.get(&plan_key).await?];
-        let mut schedule = restore_schedule(notes).defined_at(self.defined_at);
+        // An operator abandons a run by deleting only the progress. The schedule then starts anew, from now on.
+        let is_abandoned = matches!(notes, [None, Some(_)]);
+        let mut schedule = restore_schedule(notes).defined_at(self.defined_at.filter(|_| !is_abandoned));
         let mut requests = kv.watch(&request_key);
         let mut has_accepted_request = false;
         loop {
@@ -305,8 +307,8 @@ impl ScheduleRunner {
                     let tick = Tick { hold: hold.clone(), due, next_due: self.times.next(due), is_requested };
                     // The due time is the id of a run: it is the same in all attempts, on all nodes.
                     // Without a subscriber, `tracing` would pass each span to the program's `log` logger as a line.
-                    let span = if LevelFilter::current() >= LevelFilter::INFO {
-                        info_span!("cron", name = self.name, id = Duration::from_micros(due.0).as_secs(), attempt)
+                    let span = if LevelFilter::current() >= LevelFilter::DEBUG {
+                        debug_span!("cron", name = self.name, id = Duration::from_micros(due.0).as_secs(), attempt)
                     } else {
                         Span::none()
                     };
