@@ -4,6 +4,9 @@
 //! A *view* is one node's response to `GET /cluster`. In a list of views, the first is that of the node at `--url`.
 
 use std::process::ExitCode;
+use std::sync::mpsc::channel;
+use std::thread::spawn;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
@@ -15,6 +18,8 @@ use crate::{compare, convert, print, text, top};
 
 /// `status` has found that the node accepts writes, but that some node has a problem.
 const EXIT_AT_RISK: u8 = 4;
+/// `run` has stored its request when it asks the leader. The answer only sharpens its text, so it is not worth more.
+const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The commands for a running cluster. Any node can answer them.
 #[derive(Subcommand)]
@@ -215,8 +220,10 @@ fn run_schedule(RequestOptions { node, json }: &RequestOptions, name: &str) -> R
     if *json {
         return Ok(text::line(&body));
     }
-    // The program may serve only the routes under `/admin`.
-    let all = ClusterView::fetch(node).map(ClusterView::fetch_leader).unwrap_or_default();
+    // The program may serve only the routes under `/admin`, and a forwarded port does not reach the leader.
+    let ((sender, views), node) = (channel(), node.clone());
+    spawn(move || ClusterView::fetch(&node).map(|view| drop(sender.send(view.fetch_leader()))));
+    let all = views.recv_timeout(OUTLOOK_TIMEOUT).unwrap_or_default();
     Ok(format!("{}\n", view::outlook_of_run(&all, name)).into_bytes())
 }
 

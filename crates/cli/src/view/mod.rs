@@ -466,7 +466,7 @@ report  runs   n1    1         no disk
         let follower = || with_tasks("n1", report("waits", late("a guess")));
         let leader = |tasks| with_tasks("n2", tasks);
         for (all, line, run) in [
-            (vec![follower()], "report is 2m late: a guess\n", "it runs once a leader has this job"),
+            (vec![follower()], "report is 2m late: a guess\n", "as soon as possible, if it has this job"),
             (
                 vec![follower(), leader(json!([]))],
                 "report is 2m late: the leader n2 has no such job\n",

@@ -82,7 +82,7 @@ pub fn tasks(all: &[ClusterView]) -> String {
 /// Says what becomes of a stored request to run the schedule `name`.
 pub fn outlook_of_run(all: &[ClusterView], name: &str) -> String {
     let Some(leader) = Leader::among(all) else {
-        return "the request is stored: it runs once a leader has this job".to_owned();
+        return "the request is stored: the leader runs it as soon as possible, if it has this job".to_owned();
     };
     printable(&match leader.tasks.get(name).map(|task| task.late()) {
         None => format!("the request is stored, but {}: it runs once a leader has it", leader.lacks_job()),
