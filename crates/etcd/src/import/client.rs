@@ -10,6 +10,7 @@ use std::{fmt, io};
 
 use http::Uri;
 use http::uri::PathAndQuery;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use slimcluster::transport::NoSigpipeStream;
@@ -24,6 +25,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
+use tower::ServiceExt as _;
 
 use crate::proto::{AuthenticateRequest, AuthenticateResponse};
 use crate::tls;
@@ -92,8 +94,12 @@ impl Endpoint {
                     .await?
             }
             None => {
-                let connect = move |url: Uri| async move { connect_tcp(&url, 80).await.map(TokioIo::new) };
-                endpoint.connect_with_connector(tower::service_fn(connect)).await?
+                // This connector divides the timeout among the addresses of a name, so a silent one does not take all.
+                let mut tcp = HttpConnector::new();
+                tcp.set_nodelay(true);
+                tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+                let wrap = |stream: TokioIo<TcpStream>| TokioIo::new(NoSigpipeStream::new(stream.into_inner()));
+                endpoint.connect_with_connector(tcp.map_response(wrap)).await?
             }
         });
         // A page of keys may exceed tonic's default limit of 4 MiB.
@@ -110,21 +116,16 @@ impl Endpoint {
     }
 }
 
-/// A URL has an IPv6 address in brackets.
-fn host_of(url: &Uri) -> &str {
-    url.host().unwrap_or_default().trim_matches(['[', ']'])
-}
-
-async fn connect_tcp(url: &Uri, default_port: u16) -> io::Result<NoSigpipeStream> {
-    let stream = TcpStream::connect((host_of(url), url.port_u16().unwrap_or(default_port))).await?;
-    stream.set_nodelay(true)?;
-    Ok(NoSigpipeStream::new(stream))
-}
-
 /// Opens a TLS connection. An error names the cause of a failed handshake.
 async fn connect_tls(tls: TlsConnector, url: Uri) -> Result<TokioIo<TlsStream<NoSigpipeStream>>, BoxError> {
-    let name = ServerName::try_from(host_of(&url).to_owned())?;
-    let connect = || async { tls.connect(name.clone(), connect_tcp(&url, 443).await?).await };
+    // A URL has an IPv6 address in brackets.
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned())?;
+    let connect = || async {
+        let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
+        stream.set_nodelay(true)?;
+        tls.connect(name.clone(), NoSigpipeStream::new(stream)).await
+    };
     // An I/O error may wrap an error of rustls, for which `explain` gives the cause and the remedy.
     let cause = |error: io::Error| error.downcast().map_or_else(|it| it.to_string(), |it| tls::explain(&it));
     // In TLS 1.3, a server refuses our certificate only after the handshake, and tonic would report just a broken pipe.
