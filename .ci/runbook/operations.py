@@ -68,12 +68,14 @@ class Operator:
         self.make_leader(pod)
         return pod
 
-    def require_waiting(self, lines: str, words: str) -> None:
-        """The roll-out in these lines must say these words, and then stop no pod."""
+    def require_waiting(self, lines: str, words: str, disturb: Callable[[], object] = lambda: time.sleep(1)) -> None:
+        """The roll-out in these lines must say these words, and then stop no pod, while `disturb` repeats."""
         with self.cluster.started(lines) as (shell, output):
             until(f"a roll-out that says {words!r}", lambda: words in output() or shell.poll() is not None)
             before = self.cluster.running()
-            time.sleep(WATCH_SECONDS)
+            end = time.monotonic() + WATCH_SECONDS
+            while time.monotonic() < end:
+                disturb()
             require(shell.poll() is None and self.cluster.running() == before, "the roll-out has not waited")
 
     def require_new_pods(self, lines: str) -> str:
@@ -163,11 +165,17 @@ class Operator:
         self.require_new_pods(self.page.block("Updates").replace(ROLL_OUT, f"{ROLL_OUT} --accept-pause"))
         self.with_cli("slimcluster voters 3")
 
+    def fail_probe(self) -> None:
+        """The last pod counts as not ready, until its kubelet corrects that."""
+        status = '{"status": {"conditions": [{"type": "Ready", "status": "False"}]}}'
+        self.cluster.kubectl("patch", "pod", "counter-2", "--subresource=status", "-p", status)
+
     def broken_build(self) -> None:
         working = self.image
         self.set_image("broken")
         before = self.cluster.running()
-        self.require_waiting(self.page.block("Updates"), "to become ready")
+        self.require_waiting(self.page.block("Updates"), "to become ready", self.fail_probe)
+        until("two ready pods", lambda: len(self.cluster.ready()) == 2)
         require(len(before & self.cluster.running()) == 2, "the broken build has reached a second pod")
         # A pod that restarts for another reason gets the broken build, too.
         second, third = self.cluster.ready()
