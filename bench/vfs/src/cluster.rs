@@ -28,7 +28,7 @@ pub enum System {
     Leader,
     /// slimcluster-vfs, with the clients on a follower.
     Follower,
-    /// slimcluster-vfs with its layer, in the rows `service` and `mixed`.
+    /// slimcluster-vfs with its layer, in the rows `service`, `mixed` and `failover`.
     Layer,
     /// The same with a block cache that holds the database.
     Cache,
@@ -177,6 +177,7 @@ impl Drop for Cluster {
 
 /// Dropping this value kills the process with SIGKILL.
 pub struct Process {
+    pub host: u16,
     child: Child,
     orders: ChildStdin,
     answers: BufReader<ChildStdout>,
@@ -205,7 +206,7 @@ impl Process {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let orders = child.stdin.take().expect("the input is piped");
         let answers = BufReader::new(child.stdout.take().expect("the output is piped"));
-        Ok(Process { child, orders, answers })
+        Ok(Process { host: number, child, orders, answers })
     }
 
     pub fn order<A: DeserializeOwned>(&mut self, order: &Order) -> Result<A> {
@@ -213,7 +214,7 @@ impl Process {
         self.answer()
     }
 
-    pub fn send(&mut self, order: &Order) -> Result<()> {
+    fn send(&mut self, order: &Order) -> Result<()> {
         Ok(self.orders.write_all((serde_json::to_string(order)? + "\n").as_bytes())?)
     }
 

@@ -10,6 +10,7 @@ mod cluster;
 #[path = "../../src/counts.rs"]
 mod counts;
 mod drivers;
+mod failover;
 mod goals;
 #[path = "../../src/hosts.rs"]
 mod hosts;
@@ -103,8 +104,8 @@ enum Case {
     Turns,
     /// Local and linearizable queries by key.
     Queries,
-    /// The time from SIGKILL of the writing copy to the next commit.
-    Kill,
+    /// The pause of the service after a kill of its leader, and under `torture zones` after the loss of its host.
+    Failover,
     /// The costs of many databases: their attach, an idle node, and commits beside them.
     Tenants,
 }
@@ -149,7 +150,7 @@ async fn run(plan: &Plan) -> Result<()> {
             Case::Spread => rows::spread(plan, &mut goals).await?,
             Case::Turns => rows::turns(plan, &mut goals).await?,
             Case::Queries => rows::queries(plan, &mut goals).await?,
-            Case::Kill => rows::kill(plan, &mut goals).await?,
+            Case::Failover => failover::run(plan, &mut goals).await?,
             Case::Tenants => tenants::run(plan, &mut goals).await?,
         }
     }

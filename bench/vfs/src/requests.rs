@@ -16,12 +16,14 @@ pub const CLIENTS: usize = 30;
 
 /// A client draws each request at random from `mix`, which has methods with their paths below that of the `pool`.
 pub fn run(sockets: &[PathBuf], pool: Pool, clients: usize, mix: &[&str], time: Duration) -> Result<Samples> {
-    let below_pool = format!(" /{}/", pool.path());
-    let head = |request: &&str| format!("{} HTTP/1.1\r\nhost: bench\r\n\r\n", request.replacen(" /", &below_pool, 1));
-    let mix: Vec<_> = mix.iter().map(head).collect();
+    let mix: Vec<_> = mix.iter().map(|request| head(pool, request)).collect();
     let tasks: JoinSet<_> = (0..clients).map(|first| repeat(sockets.to_vec(), first, mix.clone(), time)).collect();
     let results = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(tasks.join_all()));
     results.into_iter().try_fold(Samples::default(), |all, one| Ok(all.merge(one?)))
+}
+
+pub fn head(pool: Pool, request: &str) -> String {
+    format!("{} HTTP/1.1\r\nhost: bench\r\n\r\n", request.replacen(" /", &format!(" /{}/", pool.path()), 1))
 }
 
 async fn repeat(sockets: Vec<PathBuf>, first: usize, mix: Vec<String>, time: Duration) -> io::Result<Samples> {
@@ -38,7 +40,7 @@ async fn repeat(sockets: Vec<PathBuf>, first: usize, mix: Vec<String>, time: Dur
 }
 
 /// A whole HTTP client would take processor time from the measured systems.
-async fn ask(copy: &mut BufReader<UnixStream>, request: &str) -> io::Result<()> {
+pub async fn ask(copy: &mut BufReader<UnixStream>, request: &str) -> io::Result<()> {
     copy.write_all(request.as_bytes()).await?;
     let mut head = String::new();
     while copy.read_line(&mut head).await? > "\r\n".len() {}

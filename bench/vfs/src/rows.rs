@@ -18,8 +18,6 @@ const OURS: [System; 2] = [Leader, Follower];
 const HEADINGS: [&str; 2] = ["connections", "system"];
 const WARM_UP: Duration = Duration::from_millis(500);
 const ONE_COMMIT: Order = Order::Run { work: Workload::Insert, time: Duration::ZERO };
-/// The row `kill` fails after this time without a commit.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub async fn service(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let name = |system: System| if system == Leader { "no layer" } else { system.name() };
@@ -176,33 +174,6 @@ pub async fn queries(plan: &Plan, goals: &mut Goals) -> Result<()> {
         }
         let name = format!("linearizable queries, 64 on the {own} / PostgreSQL");
         goals.at_least(2.0, &name, ratio(&table, 64, own, Postgresql.name()));
-    }
-    Ok(())
-}
-
-/// The other copy asks only after the kill, so the killed one certainly has the write token.
-pub async fn kill(plan: &Plan, goals: &mut Goals) -> Result<()> {
-    let mut table = Table::new(["connections", "killed"]);
-    for system in plan.turns(&OURS) {
-        let mut cluster = Cluster::start(plan, system).await?;
-        let mut writer = cluster.copies.remove(0);
-        writer.send(&Order::Run { work: Workload::Insert, time: PATIENCE })?;
-        // The random part moves the kill against the timers of the nodes.
-        tokio::time::sleep(WARM_UP.mul_f64(1.0 + 2.0 * fastrand::f64())).await;
-        let (began, mut errors) = (Instant::now(), 0.0);
-        drop(writer);
-        while let Some(error) = cluster.copies[0].order::<Samples>(&ONE_COMMIT)?.last_error {
-            if began.elapsed() > PATIENCE {
-                return Err(format!("no commit within {PATIENCE:?} of the kill: {error}").into());
-            }
-            errors += 1.0;
-        }
-        table.add(1, system.name(), vec![("seconds", began.elapsed().as_secs_f64()), ("errors", errors)]);
-    }
-    table.print_medians();
-    for own in OURS.map(System::name) {
-        let name = format!("seconds from SIGKILL of the writing {own} to a commit");
-        goals.at_most(2.0, &name, table.median(1, own, "seconds"));
     }
     Ok(())
 }
