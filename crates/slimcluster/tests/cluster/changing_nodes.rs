@@ -6,7 +6,7 @@ use std::time::Duration;
 use slimcluster::prelude::*;
 use slimcluster::{ClusterBuilder, MemoryNetwork, ProblemKind, Role, StaticMembers, TransferError};
 
-use crate::common::{Command, Counter, status, within};
+use crate::common::{Command, Counter, patient, status, within};
 
 type Node = (Cluster, Replicated<Counter>);
 
@@ -195,18 +195,18 @@ async fn a_static_member_leaves() {
         let name = format!("n{port}");
         let storage = Wal::at(data.path().join(&name));
         let builder = builder(&network, &name, port).membership(list());
-        nodes.push(start(builder.consensus(Raft::nodes(4)).storage(storage)).await);
+        nodes.push(start(builder.consensus(patient(Raft::nodes(4))).storage(storage)).await);
     }
     voters(&nodes[0], &["n1", "n2", "n3", "n4"]).await;
-    // If the leader left, its successor would add entries, too.
+    // The leader must see a follower leave.
     let leads = |name| nodes[0].0.leader().is_some_and(|leader| leader.name == name);
     let (leaver, rest) = if leads("n4") { (2, ["n1", "n2", "n4"]) } else { (3, ["n1", "n2", "n3"]) };
     within("a leave", nodes[leaver].0.leave_cluster()).await.unwrap();
     voters(&nodes[0], &rest).await;
-    let before = nodes[0].0.status().commit_index;
+    // This command follows any entry that would let the node join again.
     add(&nodes[0], 1).await;
-    let entries = nodes[0].0.status().commit_index.0 - before.0;
-    assert!(entries <= 2, "a command and its session, but no node that joins again: {entries}");
+    let Status { voters, learners, .. } = nodes[0].0.status();
+    assert_eq!((voters, learners), (rest.map(str::to_owned).to_vec(), Vec::new()));
 }
 
 #[tokio::test]
