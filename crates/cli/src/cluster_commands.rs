@@ -18,7 +18,7 @@ use crate::{compare, convert, print, text, top};
 
 /// `status` has found that the node accepts writes, but that some node has a problem.
 const EXIT_AT_RISK: u8 = 4;
-/// `run` has stored its request when it asks the leader. The answer only sharpens its text, so it is not worth more.
+/// How long `run` waits for the leader's status. The request is already stored, and only the printed text needs it.
 const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The commands for a running cluster. Any node can answer them.

@@ -138,7 +138,8 @@ impl JobRunner<'_> {
         tokio::select! {
             biased;
             interrupted = self.run_jobs(report) => {
-                let _ = timeout(LEAVE_TIMEOUT, async { tokio::join!(leaving, interruptions::report(self.context, &interrupted)) }).await;
+                let reporting = interruptions::report(self.context, &interrupted);
+                let _ = timeout(LEAVE_TIMEOUT, async { tokio::join!(leaving, reporting) }).await;
             }
             () = &mut leaving => {}
         }
