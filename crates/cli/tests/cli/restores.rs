@@ -41,8 +41,11 @@ impl Service {
             }
         });
         let all = timeout(3 * PATIENCE, JoinSet::from_iter(starts).join_all()).await.unwrap();
-        eventually(PATIENCE, "three voters", async || all.iter().all(|it| it.cluster.status().tolerates == Some(1)))
-            .await;
+        eventually(PATIENCE, "three voters", async || {
+            let lacking = all.iter().map(|it| it.cluster.status()).find(|status| status.tolerates != Some(1));
+            lacking.map_or(Ok(()), |status| Err(format!("{:?}, {:?}", status.next_change, status.problems)))
+        })
+        .await;
         all
     }
 
