@@ -2,6 +2,7 @@
 //!
 //! All keys are uniformly random, which is the worst case for a cache.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::UNIX_EPOCH;
 
 pub const ORDERS_PER_MIB: i64 = 2_048;
@@ -64,6 +65,13 @@ pub fn queries(orders: i64) -> [(&'static str, i64); 5] {
 
 /// The parameters of [`INSERT`].
 pub fn new_order(orders: i64) -> ([i64; 3], String) {
-    let id = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as i64;
-    ([id, fastrand::i64(0..orders / ORDERS_PER_CUSTOMER), fastrand::i64(0..PRODUCTS)], "x".repeat(NOTE_BYTES))
+    ([new_id(), fastrand::i64(0..orders / ORDERS_PER_CUSTOMER), fastrand::i64(0..PRODUCTS)], "x".repeat(NOTE_BYTES))
+}
+
+/// Ids rise with the time. The time alone would repeat a key, because two cores can read the same nanosecond. So each
+/// process uses a microsecond only once, and adds the low bits of its own id.
+fn new_id() -> i64 {
+    static LAST: AtomicI64 = AtomicI64::new(0);
+    LAST.fetch_max(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64, Ordering::Relaxed);
+    (LAST.fetch_add(1, Ordering::Relaxed) << 12) | i64::from(std::process::id() % 4_096)
 }
