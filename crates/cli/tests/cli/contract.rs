@@ -354,11 +354,13 @@ fn without_a_majority(caller: &mut Caller, nodes: &Nodes) {
         caller.node = leader;
         // A claim writes only if a job is ready.
         (0..200).for_each(|_| drop(caller.call(&push.0, &push.1, "")));
-        let callers: Vec<_> =
-            left.iter().cloned().map(|request| std::thread::spawn(move || until_refused(leader, request))).collect();
+        let call_all = || left.iter().cloned().map(|it| std::thread::spawn(move || until_refused(leader, it)));
+        let mut callers: Vec<_> = call_all().collect();
         std::thread::sleep(Duration::from_millis(100));
         stopped = nodes.iter().filter(|node| node.http() != leader).collect();
         stopped.iter().for_each(|node| node.signal(Signal::STOP).unwrap());
+        // `retry` reads after its write, and the stop may have met that read. A new request begins with the write.
+        callers.extend(call_all());
         let seen: Vec<Caller> = callers.into_iter().map(|thread| thread.join().unwrap()).collect();
         seen.iter().for_each(|seen| caller.used.extend(seen.used.iter().cloned()));
         left.retain(|(request, ..)| !caller.used.contains(&format!("{request} 504")));
