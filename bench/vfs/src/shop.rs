@@ -68,7 +68,7 @@ pub fn new_order(orders: i64) -> ([i64; 3], String) {
     ([new_id(), fastrand::i64(0..orders / ORDERS_PER_CUSTOMER), fastrand::i64(0..PRODUCTS)], "x".repeat(NOTE_BYTES))
 }
 
-/// Ids rise with the time. The time alone would repeat a key, because two cores can read the same nanosecond. So each
+/// Ids rise with the time. The time alone could repeat a key, because two cores can read the same nanosecond. So each
 /// process uses a microsecond only once, and adds the low bits of its own id.
 fn new_id() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
