@@ -2,6 +2,7 @@
 //!
 //! Each client has its own connection, because a pool would cost PostgreSQL further round trips.
 
+use std::fmt::Display;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
@@ -78,12 +79,12 @@ pub struct Samples {
 }
 
 impl Samples {
-    pub fn add(&mut self, sent: Instant, outcome: std::result::Result<(), impl ToString>) {
+    pub fn add(&mut self, sent: Instant, outcome: std::result::Result<(), impl Display>) {
         match outcome {
             Ok(()) => self.nanos.push(sent.elapsed().as_nanos() as u64),
             Err(error) => {
                 self.errors += 1;
-                self.last_error = Some(error.to_string());
+                self.last_error = Some(format!("{error} (after {:.1?})", sent.elapsed()));
             }
         }
     }
