@@ -37,12 +37,8 @@ async fn wait_for_problem(node: &Cluster, kind: ProblemKind, is_wanted: bool) ->
     let find =
         |status: &slimcluster::Status| status.problems.iter().find(|it| it.kind == kind).map(|it| it.text.clone());
     let mut status = node.watch_status();
-    find(
-        &tokio::time::timeout(HANG, status.wait_for(|status| find(status).is_some() == is_wanted))
-            .await
-            .unwrap()
-            .unwrap(),
-    )
+    let found = tokio::time::timeout(HANG, status.wait_for(|status| find(status).is_some() == is_wanted)).await;
+    find(&found.unwrap_or_else(|_| panic!("{kind:?} must be {is_wanted} in {:?}", node.status().problems)).unwrap())
 }
 
 fn open(path: &Path) -> rusqlite::Connection {

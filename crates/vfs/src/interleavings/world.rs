@@ -154,6 +154,8 @@ fn is_reader(number: usize) -> bool {
 
 impl World<'_> {
     fn set_up(&mut self, mutant: Option<Mutant>, hook: impl Fn(&mut Random) -> Option<OwnHook>) {
+        // A store opens its files on its own thread, and has no version before that.
+        self.catch_up();
         self.pass(Duration::ZERO);
         let Program { page_bytes, auto_vacuum, .. } = self.program;
         let plain = Sqlite::open(":memory:");
@@ -419,6 +421,10 @@ impl World<'_> {
     /// Returns when all nodes have applied the command.
     fn append(&self, command: Command) {
         self.nodes[self.leader].db.replica.append(command, HANG);
+        self.catch_up();
+    }
+
+    fn catch_up(&self) {
         for node in &self.nodes {
             slimcluster_harness::until(HANG, "a node catches up", || node.db.replica.has_caught_up());
         }
