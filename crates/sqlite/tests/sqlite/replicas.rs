@@ -83,7 +83,10 @@ async fn a_single_node_whose_folder_has_returned_needs_only_a_restart() {
     let folder = file_of(&cluster[0]).await.parent().unwrap().to_owned();
     let away = folder.with_extension("away");
     std::fs::rename(&folder, &away).unwrap();
-    wait_for_problem(cluster.node(0), ProblemKind::StateOnDisk, true).await;
+    // On Windows, the node may first report that the rename holds the folder. That trouble ends without a restart.
+    let problem = || wait_for_problem(cluster.node(0), ProblemKind::StateOnDisk, true);
+    slimcluster_harness::eventually(HANG, "a missing folder", async || problem().await.unwrap().contains("is missing"))
+        .await;
     assert!(ProblemKind::StateOnDisk.remedy().contains("put the files back and restart this node, or else restore"));
     assert_eq!(cluster.node(0).why_not_alive(), None);
 
