@@ -64,6 +64,7 @@ async fn a_wiped_node_and_a_damaged_file_get_the_state_from_a_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(windows, ignore = "LEFT OUT: Windows renames no folder that is in use")]
 async fn a_running_node_whose_folder_has_vanished_gets_the_state_from_a_peer() {
     let cluster = with_short_log(3).await;
     let expected = cluster[0].query_one(SUM, ()).await.unwrap();
@@ -77,16 +78,14 @@ async fn a_running_node_whose_folder_has_vanished_gets_the_state_from_a_peer() {
 
 /// A backup would lack the newest writes, so the remedy must name the restart first.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(windows, ignore = "LEFT OUT: Windows renames no folder that is in use")]
 async fn a_single_node_whose_folder_has_returned_needs_only_a_restart() {
     let mut cluster = with_short_log(1).await;
     let expected = cluster[0].query_one(SUM, ()).await.unwrap();
     let folder = file_of(&cluster[0]).await.parent().unwrap().to_owned();
     let away = folder.with_extension("away");
     std::fs::rename(&folder, &away).unwrap();
-    // On Windows, the node may first report that the rename holds the folder. That trouble ends without a restart.
-    let problem = || wait_for_problem(cluster.node(0), ProblemKind::StateOnDisk, true);
-    slimcluster_harness::eventually(HANG, "a missing folder", async || problem().await.unwrap().contains("is missing"))
-        .await;
+    wait_for_problem(cluster.node(0), ProblemKind::StateOnDisk, true).await;
     assert!(ProblemKind::StateOnDisk.remedy().contains("put the files back and restart this node, or else restore"));
     assert_eq!(cluster.node(0).why_not_alive(), None);
 

@@ -62,6 +62,7 @@ async fn the_folder_takes_files_but_no_local_database_takes_the_place_of_the_sha
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "LEFT OUT: Windows renames no folder that is in use")]
 async fn a_failed_temporary_file_fails_the_whole_transaction() {
     if ran_with_variables(&[("SQLITE_TMPDIR", ""), ("TMPDIR", "")]) {
         return;
