@@ -28,6 +28,8 @@ pub enum System {
     Leader,
     /// slimcluster-vfs, with the clients on a follower.
     Follower,
+    /// Like `leader`, with each operation in `confirm`, in the row `transactions`.
+    Confirmed,
     /// slimcluster-vfs with its layer, in the rows `service`, `mixed` and `failover`.
     Layer,
     /// The same with a block cache that holds the database.
@@ -55,6 +57,7 @@ impl System {
         match self {
             System::Leader => "leader",
             System::Follower => "follower",
+            System::Confirmed => "confirmed",
             System::Layer => "defaults",
             System::Cache => "large cache",
             System::Plans => "stable plans",

@@ -74,7 +74,7 @@ pub fn rusqlite(uri: &str, connections: u32, file_cache: Option<FileCache>) -> R
                 let result = work(&db);
                 (db, result)
             };
-            tokio::task::spawn_blocking(blocking).await.expect("a request does not panic")
+            tokio::task::spawn_blocking(slimcluster_vfs::in_request(blocking)).await.expect("a request does not panic")
         };
         pool.lend(on_thread).await
     }

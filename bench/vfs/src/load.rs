@@ -6,8 +6,10 @@ use std::fmt::Display;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use slimcluster_vfs::DatabaseFile;
+use sqlx::pool::PoolConnection;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection, SqliteConnection};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Sqlite, SqliteConnection, SqlitePool};
 use tokio::task::JoinSet;
 
 use crate::cluster::Result;
@@ -103,6 +105,7 @@ impl Samples {
 
 pub enum Client {
     Sqlite(SqliteConnection),
+    Pooled(PoolConnection<Sqlite>),
     Postgresql(PgConnection),
 }
 
@@ -111,6 +114,10 @@ macro_rules! on_either {
     ($client:expr, $connection:ident => $call:expr) => {
         match $client {
             Client::Sqlite($connection) => $call,
+            Client::Pooled(pooled) => {
+                let $connection = &mut **pooled;
+                $call
+            }
             Client::Postgresql($connection) => $call,
         }
     };
@@ -131,7 +138,11 @@ impl Client {
     }
 
     pub async fn close(self) -> sqlx::Result<()> {
-        on_either!(self, connection => connection.close().await)
+        match self {
+            Client::Sqlite(connection) => connection.close().await,
+            Client::Pooled(connection) => connection.close().await,
+            Client::Postgresql(connection) => connection.close().await,
+        }
     }
 
     async fn insert(&mut self, sql: &'static str) -> sqlx::Result<()> {
@@ -146,7 +157,7 @@ impl Client {
     }
 
     async fn transact(&mut self, begin: &str) -> sqlx::Result<()> {
-        self.execute(if let Client::Sqlite(_) = self { begin } else { "BEGIN" }.to_owned()).await?;
+        self.execute(if let Client::Postgresql(_) = self { "BEGIN" } else { begin }.to_owned()).await?;
         let worked = async {
             self.query().await?;
             self.insert(INSERT).await
@@ -158,7 +169,7 @@ impl Client {
     async fn increment(&mut self, counters: i32) -> sqlx::Result<()> {
         // Without its row lock, PostgreSQL would lose updates.
         let read = match self {
-            Client::Sqlite(_) => "SELECT amount FROM counters WHERE id = $1",
+            Client::Sqlite(_) | Client::Pooled(_) => "SELECT amount FROM counters WHERE id = $1",
             Client::Postgresql(_) => "SELECT amount FROM counters WHERE id = $1 FOR UPDATE",
         };
         let id = fastrand::i32(1..=counters);
@@ -188,18 +199,31 @@ impl Client {
         on_either!(self, connection => sqlx::query(SCAN).bind(1).fetch_one(connection).await.map(drop))
     }
 
-    async fn repeat(mut self, work: Workload, began: Instant, time: Duration) -> (Client, Samples) {
+    async fn perform(&mut self, work: Workload) -> sqlx::Result<()> {
+        match work {
+            Workload::Insert => self.insert(INSERT).await,
+            Workload::Returning => self.insert(INSERT_RETURNING).await,
+            Workload::Plain => self.transact("BEGIN").await,
+            Workload::Immediate => self.transact("BEGIN IMMEDIATE").await,
+            Workload::Increment(counters) => self.increment(counters).await,
+            Workload::Scan => self.scan().await,
+            Workload::Query | Workload::LocalQuery => self.query().await.map(drop),
+        }
+    }
+
+    async fn repeat(
+        mut self,
+        confirmed: Option<Confirmed>,
+        work: Workload,
+        began: Instant,
+        time: Duration,
+    ) -> (Client, Samples) {
         let mut samples = Samples::default();
         loop {
             let sent = Instant::now();
-            let outcome = match work {
-                Workload::Insert => self.insert(INSERT).await,
-                Workload::Returning => self.insert(INSERT_RETURNING).await,
-                Workload::Plain => self.transact("BEGIN").await,
-                Workload::Immediate => self.transact("BEGIN IMMEDIATE").await,
-                Workload::Increment(counters) => self.increment(counters).await,
-                Workload::Scan => self.scan().await,
-                Workload::Query | Workload::LocalQuery => self.query().await.map(drop),
+            let outcome = match &confirmed {
+                Some(confirmed) => confirmed.perform(work).await,
+                None => self.perform(work).await.map_err(Into::into),
             };
             samples.add(sent, outcome);
             samples.time = began.elapsed();
@@ -210,10 +234,28 @@ impl Client {
     }
 }
 
+/// Runs each operation in `confirm`. Only a connection that is acquired there knows its request, so this has a pool.
+#[derive(Clone)]
+pub struct Confirmed {
+    db: DatabaseFile,
+    pool: SqlitePool,
+}
+
+impl Confirmed {
+    pub fn new(db: &DatabaseFile) -> Result<Self> {
+        let db = db.per_request();
+        Ok(Confirmed { pool: slimcluster_vfs::sqlx_pool_options!().max_connections(256).connect_lazy(&db.url())?, db })
+    }
+
+    async fn perform(&self, work: Workload) -> Result<()> {
+        Ok(self.db.confirm(async { Client::Pooled(self.pool.acquire().await?).perform(work).await }).await??)
+    }
+}
+
 /// Each client repeats its operation until `time` is over, and runs it at least once.
-pub async fn run(clients: &mut Vec<Client>, work: Workload, time: Duration) -> Samples {
+pub async fn run(clients: &mut Vec<Client>, confirmed: Option<&Confirmed>, work: Workload, time: Duration) -> Samples {
     let began = Instant::now();
-    let tasks: JoinSet<_> = clients.drain(..).map(|client| client.repeat(work, began, time)).collect();
+    let tasks: JoinSet<_> = clients.drain(..).map(|client| client.repeat(confirmed.cloned(), work, began, time)).collect();
     let samples: Vec<Samples>;
     (*clients, samples) = tasks.join_all().await.into_iter().unzip();
     samples.into_iter().fold(Samples::default(), Samples::merge)

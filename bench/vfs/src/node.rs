@@ -43,6 +43,8 @@ pub enum Order {
         work: Workload,
         time: Duration,
     },
+    /// From now on, each operation runs in `confirm`.
+    Confirm,
     Execute(String),
     /// Starts the [`service`].
     Serve {
@@ -78,6 +80,7 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
     };
     let cluster = node.as_ref().map(|(cluster, _)| cluster).ok_or("this copy has no node");
     let (mut clients, mut further) = (Vec::<Client>::new(), Vec::new());
+    let mut confirmed = None;
     let mut services = service::Services::default();
     // This blocks only the main thread, which runs no task.
     for line in std::io::stdin().lines() {
@@ -92,7 +95,11 @@ pub async fn run(number: u16, data: &Path, tuning: Tuning) -> Result<()> {
                 }
                 json!(())
             }
-            Order::Run { work, time } => json!(load::run(&mut clients, work, time).await),
+            Order::Run { work, time } => json!(load::run(&mut clients, confirmed.as_ref(), work, time).await),
+            Order::Confirm => {
+                confirmed = node.as_ref().map(|(_, db)| load::Confirmed::new(db)).transpose()?;
+                json!(())
+            }
             Order::Execute(sql) => json!(first?.execute(sql).await?),
             Order::Serve { socket, has_layer, pool } => {
                 let layer = if has_layer { node.as_ref() } else { None };

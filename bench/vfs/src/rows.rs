@@ -71,7 +71,10 @@ async fn commits_in_slices(plan: &Plan, goals: &mut Goals) -> Result<()> {
 
 pub async fn transactions(plan: &Plan, goals: &mut Goals) -> Result<()> {
     let tables = format!("{}; {}", load::create_items(), load::create_counters());
-    let mut clusters = start_all(plan, &ALL, &tables).await?;
+    let mut clusters = start_all(plan, &[&ALL[..], &[System::Confirmed]].concat(), &tables).await?;
+    for (_, cluster) in clusters.iter_mut().filter(|(system, _)| *system == System::Confirmed) {
+        cluster.order::<()>(1, &Order::Confirm)?;
+    }
     for (kind, work) in [
         ("BEGIN, a query and an insert", Workload::Plain),
         ("BEGIN, one of 100,000 counters", Workload::Increment(load::ITEMS)),
@@ -84,6 +87,9 @@ pub async fn transactions(plan: &Plan, goals: &mut Goals) -> Result<()> {
             let slices = in_slices(plan, &mut clusters, count, work)?;
             let load = format!("{kind}, {count} connections");
             slices.print(&load, Leader.name());
+            if plan.wants(System::Confirmed) {
+                slices.print(&load, System::Confirmed.name());
+            }
             if count >= 64 && matches!(work, Workload::Plain | Workload::Increment(load::ITEMS)) {
                 let figure = slices.ratio(THROUGHPUT, Leader.name(), Postgresql.name());
                 goals.at_least(1.0, &format!("{load} / PostgreSQL"), figure);

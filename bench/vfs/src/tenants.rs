@@ -123,7 +123,7 @@ pub async fn attach(
         let mut all = Samples::default();
         loop {
             let is_last = is_done.get();
-            let one = load::run(clients, Workload::Insert, Duration::ZERO).await;
+            let one = load::run(clients, None, Workload::Insert, Duration::ZERO).await;
             let has_committed = one.errors == 0;
             all = all.merge(one);
             if is_last && has_committed {

@@ -35,6 +35,27 @@ async fn with_sqlx() -> Result<(), BoxError> {
     Ok(())
 }
 
+/// A node that is cut off can answer only from the round of a request.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pool_of_the_oldest_sqlx_passes_the_request_on() -> Result<(), BoxError> {
+    let mut nodes = start().await?;
+    let follower = (nodes.ready().await? + 1) % 3;
+    let db = nodes[follower].per_request().without_failure_check();
+    let pool = slimcluster_vfs::sqlx_pool_options!().max_connections(1).connect_lazy(&db.url())?;
+    db.migrate(sqlx::migrate!().run(&pool)).await??;
+    let query = async || sqlx::query("SELECT name FROM items").fetch_one(&pool).await;
+    let began = std::time::Instant::now();
+    let request = db.confirm(async {
+        nodes.cut(follower).unwrap();
+        (began.elapsed(), query().await)
+    });
+    let (delay, within) = request.await?;
+    // A round serves for a second.
+    assert!(within.is_ok() || delay.as_millis() > 500);
+    assert!(query().await.is_err());
+    Ok(())
+}
+
 struct Migrator;
 
 impl MigratorTrait for Migrator {
@@ -58,7 +79,8 @@ async fn with_sea_orm() -> Result<(), BoxError> {
     let nodes = start().await?;
     let db = &nodes[0];
 
-    let connection = sea_orm::Database::connect(db.url()).await?;
+    let pool = slimcluster_vfs::sqlx_pool_options!().connect_lazy(&db.url())?;
+    let connection = sea_orm::SqlxSqliteConnector::from_sqlx_sqlite_pool(pool);
     db.migrate(Migrator::up(&connection, None)).await??;
 
     assert_eq!(items_on(&nodes[1]).await?, ["tea"]);

@@ -307,8 +307,8 @@ mutants! {
     PendingRowNotAwaited = "pages-pending-row-not-awaited",
     /// Pages: a writer builds on a hidden commit that is still pending.
     HiddenCommitSeen = "pages-hidden-commit-seen",
-    /// Pages: a guarded transaction reads the bytes of a pending commit before its first write.
-    PendingBytesNotAwaited = "pages-pending-bytes-not-awaited",
+    /// Pages: a writer's reads count as proved, although another process has committed meanwhile.
+    StaleReadsProved = "pages-stale-reads-proved",
     /// Pages: a rollback does not say that the transaction has read a commit that was then lost.
     LostReadsBelieved = "pages-lost-reads-believed",
     /// Pages: an answer is confirmed, although an open transaction has read a commit that was then lost.

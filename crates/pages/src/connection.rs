@@ -12,23 +12,19 @@
 //! A writer may show its program a pending row, for example as a duplicate key. The program may then look for that row
 //! through a reader. So the writer first [waits](Connection::settle_reads) for the pending commits.
 //!
-//! # Guarded transactions
+//! # Unproved reads
 //!
-//! A transaction that will only probably write must not show a row that a failover can lose: no commit of its own may
-//! follow to fail with it. If it waited for all pending commits, each such transaction would need a Raft commit of its
-//! own. So it begins on the pending commits, and waits for them only before it reads bytes that they have changed.
-//! Until its first write, its reads are therefore true both for the committed and for the latest version. If those
-//! commits are lost, it can neither read their bytes nor write.
-//!
-//! The caller's own cache is read without a call to us. It needs no guard, because it is kept only for the same
-//! version, and only if the last transaction has awaited the outcome of that version.
+//! A writer on pending commits, or one that has not caught up, may read rows that are lost or outdated. Its commit
+//! proves its reads, because the log accepts it only on top of the latest version. A writer that does not commit must
+//! get that proof in another way before it shows a result: see [`Connection::commit_nothing`] and
+//! [`Connection::prove_reads`].
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use slimcluster_core::machine::disk::Bookmark;
-use slimcluster_core::situations::{Situation, sometimes_if};
+use slimcluster_core::situations::{Situation, sometimes, sometimes_if};
 
 use crate::answer::Answer;
 use crate::block::{self, BLOCK_BYTES, Block, FILE_BYTES_MAX, Piece, ZEROS};
@@ -51,11 +47,7 @@ pub enum Intent {
     /// Catches up with the cluster (a linearizable read), takes the write lock, and reads the pending commits of this
     /// node, too.
     WriteCaughtUp,
-    /// Like `WriteCaughtUp`, but until its first write, it reads only bytes that are committed. The caller must ask
-    /// [`Connection::is_undecided`] before each read.
-    WriteGuarded,
-    /// The same without catching up, which saves a round trip. Only its commit proves that it has read the latest data.
-    /// If it rolls back instead, as after a duplicate key, its reads may have been stale.
+    /// The same without catching up, which saves a round trip. Its reads may be stale until the log has proved them.
     Write,
 }
 
@@ -92,12 +84,8 @@ pub struct Connection {
     read_dependency: Option<Answer>,
     /// The version that the caller has seen last. `None` if it has seen writes that were not committed.
     seen: Option<CommitId>,
-    /// The view has pending commits, and the transaction has read none of their bytes.
-    is_guarded: bool,
-    /// The caller has read rows from a block of those commits.
+    /// The caller has read rows from a block of the pending commits.
     has_read_pending: bool,
-    /// The transaction has waited for those commits, and they are lost.
-    has_lost_base: bool,
 }
 
 #[derive(Default)]
@@ -125,16 +113,7 @@ struct View {
 impl Connection {
     pub fn new(pages: Arc<Pages>) -> Self {
         let state = TransactionState::Idle;
-        Connection {
-            pages,
-            state,
-            lock: None,
-            read_dependency: None,
-            seen: None,
-            is_guarded: false,
-            has_read_pending: false,
-            has_lost_base: false,
-        }
+        Connection { pages, state, lock: None, read_dependency: None, seen: None, has_read_pending: false }
     }
 
     /// A connection that has begun to read the current version of this node.
@@ -165,7 +144,7 @@ impl Connection {
             // Without the lock, this transaction goes on as a plain reader.
             Intent::MayWrite => self.acquire(BaseVersion::CommittedSpeculative, times).await.ok(),
             Intent::WriteSettled => Some(self.acquire(BaseVersion::Committed, times).await?),
-            Intent::WriteCaughtUp | Intent::WriteGuarded => Some(self.acquire(BaseVersion::Latest, times).await?),
+            Intent::WriteCaughtUp => Some(self.acquire(BaseVersion::Latest, times).await?),
             Intent::Write => Some(self.acquire(BaseVersion::LatestUnchecked, times).await?),
         };
         let view = view.map_or_else(|| self.committed_view(), Ok)?;
@@ -173,26 +152,13 @@ impl Connection {
         self.state = TransactionState::Reading(view);
         // The caller's cache is valid if it has last seen this very version.
         let is_cache_current = self.seen.replace(id) == Some(id) || mutant!(CacheKept);
-        self.is_guarded = intent == Intent::WriteGuarded && self.read_dependency.is_some();
         self.has_read_pending = false;
-        self.has_lost_base = false;
         Ok(is_cache_current)
     }
 
-    /// Whether a guarded transaction must [settle](Connection::settle) before it reads these bytes.
-    pub fn is_undecided(&self, bytes: Range<u64>) -> bool {
-        let (true, Ok(View { pin, tip, .. })) = (self.is_guarded, self.view()) else { return false };
-        if bytes.is_empty() || mutant!(PendingBytesNotAwaited) {
-            return false;
-        }
-        let is_changed = |Piece { number, in_block, .. }| {
-            let Some(pending) = tip.blocks.get(&number) else { return false };
-            let mut committed = ZEROS;
-            let is_read = pin.read(ReadSource::Cache, number, &mut committed).is_ok();
-            !is_read || committed[in_block.clone()] != pending[in_block]
-        };
-        let is_new = bytes.end.min(tip.bytes) > pin.bytes;
-        is_new || block::pieces(bytes.start, (bytes.end - bytes.start) as usize).any(is_changed)
+    /// Whether the transaction reads commits that it has not seen succeed.
+    pub fn builds_on_pending(&self) -> bool {
+        self.read_dependency.is_some()
     }
 
     /// Waits for the pending commits that the transaction builds on. If they are lost, it has also lost the write lock,
@@ -203,25 +169,24 @@ impl Connection {
             self.pages.writers_then(Host::lend_thread_to_sender, |writers, _| writers.await_pending(lock));
         }
         if let Err(error) = outcome.wait().await {
-            sometimes_if(self.is_guarded, Situation::AwaitedCommitLost);
+            sometimes(Situation::AwaitedCommitLost);
             self.read_dependency = Some(Answer::given(Err(error)));
-            self.has_lost_base = true;
             return Err(PageError::BaseLost);
         }
         self.read_dependency = None;
-        self.is_guarded = false;
         Ok(())
     }
 
-    /// Whether a call of [`Connection::settle`] has failed in this transaction.
-    pub fn has_lost_base(&self) -> bool {
-        self.has_lost_base
-    }
-
-    /// Lets a guarded transaction [settle](Connection::settle), before work that cannot ask for each of its reads.
-    pub async fn lift_guard(&mut self) -> Result<(), PageError> {
-        sometimes_if(self.is_guarded, Situation::WholeFileAwaited);
-        if self.is_guarded { self.settle().await } else { Ok(()) }
+    /// Proves that the holder of the write lock reads the latest committed version, and keeps its writes. `catch_up` is
+    /// a linearizable read, which revokes the lock if another process has committed unnoticed.
+    pub async fn prove_reads(
+        &mut self,
+        catch_up: impl Future<Output = Result<(), PageError>>,
+    ) -> Result<(), PageError> {
+        catch_up.await?;
+        let lock = self.lock.ok_or(PageError::Displaced)?;
+        mutant!(StaleReadsProved skips self.pages.writers(|writers, _| writers.check(lock))?);
+        self.settle().await
     }
 
     /// The caller reads rows from these bytes.
@@ -253,7 +218,6 @@ impl Connection {
             // The connection has kept the lock after a commit. The new view includes that commit.
             self.state = TransactionState::Reading(self.view_of(kept)?);
         }
-        self.is_guarded = false;
         self.enter(|view| TransactionState::Writing(view, Changes::new(bytes)));
         Ok(())
     }
@@ -388,6 +352,17 @@ impl Connection {
         Ok(())
     }
 
+    /// Drops the writes, and commits without changes. The verdict proves that the transaction has read the latest
+    /// version. Unlike [`Connection::prove_reads`], this holds up no other writer.
+    pub async fn commit_nothing(&mut self) -> Result<(), PageError> {
+        let bytes = self.view()?.tip.bytes;
+        self.enter(|view| TransactionState::Writing(view, Changes::new(bytes)));
+        let committed = self.commit(Kind::Ordinary).await;
+        // The caller's cache may have had the dropped writes.
+        self.seen = None;
+        committed
+    }
+
     /// The connection has kept the lock after a commit, but may never write again. It now loses the lock once other
     /// writers have waited another second.
     pub fn shorten_hold(&mut self) {
@@ -410,9 +385,6 @@ impl Connection {
     pub async fn roll_back(&mut self) -> bool {
         self.enter(TransactionState::Reading);
         self.release();
-        if self.is_guarded {
-            return true;
-        }
         let Some(outcome) = self.read_dependency.take() else { return true };
         outcome.wait().await.is_ok() || mutant!(LostReadsBelieved)
     }
@@ -420,10 +392,6 @@ impl Connection {
     /// Like [`Connection::roll_back`], and ends the reads.
     pub async fn end(&mut self) -> bool {
         self.state = TransactionState::Idle;
-        if std::mem::take(&mut self.is_guarded) {
-            self.read_dependency = None;
-            self.seen = None;
-        }
         self.roll_back().await
     }
 

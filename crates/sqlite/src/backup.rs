@@ -3,6 +3,7 @@
 //! The copy goes to a temporary file, which is synced and then renamed. So a crash never leaves half a backup.
 
 use std::fs::{self, File};
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 
 use rusqlite::Connection;
@@ -34,12 +35,15 @@ impl Database {
     /// The file has this database alone. `slimcluster backup` saves it together with all other state of the cluster.
     ///
     /// # Errors
-    /// The file cannot be written, or this node cannot read now.
+    /// The file cannot be written, a `-wal` or `-journal` file of that name exists, or this node cannot read now.
     pub async fn backup(&self, path: impl AsRef<Path>, progress: impl FnMut(Progress) + Send + 'static) -> Result<()> {
         let path = path.as_ref().to_owned();
         let run = move |view: &View<'_>| {
-            let unfinished = with_suffix(&path, ".unfinished");
-            let result = copy(view.connection, &unfinished, progress).and_then(|()| Ok(finish(&unfinished, &path)?));
+            // Each backup has its own temporary file, because another one may write the same path, also on another node.
+            let unfinished = with_suffix(&path, &format!(".{:016x}.unfinished", RandomState::new().hash_one(())));
+            let result = check_no_journal(&path)
+                .and_then(|()| copy(view.connection, &unfinished, progress))
+                .and_then(|()| finish(&unfinished, &path));
             // After a success, the file is gone already.
             let _ = fs::remove_file(&unfinished);
             match result {
@@ -78,7 +82,7 @@ impl From<std::io::Error> for CopyError {
 
 /// Copies database pages, because `VACUUM INTO` may give rows other rowids.
 fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) -> Result<(), CopyError> {
-    File::create(path)?;
+    File::create_new(path)?;
     let mut target = Connection::open(path)?;
     // The temporary file needs neither, because a failed copy is deleted, and `finish` syncs a complete one.
     target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
@@ -96,7 +100,7 @@ fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) ->
             // The time limit of a query applies to each step, and not to the whole copy.
             StepResult::More => limits::restart().map_err(CopyError::Source)?,
             // The step has returned `Busy` or `Locked`.
-            _ => return Err(CopyError::Target("another backup writes this file".to_owned())),
+            _ => return Err(CopyError::Target("another program has locked the temporary file".to_owned())),
         }
     }
     drop(backup);
@@ -105,10 +109,29 @@ fn copy(source: &Connection, path: &Path, mut progress: impl FnMut(Progress)) ->
     Ok(Connection::open(path)?.execute_batch("PRAGMA journal_mode = DELETE")?)
 }
 
-fn finish(unfinished: &Path, path: &Path) -> std::io::Result<()> {
+fn finish(unfinished: &Path, path: &Path) -> Result<(), CopyError> {
     sync_all(&open_for_sync(unfinished)?)?;
+    // A program may have opened the old file during the copy.
+    check_no_journal(path)?;
     rename(unfinished, path)?;
-    sync_all(&open_for_sync(path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new(".")))?)
+    let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+    Ok(sync_all(&open_for_sync(folder)?)?)
+}
+
+/// SQLite would apply the WAL or the journal of an earlier database to the new file. They are not deleted, because a
+/// program may still use them. That program could also fill an empty one.
+fn check_no_journal(path: &Path) -> Result<(), CopyError> {
+    for suffix in ["-wal", "-journal"] {
+        let journal = with_suffix(path, suffix);
+        if journal.try_exists()? {
+            return Err(CopyError::Target(format!(
+                "{} exists, and SQLite would corrupt the new file with it: choose another name, or stop the program \
+                 that uses the old database and delete both files",
+                journal.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

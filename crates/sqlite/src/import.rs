@@ -23,15 +23,15 @@ impl Database {
     ///
     /// 1. If the file has a migration history table from `Database`, sqlx, diesel or refinery, the import uses that
     ///    table. It ignores another tool's table that lists migrations which your program lacks.
-    /// 2. Otherwise it replays your migrations in memory, and finds the last one after which the schema matches the
-    ///    file's schema. That migration and all earlier ones count as applied.
-    /// 3. A migration that only changes rows leaves no trace in the schema. If migration 1 creates a table and
-    ///    migration 2 fills it, both count as applied to any file with that table. To make migration 2 run, set the
-    ///    file's `PRAGMA user_version` to 1, the count of migrations that were really applied.
+    /// 2. Otherwise it replays your migrations in memory, and finds the one after which the schema matches the file's
+    ///    schema. That migration and all earlier ones count as applied.
+    /// 3. If the schema does not tell, the file's `PRAGMA user_version` must be the count of the applied migrations, or
+    ///    the import fails. For example, migration 1 creates a table, and migration 2 only updates its rows. Set
+    ///    `user_version` to 1 if migration 2 must run, and to 2 if it has run. In a dump, add the pragma as a line.
     ///
     /// # Errors
-    /// The file cannot be read, has a row that violates a foreign key, or fits no migration; a migration fails; or
-    /// the database has rows. Otherwise like [`Database::execute`].
+    /// The file cannot be read, has a row that violates a foreign key, or does not show which migrations it has had; a
+    /// migration fails; or the database has rows. Otherwise like [`Database::execute`].
     pub async fn import(&self, path: impl AsRef<Path>, mut progress: impl FnMut(Progress)) -> Result<()> {
         let path = path.as_ref().to_owned();
         let options = self.within(self.options.within.max(WAIT_MIN)).options;

@@ -15,6 +15,7 @@
 //! Where to read on:
 //! * [`DatabaseFile`]: the addresses for drivers, and the ways into the cluster and out of it.
 //! * [`DatabaseFile::migrate`] and [`DatabaseFile::confirm_layer`]: the two lines that every service should have.
+//! * [`sqlx_pool_options!`] and [`in_request`]: tell a connection its request, which saves round trips.
 //! * [`DatabaseFile::cache`] and [`DatabaseFile::feed`]: caches and live feeds that follow all nodes.
 //! * [`Cause`] and [`http_status`]: whether a failed commit may have happened.
 //! * [`attach_stored`]: the databases of all tenants, after a restart.
@@ -62,7 +63,9 @@ mod transfer;
 #[cfg(feature = "http")]
 pub use base::http_status;
 pub use base::{Cause, Error, Failure, Options};
-pub use handle::{Cache, Commits, DatabaseFile, attach, attach_stored};
+#[doc(hidden)]
+pub use handle::PoolHooks;
+pub use handle::{Cache, Commits, DatabaseFile, attach, attach_stored, in_request};
 #[cfg(feature = "http")]
 pub use handle::{Confirm, ConfirmService};
 pub use session::schema_may_have_changed;

@@ -21,24 +21,26 @@ mod planting {
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub(crate) enum Mutant {
-        /// A predicted writer reads the pages of a pending commit before its first write.
-        PendingPageRead,
+        /// A statement outside all requests makes no round.
+        RoundOfAnotherRequest,
+        /// A transaction outside all requests builds on pending commits.
+        TransactionOnPending,
+        /// `BEGIN IMMEDIATE` makes no round.
+        TransactionNotCaughtUp,
+        /// A write outside a transaction that has made no round reports its error at once.
+        ErrorNotProved,
+        /// Such a write returns rows before its commit.
+        RowsNotProved,
+        /// A transaction goes on after the end of its request, in a commit that is lost.
+        RequestOutlived,
+        /// A transaction that has only read a lost commit reports a successful `COMMIT`.
+        ReaderCommitsAtOnce,
         /// A violation of a constraint reaches the program while the conflicting row is still pending.
         ViolationShownAtOnce,
-        /// A pragma about the whole file is compiled without waiting for the pending commits.
-        WholeFileCompiledAtOnce,
-        /// Such a pragma that was compiled earlier runs without waiting.
-        WholeFileRunAtOnce,
-        /// A connection with its own trace hook gets a guard, which misses the run of such a pragma.
-        OwnTraceGuarded,
-        /// A write outside a transaction builds on the pending commits of an open cursor, and no veto watches it.
-        LoneWriteOnPending,
         /// A query goes on after the rollback of its transaction, in a commit that is lost.
         CursorOutlivesLostCommit,
         /// A pragma beside that query counts the pages of the lost commit.
         WholeFileAfterFailure,
-        /// A backup whose awaited commit is lost gets `SQLITE_BUSY`, and goes on without that page.
-        BackupGetsBusy,
     }
 
     thread_local! {

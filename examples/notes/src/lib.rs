@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use rusqlite::Connection;
 use slimcluster::{BoxError, Cluster, Secret};
-use slimcluster_vfs::DatabaseFile;
+use slimcluster_vfs::{DatabaseFile, in_request};
 
 pub struct Service {
     pub cluster: Cluster,
@@ -40,5 +40,5 @@ async fn with_connection<T: Send + 'static>(
     work: impl FnOnce(Connection) -> rusqlite::Result<T> + Send + 'static,
 ) -> Result<T, BoxError> {
     let uri = db.uri();
-    Ok(tokio::task::spawn_blocking(move || work(Connection::open(uri)?)).await??)
+    Ok(tokio::task::spawn_blocking(in_request(move || work(Connection::open(uri)?))).await??)
 }

@@ -26,6 +26,7 @@ mod page;
 mod places;
 mod queues;
 mod restores;
+mod reused_keys;
 mod s3;
 mod settings;
 mod shell;

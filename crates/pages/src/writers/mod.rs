@@ -70,8 +70,8 @@
 //! 2. Outcomes are processed in the order of sending.
 //! 3. Only a commit that was sent can end as unknown.
 //! 4. The safety of commits rests on the ledger alone, and not on timeouts or this process's belief about the token.
-//!    But a transaction that rolls back gets no verdict. With `Intent::Write`, it has made no linearizable read either,
-//!    so only that belief (`TRUSTED_FOR` in `token`) keeps its error, such as a duplicate key, from being stale.
+//!    A transaction that has made no linearizable read, and fails on a duplicate key, gets its verdict by a commit
+//!    without changes.
 //!
 //! # Locks
 //!

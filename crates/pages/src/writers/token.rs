@@ -3,9 +3,7 @@
 //!
 //! The *ledger* is the replicated state that accepts or refuses each command (its *verdict*). The token itself is the
 //! first place in the ledger's queue, so it moves only by commands in the log. The times here never affect the safety
-//! of a commit: if a process is wrong about the token, the ledger refuses its commit. But a transaction that skips the
-//! linearizable read (`Intent::Write`) and then fails, as on a duplicate key, gets no verdict. Its error is stale if
-//! another process has taken the token and committed unnoticed. `TRUSTED_FOR` makes that rare, but not impossible.
+//! of a commit: if a process is wrong about the token, the ledger refuses its commit.
 //!
 //! | This process | Condition | It sends |
 //! |---|---|---|

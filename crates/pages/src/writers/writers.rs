@@ -102,6 +102,11 @@ impl Writers {
         self.lock.check(holder).map(|()| (self.latest(), self.pending.add_reader()))
     }
 
+    /// Fails with the reason why `holder` has lost the write lock.
+    pub fn check(&self, holder: LockId) -> Result<(), PageError> {
+        self.lock.check(holder)
+    }
+
     /// See [`Pages::confirm_reads`](crate::Pages::confirm_reads).
     pub fn watch_reads(&mut self) -> Option<Answer> {
         self.pending.watch_reads()

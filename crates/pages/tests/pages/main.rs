@@ -1,8 +1,8 @@
 //! Stores on real files, with a log that commits each command at once. The simulator adds the faults of a cluster.
 
 mod batches;
+mod beside_pending;
 mod files;
-mod guarded;
 mod large;
 mod node;
 mod overlaps;

@@ -29,27 +29,44 @@ pub(super) enum Origin {
 /// Records those of `migrations` as applied that the database already has.
 pub(super) fn adopt(file: &GuardedConnection, migrations: &BTreeMap<u64, String>, origin: Origin) -> Result<(), Fault> {
     let recorded = file.internal(schema::applied_migrations)?;
-    let mut listed = file.internal(listed_by_other_tools)?;
-    let counted = file.internal(counted_by_other_tools)?;
-    let applied = if !recorded.is_empty() {
-        // This crate already has a history. Take only timestamps from the other one, because the two may use the same
-        // small numbers for different migrations.
-        // `split_off` returns the numbers from that bound on.
-        listed.split_off(&schema::TIMESTAMP_NUMBER_MIN)
-    } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
-        // The other tool has listed only migrations of this build, so its list can be trusted.
-        listed
-    } else if origin == Origin::Import || !listed.is_empty() || counted != 0 {
-        applied_by_schema(file, migrations, counted)?
-    } else {
-        // No other tool has migrated this database.
-        return Ok(());
-    };
+    let applied = applied_by_others(file, migrations, !recorded.is_empty(), origin)?;
     for (number, sql) in migrations.iter().filter(|(it, _)| applied.contains(it) && !recorded.contains_key(it)) {
         log!(INFO, "migration {number} counts as applied, because the database has had it before");
         file.internal(|it| schema::record_migration(it, *number, sql))?;
     }
     Ok(())
+}
+
+/// Those of `migrations` that a file to import has had. This only reads the file.
+pub(crate) fn migrations_of_file(file: Connection, migrations: &BTreeMap<u64, String>) -> Result<BTreeSet<u64>, Fault> {
+    let file = add_functions_and_limits(file).and_then(GuardedConnection::new)?;
+    let recorded = file.internal(schema::applied_migrations)?;
+    let mut applied = applied_by_others(&file, migrations, !recorded.is_empty(), Origin::Import)?;
+    applied.extend(recorded.keys());
+    Ok(applied)
+}
+
+fn applied_by_others(
+    file: &GuardedConnection,
+    migrations: &BTreeMap<u64, String>,
+    has_own_history: bool,
+    origin: Origin,
+) -> Result<BTreeSet<u64>, Fault> {
+    let mut listed = file.internal(listed_by_other_tools)?;
+    let counted = file.internal(counted_by_other_tools)?;
+    if has_own_history {
+        // Take only timestamps from the other history, because the two may use the same small numbers for different
+        // migrations. `split_off` returns the numbers from that bound on.
+        Ok(listed.split_off(&schema::TIMESTAMP_NUMBER_MIN))
+    } else if !listed.is_empty() && listed.iter().all(|number| migrations.contains_key(number)) {
+        // The other tool has listed only migrations of this build, so its list can be trusted.
+        Ok(listed)
+    } else if origin == Origin::Import || !listed.is_empty() || counted != 0 {
+        applied_by_schema(file, migrations, counted)
+    } else {
+        // No other tool has migrated this database.
+        Ok(BTreeSet::new())
+    }
 }
 
 fn listed_by_other_tools(file: &Connection) -> rusqlite::Result<BTreeSet<u64>> {
@@ -74,9 +91,9 @@ fn counted_by_other_tools(file: &Connection) -> rusqlite::Result<i32> {
     }
 }
 
-/// Runs the migrations in memory, and finds the last one after which the schema is that of the file. The columns must
-/// agree, and the other objects as far as possible. Objects that no migration knows do not count. Among equals,
-/// the number of migrations that another tool has `counted` decides.
+/// Runs the migrations in memory, and finds the one after which the schema is that of the file. Objects that no
+/// migration knows do not count, and the columns must agree. If several migrations fit equally, or the best one differs
+/// in an index, view or trigger, the number that another tool has `counted` must confirm the choice.
 fn applied_by_schema(
     file: &GuardedConnection,
     migrations: &BTreeMap<u64, String>,
@@ -93,20 +110,42 @@ fn applied_by_schema(
     }
     let mut found = file.internal(objects)?;
     found.retain(|object| schemas.iter().any(|schema| schema.contains(object)));
-    let differences = schemas.iter().map(|schema| {
-        schema.symmetric_difference(&found).partition::<Vec<_>, _>(|object| object.starts_with("column "))
-    });
-    // `schemas[n]` is the schema after `n` migrations. The reversal makes the highest `n` win a tie.
-    let closest = differences
-        .enumerate()
-        .rev()
-        .min_by_key(|(count, (columns, others))| (columns.len(), others.len(), usize::try_from(counted) != Ok(*count)));
-    let (count, (columns, _)) = closest.unwrap_or_default();
+    // `differences[n]` has the columns and the other objects in which the file differs from the first `n` migrations.
+    let differences: Vec<(Vec<_>, Vec<_>)> = schemas
+        .iter()
+        .map(|schema| schema.symmetric_difference(&found).partition(|object| object.starts_with("column ")))
+        .collect();
+    let distance = |count: &usize| (differences[*count].0.len(), differences[*count].1.len());
+    let first = (0..differences.len()).min_by_key(distance).unwrap_or(0);
+    let closest: Vec<usize> = (first..differences.len()).filter(|count| distance(count) == distance(&first)).collect();
+    let (columns, others) = &differences[first];
+    let confirmed = usize::try_from(counted).ok().filter(|count| closest.contains(count));
+
+    let refuse = |reason: String| Err(SqlError::invalid(reason).into());
     if let Some(column) = columns.first() {
-        let reason = format!("its schema is not that after any migration: compare the {column}, and correct the file");
-        return Err(SqlError::invalid(reason).into());
+        return refuse(format!(
+            "its schema is not that after any migration: compare the {column}, and correct the file"
+        ));
     }
-    Ok(migrations.keys().copied().take(count).collect())
+    if confirmed.is_none() {
+        // A guess would skip a migration that only changes rows, or run it twice.
+        if let [_, .., last] = closest[..]
+            && let Some(number) = migrations.keys().nth(first)
+        {
+            return refuse(format!(
+                "it has no history of migrations, and its schema does not show whether migration {number} has run: \
+                 give it `PRAGMA user_version = {first}` if not, or else the count of the migrations that it has had, \
+                 up to {last}"
+            ));
+        }
+        if let Some(object) = others.first() {
+            return refuse(format!(
+                "it has no history of migrations, and its schema is not that after any of them: correct the {object}, \
+                 or give it `PRAGMA user_version = {first}` if that is the count of the migrations that it has had"
+            ));
+        }
+    }
+    Ok(migrations.keys().copied().take(confirmed.unwrap_or(first)).collect())
 }
 
 /// The schema as a set of texts, such as "table items" and "column items.name".

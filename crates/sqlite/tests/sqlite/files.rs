@@ -94,9 +94,9 @@ async fn an_import_replaces_seed_rows_and_runs_the_migrations_that_its_file_lack
             .migration(3, "ALTER TABLE accounts ADD note DEFAULT 'new'")
     };
     for (beginning, count) in [
-        ("PRAGMA journal_mode = WAL", 1),
+        ("PRAGMA journal_mode = WAL; PRAGMA user_version = 2", 1),
         ("PRAGMA user_version = 1", 2),
-        ("PRAGMA page_size = 1024; PRAGMA encoding = 'UTF-16le'", 1),
+        ("PRAGMA page_size = 1024; PRAGMA encoding = 'UTF-16le'; PRAGMA user_version = 2", 1),
         ("CREATE TABLE _sqlx_migrations (version); INSERT INTO _sqlx_migrations VALUES (1)", 2),
     ] {
         let folder = tempfile::tempdir().unwrap();
@@ -115,6 +115,101 @@ async fn an_import_replaces_seed_rows_and_runs_the_migrations_that_its_file_lack
         db.execute("UPDATE accounts SET note = 'newer'", ()).await.unwrap();
         db.backup(folder.path().join("backup.db"), |_| ()).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_fails_if_the_schema_does_not_tell_which_migrations_its_file_has_had() {
+    const ROW: &str = "INSERT INTO accounts VALUES (7, 'Ann', 5)";
+    let cluster = TestCluster::start(1, |node: Cluster| async { Ok(node) }).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let (file, dump) = (folder.path().join("old.db"), folder.path().join("old.sql"));
+    let attach = async |name: &str, second: &str, third: &str| {
+        let builder = Database::builder(name).migration(1, SCHEMA).migration(20, second).migration(30, third);
+        let db = builder.attach(&cluster[0]).await.unwrap();
+        db.migrated().await.unwrap();
+        db
+    };
+    let refusal = async |db: &Database, path: &Path| {
+        let error = db.import(path, |_| ()).await.unwrap_err().to_string();
+        assert_eq!(db.query_one("SELECT count(*) FROM accounts", ()).await, Ok(0));
+        error
+    };
+    let (doubling, note) = ("UPDATE accounts SET cents = cents * 2", "ALTER TABLE accounts ADD note");
+
+    open(&file).execute_batch(&format!("{SCHEMA}; {ROW}")).unwrap();
+    for (count, cents) in [(1, 10), (2, 5)] {
+        let db = attach(&format!("file-{count}"), doubling, note).await;
+        // This number is no count of migrations that fits the schema.
+        open(&file).pragma_update(None, "user_version", (count - 1) * 3).unwrap();
+        let error = refusal(&db, &file).await;
+        assert!(error.contains("migration 20") && error.contains("user_version = 1"), "{error}");
+        open(&file).pragma_update(None, "user_version", count).unwrap();
+        db.import(&file, |_| ()).await.unwrap();
+        assert_eq!(db.query_one("SELECT cents FROM accounts WHERE note IS NULL", ()).await, Ok(cents));
+    }
+
+    // The file has the column of migration 30, but not the index of migration 20.
+    let db = attach("dump", "CREATE UNIQUE INDEX by_cents ON accounts (cents)", note).await;
+    let text = format!("BEGIN; {SCHEMA}; {ROW}; {note}; COMMIT;");
+    std::fs::write(&dump, &text).unwrap();
+    let error = refusal(&db, &dump).await;
+    assert!(error.contains("index by_cents") && error.contains("user_version = 3"), "{error}");
+    std::fs::write(&dump, text + "PRAGMA user_version = 3;").unwrap();
+    db.import(&dump, |_| ()).await.unwrap();
+
+    // The later migration has left a trace, so the earlier one has run.
+    let db = attach("traced", doubling, note).await;
+    open(&file).execute_batch(&format!("PRAGMA user_version = 0; {note}")).unwrap();
+    db.import(&file, |_| ()).await.unwrap();
+    assert_eq!(db.query_one("SELECT cents FROM accounts", ()).await, Ok(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_replaces_a_file_unless_it_has_a_wal_or_a_journal() {
+    let cluster = cluster_of(1, builder).await;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("copy.db");
+    std::fs::write(&path, "old").unwrap();
+    for (name, appears_later) in [("copy.db-wal", false), ("copy.db-journal", false), ("copy.db-wal", true)] {
+        let companion = folder.path().join(name);
+        let create = {
+            let companion = companion.clone();
+            move || std::fs::write(&companion, "old pages").unwrap()
+        };
+        if !appears_later {
+            create();
+        }
+        let error = cluster[0].backup(&path, move |_| create()).await.unwrap_err();
+        assert!(matches!(error, Error::File { .. }) && error.to_string().contains(name), "{error}");
+        std::fs::remove_file(companion).unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"old");
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+    cluster[0].backup(&path, |_| ()).await.unwrap();
+    open(&path).execute_batch("SELECT * FROM accounts").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_backups_to_one_path_do_not_share_their_temporary_file() {
+    let cluster = cluster_of(2, builder).await;
+    cluster[0].execute("INSERT INTO accounts VALUES (1, zeroblob(6e6), 0)", ()).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("copy.db");
+    // The first backup pauses after its first step, until the second one has ended.
+    let ((has_begun, mut begun), (resume, resumed)) = (tokio::sync::mpsc::unbounded_channel(), mpsc::channel::<()>());
+    let first = cluster[0].backup(&path, move |_| {
+        let _ = has_begun.send(());
+        let _ = resumed.recv();
+    });
+    let second = async {
+        begun.recv().await;
+        let result = cluster[1].backup(&path, |_| ()).await;
+        drop(resume);
+        result
+    };
+    assert_eq!(tokio::join!(first, second), (Ok(()), Ok(())));
+    assert_eq!(open(&path).query_row("PRAGMA integrity_check", [], |row| row.get::<_, String>(0)).unwrap(), "ok");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

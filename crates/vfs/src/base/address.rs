@@ -22,25 +22,48 @@ pub(crate) const NO_FOLDER: &str = "/slimcluster-vfs/";
 /// local, such as a backup.
 static FOLDERS: Mutex<BTreeSet<OsString>> = Mutex::new(BTreeSet::new());
 
-/// How new the version of a reader must be. Each kind is a VFS, because sqlx passes on no other parameter.
+/// How new the version of a reader must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reads {
     Linearizable,
     Leased,
     Local,
-    /// Like `Linearizable`, but statements share the linearizable read that a running request of the program has made.
+    /// Like `Linearizable`, but the statements of one request share a linearizable read.
     PerRequest,
 }
 
-impl Reads {
-    pub const ALL: [Reads; 4] = [Reads::Linearizable, Reads::Leased, Reads::Local, Reads::PerRequest];
+/// The form of an address, which tells the kind of its driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scheme {
+    /// `file:`, for rusqlite and diesel.
+    File,
+    /// `sqlite://`, for sqlx, which keeps the columns of its statements across a change of the schema.
+    Sqlx,
+}
+
+/// All that an address says about its connections. Each value is a VFS, because sqlx passes on no other parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Access {
+    pub reads: Reads,
+    pub scheme: Scheme,
+}
+
+impl Access {
+    pub fn all() -> impl Iterator<Item = Access> {
+        let reads = [Reads::Linearizable, Reads::Leased, Reads::Local, Reads::PerRequest];
+        reads.into_iter().flat_map(|reads| [Scheme::File, Scheme::Sqlx].map(|scheme| Access { reads, scheme }))
+    }
 
     pub fn vfs(self) -> &'static CStr {
-        match self {
-            Reads::Linearizable => c"slimcluster",
-            Reads::Leased => c"slimcluster-leased",
-            Reads::Local => c"slimcluster-local",
-            Reads::PerRequest => c"slimcluster-per-request",
+        match (self.reads, self.scheme) {
+            (Reads::Linearizable, Scheme::File) => c"slimcluster",
+            (Reads::Leased, Scheme::File) => c"slimcluster-leased",
+            (Reads::Local, Scheme::File) => c"slimcluster-local",
+            (Reads::PerRequest, Scheme::File) => c"slimcluster-per-request",
+            (Reads::Linearizable, Scheme::Sqlx) => c"slimcluster-sqlx",
+            (Reads::Leased, Scheme::Sqlx) => c"slimcluster-sqlx-leased",
+            (Reads::Local, Scheme::Sqlx) => c"slimcluster-sqlx-local",
+            (Reads::PerRequest, Scheme::Sqlx) => c"slimcluster-sqlx-per-request",
         }
     }
 }
@@ -54,13 +77,13 @@ pub(crate) fn file_name(id: &str) -> String {
 }
 
 /// The address without its scheme. SQLite and sqlx both decode the percent signs.
-pub(crate) fn encoded(folder: &Path, id: &str, reads: Reads) -> String {
+pub(crate) fn encoded(folder: &Path, id: &str, access: Access) -> String {
     let encode = |byte: u8| match byte {
         b'/' | b'-' | b'_' | b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),
     };
     let path: String = folder.join(file_name(id)).to_string_lossy().bytes().map(encode).collect();
-    format!("{path}?vfs={}", reads.vfs().to_string_lossy())
+    format!("{path}?vfs={}", access.vfs().to_string_lossy())
 }
 
 /// If this is a shared database or one of its journals, returns the path of the database and the suffix of the journal.

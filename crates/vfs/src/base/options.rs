@@ -51,12 +51,11 @@ impl Options {
         self
     }
 
-    /// Whether a writer begins while earlier commits of this node are still on their way. This is the default.
+    /// Whether a single write, or a transaction within [`DatabaseFile::confirm`](crate::DatabaseFile::confirm), begins
+    /// while earlier commits of this node are still being replicated. This is the default.
     ///
-    /// Such a writer may read rows that are lost a moment later. It then cannot commit.
-    /// [`DatabaseFile::confirm`](crate::DatabaseFile::confirm) holds the answers that rest on such reads. Switch this
-    /// off if your program acts on them in another way before its commit. Each commit then needs its own round trip to
-    /// a majority.
+    /// With `false`, each commit needs its own round trip to a majority. Only code that acts on the rows of an open
+    /// transaction within `confirm` gains from that.
     #[must_use]
     pub fn pipelined(mut self, is_pipelined: bool) -> Self {
         self.is_pipelined = is_pipelined;

@@ -121,8 +121,7 @@ impl Hooks {
         };
         // If the write is undone or its commit fails, the veto turns the first row into an error.
         if !is_intact || self.with_file(commit) != Some(SQLITE_OK) {
-            self.veto.watch(statement);
-            self.veto.request();
+            self.veto.fail_row(statement);
         }
     }
 

@@ -21,7 +21,7 @@ use libsqlite3_sys::*;
 use slimcluster::log;
 
 use super::hooks::Hooks;
-use super::owner::{LockRequester, Owner};
+use super::owner::Owner;
 use super::{pragmas, two_files};
 use crate::mutants::mutant;
 use crate::replica::Replica;
@@ -206,9 +206,9 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
         buffer.write_bytes(0, length);
         (File::of(file), slice::from_raw_parts_mut(buffer, length))
     };
-    file.call(SQLITE_IOERR, |content, owner| {
+    file.call(SQLITE_IOERR, |content, _| {
         let found = match content {
-            Content::Database(session) => session.read(offset as u64, buffer).map_err(|it| read_failure(it, owner))?,
+            Content::Database(session) => session.read(offset as u64, buffer)?,
             Content::Direct(file) => file.lock().read(offset as u64, buffer)?,
             Content::Journal(journal) | Content::Temporary(journal) => journal.read(offset as u64, buffer)?,
             Content::SuperJournal(..) => 0,
@@ -217,22 +217,14 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, length: 
     })
 }
 
-/// A query fails as `Busy` if its awaited commit is lost, so that a program's retry loop goes on. Other work gets an
-/// I/O error. After `SQLITE_BUSY`, SQLite may keep half of a write to a temporary table, and a backup skips the page.
-fn read_failure(failure: Failure, owner: &Owner) -> Failure {
-    if failure.cause() == Cause::Busy && !owner.begins_query() && !mutant!(BackupGetsBusy) {
-        return Failure::new(Cause::Interrupted, failure);
-    }
-    failure
-}
-
 unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, length: c_int, offset: i64) -> c_int {
     // SAFETY: SQLite passes an open file, and `length` bytes.
     let (file, bytes) = unsafe { (File::of(file), slice::from_raw_parts(bytes.cast(), length as usize)) };
-    file.call(SQLITE_IOERR, |content, _| match content {
+    file.call(SQLITE_IOERR, |content, owner| match content {
         Content::Database(session) => session.write(offset as u64, bytes).map(|()| SQLITE_OK),
         Content::Direct(file) => file.write(offset as u64, bytes).map(|()| SQLITE_OK),
         Content::Journal(journal) | Content::Temporary(journal) => {
+            owner.hooks().map_or(Ok(()), Hooks::admit_change)?;
             journal.write(offset as u64, bytes).map(|()| SQLITE_OK)
         }
         // Nothing is stored. The write names a journal of the transaction, and fails if another file was changed.
@@ -292,19 +284,21 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         if owner.hooks().is_some_and(|hooks| hooks.is_stand_in() || needs_lock && hooks.is_lost()) {
             return Err(Failure::new(Cause::Interrupted, ROLLED_BACK));
         }
-        // The session predicts from the statement whether the transaction will write. Pending commits are those of this
-        // node that the log has not decided yet.
-        let LockRequester { statement, may_read_pending } = owner.requester();
+        // The session predicts from the statement whether the transaction will write.
+        let requester = owner.requester(needs_lock)?;
         if !session.is_reading() {
-            session.begin(statement, may_read_pending)?;
+            session.begin(&requester)?;
+            if let Some(hooks) = owner.hooks() {
+                hooks.on_version(session, requester.statement)?;
+            }
         }
         if needs_lock {
             let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
-            // An open cursor has kept the version of an earlier transaction, which may have pending commits.
-            if !may_read_pending && !hooks.is_in_transaction() && !mutant!(LoneWriteOnPending) {
-                session.settle()?;
+            // Without a journal file, a write to a blob would go unnoticed.
+            if hooks.may_lack_journal.get() {
+                hooks.admit_change()?;
             }
-            session.reserve(statement)?;
+            session.reserve(requester.statement)?;
             hooks.has_failed_write.set(false);
             // An inferred migration is one that only its statements reveal. The trace hook then reports its pauses, in
             // which it may hold up other writers only for the usual time.
@@ -325,7 +319,7 @@ unsafe extern "C" fn unlock(file: *mut sqlite3_file, level: c_int) -> c_int {
     }
     file.call(SQLITE_IOERR, |content, owner| {
         let Content::Database(session) = content else { return Ok(SQLITE_OK) };
-        // Both calls fail if the transaction has read a pending commit that was then lost, or rolls back after an early
+        // Both calls fail if the transaction has read a stale version or a lost commit, or rolls back after an early
         // commit (`ffi/early_commit.rs`).
         let ended = if level == SQLITE_LOCK_NONE { session.end() } else { session.stop_writing() };
         // In both cases, SQLite's cache differs from the file. An error makes SQLite drop its cache, and end its open

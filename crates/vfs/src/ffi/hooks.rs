@@ -13,14 +13,14 @@
 //!
 //! # Assumption: SQLite runs automatic extensions for each connection
 //!
-//! Besides the hooks, the extension gives each connection an SQL function `slimcluster_hooks` and a virtual table
+//! Besides the hooks, the extension gives each connection an SQL function `slimcluster_request` and a virtual table
 //! module `slimcluster_flush`. A program can safely remove the function and the module.
 //!
 //! The VFS checks the result of `sqlite3_auto_extension`, and checks for the hooks whenever a connection takes the
 //! write lock. If a check fails, `attach` or the write fails, with the advice to use a bundled SQLite. The system
 //! SQLite of macOS fails here.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,15 +30,19 @@ use std::time::{Duration, Instant};
 
 use libsqlite3_sys::*;
 
+use super::columns::CachedColumns;
 use super::early_commit::{self, EarlyCommit};
 use super::file::File;
 use super::owner::{describe, running};
 use super::private_fields::has_violated_constraint;
 use super::veto::{self, Veto};
 use super::vfs::is_ours;
+use crate::Failure;
+use crate::base::address::Scheme;
 use crate::base::lock;
 use crate::mutants::mutant;
-use crate::session::{Session, TransactionTracker, WAIT_MIN, temporary};
+use crate::replica::Request;
+use crate::session::{Session, Statement, TransactionTracker, WAIT_MIN, temporary};
 
 // `SQLITE_TRACE_STMT`, `_PROFILE` and `_ROW`, whose type differs between the versions of `libsqlite3-sys`.
 const BEGINS: c_uint = 1;
@@ -48,6 +52,10 @@ const ENDS: c_uint = 2;
 const HAS_ROW: c_uint = 4;
 /// `SQLITE_DBCONFIG_ENABLE_QPSG`, which the oldest bindings lack.
 const STABLE_QUERY_PLANS: c_int = 1007;
+/// `SQLITE_DIRECTONLY`, which keeps a function out of triggers and views. The oldest bindings lack it, too.
+const DIRECT_ONLY: c_int = 0x80000;
+/// From this version on, `sqlite3_serialize` reports the error of a read.
+const SERIALIZE_FAILS_SINCE: c_int = 3_055_000;
 /// A lost transaction rejects writes for this long, the default of `hold_max`. rusqlite sends no `ROLLBACK` when SQLite
 /// has no transaction, so a pool would otherwise lend a connection that never writes again.
 const LOST_FOR: Duration = Duration::from_secs(10);
@@ -70,6 +78,14 @@ pub(super) struct Hooks {
     pub has_failed: Cell<bool>,
     /// The connection has compiled a pragma about the whole file, which may run at any later time.
     pub has_whole_file_work: Cell<bool>,
+    /// The connection has asked for a journal mode without a file.
+    pub may_lack_journal: Cell<bool>,
+    /// The request that a pool has passed to this connection.
+    pooled_request: RefCell<Option<Arc<Request>>>,
+    /// The open transaction reads pending commits, which is safe only within its request.
+    relies_on_request: Cell<bool>,
+    /// Set for a connection of sqlx.
+    columns: OnceCell<CachedColumns>,
     /// This crate runs statements of its own, which the trace hook must ignore.
     runs_own_sql: Cell<bool>,
     transaction_tracker: RefCell<TransactionTracker>,
@@ -111,6 +127,10 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             has_failed_write: Default::default(),
             has_failed: Default::default(),
             has_whole_file_work: Default::default(),
+            may_lack_journal: Default::default(),
+            pooled_request: Default::default(),
+            relies_on_request: Default::default(),
+            columns: Default::default(),
             runs_own_sql: Default::default(),
             transaction_tracker: Default::default(),
             adopted_at: Default::default(),
@@ -119,20 +139,23 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
         lock(&ALL).insert(hooks.path.clone(), Arc::downgrade(&hooks));
         // Callbacks have no destructor. So the main file, a module and a function each keep the hooks alive. A program
         // can lose any of them while its connection is open, for example the file by `sqlite3_deserialize`.
-        // The first call of `hooks()` makes the file keep its reference. The SQL function below does nothing else.
-        hooks.with_file(|file| file.owner.hooks().is_some());
+        // The first call of `hooks()` makes the file keep its reference.
+        hooks.with_file(|file| file.owner.is_main = file.owner.hooks().is_some());
+        if hooks.with_session(|session| session.access.scheme) == Some(Scheme::Sqlx) {
+            hooks.columns.get_or_init(CachedColumns::default);
+        }
         if hooks.with_session(|session| session.replica.options().has_stable_plans) == Some(true) {
             sqlite3_db_config(connection, STABLE_QUERY_PLANS, c_int::from(true), ptr::null_mut::<c_int>());
         }
         let this = hooks.share();
-        let name = c"slimcluster_hooks".as_ptr();
+        let name = c"slimcluster_request".as_ptr();
         let code = sqlite3_create_function_v2(
             connection,
             name,
-            0,
-            SQLITE_UTF8,
+            1,
+            SQLITE_UTF8 | DIRECT_ONLY,
             this,
-            Some(nothing),
+            Some(set_request),
             None,
             None,
             Some(release),
@@ -149,7 +172,12 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
     }
 }
 
-extern "C" fn nothing(_: *mut sqlite3_context, _: c_int, _: *mut *mut sqlite3_value) {}
+/// `slimcluster_request(number)`, by which a pool of sqlx tells the connection its request.
+unsafe extern "C" fn set_request(context: *mut sqlite3_context, _: c_int, arguments: *mut *mut sqlite3_value) {
+    // SAFETY: `on_open` has passed the hooks, and has declared one argument.
+    let (hooks, number) = unsafe { (&*sqlite3_user_data(context).cast::<Hooks>(), sqlite3_value_int64(*arguments)) };
+    hooks.pooled_request.replace(Request::with_number(number));
+}
 
 pub(super) unsafe extern "C" fn release(hooks: *mut c_void) {
     // SAFETY: the value comes from `Hooks::share`, and SQLite calls a destructor once.
@@ -200,13 +228,32 @@ impl Hooks {
         self.has_trace() == Some(true) && self.veto.is_planned()
     }
 
-    /// Whether a pragma about the whole file could begin unseen, because the trace hook may be the program's.
-    pub fn may_miss_whole_file_work(&self) -> bool {
-        self.has_whole_file_work.get() && self.has_trace() != Some(true) && !mutant!(OwnTraceGuarded)
+    /// The innermost request to which the running statement belongs.
+    pub fn request(&self) -> Option<Arc<Request>> {
+        Request::current().or_else(|| self.pooled_request.borrow().clone())
+    }
+
+    /// `session` has chosen its version for the statement `first`.
+    pub fn on_version(&self, session: &mut Session, first: Statement) -> Result<(), Failure> {
+        if session.relies_on_request() {
+            self.relies_on_request.set(true);
+        }
+        if needs_preload(first) {
+            // SQLite releases no lock that it has not got.
+            session.preload().inspect_err(|_| drop(session.end()))?;
+        }
+        Ok(())
+    }
+
+    /// # Safety
+    /// The statement runs.
+    pub unsafe fn check_columns(&self, statement: *mut sqlite3_stmt) -> Result<(), Failure> {
+        // SAFETY: see above.
+        self.columns.get().map_or(Ok(()), |columns| unsafe { columns.check(statement) })
     }
 
     /// Whether the trace hook is still this crate's. `None` if the callbacks of this SQLite cannot be read.
-    fn has_trace(&self) -> Option<bool> {
+    pub fn has_trace(&self) -> Option<bool> {
         // SAFETY: see `Hooks`.
         let hook = veto::callbacks().map(|callbacks| unsafe { callbacks.trace.read(self.connection) });
         hook.map(|hook| hook == trace as *const () as usize)
@@ -254,6 +301,12 @@ impl Hooks {
         self.with_file(|file| file.session().map(work))?
     }
 
+    /// Returns false if `check` fails. That failure is recorded like one of the main file.
+    fn admits(&self, check: impl FnOnce(&mut Session) -> Result<(), Failure>) -> bool {
+        self.with_file(|file| file.call_session(SQLITE_IOERR, |session, _| check(session)))
+            .is_none_or(|code| code == SQLITE_OK)
+    }
+
     /// Runs `work` while the trace hook ignores all statements.
     pub fn untraced<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = self.runs_own_sql.replace(true);
@@ -271,21 +324,13 @@ impl Hooks {
         self.veto.on_step();
         // SAFETY: the statement runs. These functions only read its fields.
         unsafe {
-            // A trace hook cannot return an error, so it interrupts the statement. Most pragmas never get this far,
-            // because SQLite compiles them again for each run (`ffi/pragmas.rs`).
+            // A trace hook cannot return an error, so it interrupts the statement.
             // A write gets here for each run of a trigger, and describing its text each time would be quadratic.
             if self.has_whole_file_work.get()
                 && sqlite3_stmt_readonly(statement) != 0
-                && !mutant!(WholeFileRunAtOnce)
-                && describe(statement).is_about_whole_file
+                && !self.admits_whole_file_work(describe(statement))
             {
-                // Beside an open query, the interrupt lasts. It must not fail the rollback of a failed transaction,
-                // whose results are void anyway.
-                let admit =
-                    if self.is_in_transaction() { Session::lift_guard } else { Session::before_whole_file_work };
-                if self.with_session(admit).is_some_and(|admitted| admitted.is_err()) {
-                    sqlite3_interrupt(self.connection);
-                }
+                sqlite3_interrupt(self.connection);
             }
             // Triggers, and the statements that SQLite runs within another one, come with a comment as their text.
             if sql != sqlite3_sql(statement) {
@@ -305,6 +350,14 @@ impl Hooks {
             let is_running = true;
             self.note_activity(is_running);
             let has_rows = sqlite3_column_count(statement) > 0;
+            if has_rows && let Some(columns) = self.columns.get() {
+                columns.on_begin(statement, CStr::from_ptr(sql));
+                // Without a version, the lock refuses the statement, with a better code.
+                let admits = |failure| self.admits(|session| if session.is_reading() { Err(failure) } else { Ok(()) });
+                if columns.check(statement).is_err_and(|failure| !admits(failure)) {
+                    sqlite3_interrupt(self.connection);
+                }
+            }
             // Only a statement without rows can begin or end a transaction. The tracker may want SQL to run before it.
             let first = if has_rows {
                 None
@@ -312,15 +365,17 @@ impl Hooks {
                 self.transaction_tracker.borrow_mut().before(CStr::from_ptr(sql).to_bytes())
             };
             self.run_text(first);
+            if self.relies_on_request.get()
+                && !TransactionTracker::is_rollback(CStr::from_ptr(sql).to_bytes())
+                && !self.admits_pending_reads()
+            {
+                sqlite3_interrupt(self.connection);
+            }
             if sqlite3_stmt_readonly(statement) == 0 {
                 // A write with rows outside a transaction (`RETURNING`) needs the veto if its early commit fails.
                 self.veto.on_write(statement, has_rows && !self.is_in_transaction());
-                // After an early commit, the session must take the write lock again for this write, which can fail. A
-                // trace hook cannot return an error, so it interrupts the statement.
-                let admit = |file: &mut File| {
-                    file.call_session(SQLITE_IOERR, |it, _| it.on_write_statement(|| describe(statement)))
-                };
-                if self.with_file(admit).is_some_and(|code| code != SQLITE_OK) {
+                // After an early commit, the session must take the write lock again for this write, which can fail.
+                if !self.admits(|session| session.on_write_statement(|| describe(statement))) {
                     sqlite3_interrupt(self.connection);
                 }
                 if has_rows && !self.is_in_transaction() {
@@ -336,22 +391,59 @@ impl Hooks {
         self.veto.arm();
         // SAFETY: the statement runs, and has a row.
         unsafe {
-            if sqlite3_stmt_readonly(statement) == 0
+            // This is the first row of a statement that may write: a pragma about the WAL, or a write with `RETURNING`.
+            let is_first_of_write = sqlite3_stmt_readonly(statement) == 0
                 && sqlite3_column_count(statement) > 0
-                && !self.is_still_stepped(statement)
-            {
+                && !self.is_still_stepped(statement);
+            if is_first_of_write {
                 self.stepped_writes.borrow_mut().push(statement);
-                // This is the first row of a statement that may write: a pragma about the WAL, or a write with
-                // `RETURNING`.
+            }
+            let has_wrong_columns = self.check_columns(statement).is_err_and(|failure| !self.admits(|_| Err(failure)));
+            if has_wrong_columns || self.relies_on_request.get() && !self.admits_pending_reads() {
+                return self.veto.fail_row(statement);
+            }
+            if is_first_of_write {
                 self.answer_like_wal(statement);
                 self.commit_early(statement);
+                // Without an early commit, nothing has proved the row yet.
+                if !self.is_in_transaction() && !self.admits(Session::prove_reads) {
+                    self.veto.fail_row(statement);
+                }
             }
         }
+    }
+
+    /// Whether the transaction may go on with its pending commits. Outside its request, this waits for them.
+    fn admits_pending_reads(&self) -> bool {
+        let is_committing = self.transaction_tracker.borrow().is_committing();
+        self.admits(|session| {
+            session.check_request(self.request().as_ref())?;
+            if is_committing && session.relies_on_request() {
+                session.before_commit_statement()?;
+            }
+            self.relies_on_request.set(session.relies_on_request());
+            Ok(())
+        })
+    }
+
+    /// Most pragmas never get this far, because SQLite compiles them again for each run (`ffi/pragmas.rs`).
+    fn admits_whole_file_work(&self, statement: Statement) -> bool {
+        // Beside an open query, an interrupt lasts. It must not fail the rollback of a failed transaction, whose results
+        // are void anyway.
+        if statement.is_about_whole_file && !self.is_in_transaction() && !self.admits(Session::before_whole_file_work) {
+            return false;
+        }
+        // Without a version, the lock does this.
+        !needs_preload(statement)
+            || self.admits(|session| if session.is_reading() { session.preload() } else { Ok(()) })
     }
 
     fn on_end(&self, statement: *mut sqlite3_stmt) {
         self.stepped_writes.borrow_mut().retain(|write| *write != statement);
         self.veto.on_end(statement);
+        if self.has_whole_file_work.get() {
+            self.with_session(Session::end_preload);
+        }
         // A temporary file does not know its connection, so it has left its failure on this thread.
         if temporary::take_failure() {
             self.has_failed.set(true);
@@ -434,4 +526,9 @@ impl Hooks {
         // SAFETY: see `Hooks`.
         unsafe { sqlite3_get_autocommit(self.connection) == 0 }
     }
+}
+
+fn needs_preload(statement: Statement) -> bool {
+    // SAFETY: this function only returns a constant.
+    statement.may_serialize && unsafe { sqlite3_libversion_number() } < SERIALIZE_FAILS_SINCE
 }

@@ -9,9 +9,10 @@
 //!
 //! Reading order: `vfs` (names), `file` (open files), `mapped`, `pragmas`, `two_files`, `owner` (the connection of a
 //! file), `hooks` (its callbacks), `veto` (turns a statement's false result into an error), `early_commit` (commits
-//! before the first row of `RETURNING`), `wal_answers`, `private_fields` (all access to SQLite's private memory),
-//! `handle` (this crate's own connections), `operator` (that of a shell), `direct` (the VFS of `Database`), `memory`
-//! (limits the memory of statements in the shell and in `Database`).
+//! before the first row of `RETURNING`), `refusals` and `columns` (stop what cannot be made right), `wal_answers`,
+//! `private_fields` (all access to SQLite's private memory), `handle` (this crate's own connections), `operator` (that
+//! of a shell), `direct` (the VFS of `Database`), `memory` (limits the memory of statements in the shell and in
+//! `Database`).
 //!
 //! # What the VFS assumes about SQLite
 //!
@@ -32,6 +33,7 @@
 //! | A result value stores its text and its number at known offsets | `ffi/wal_answers.rs` |
 //! | SQLite sends `SQLITE_FCNTL_PDB` and `SQLITE_FCNTL_COMMIT_PHASETWO` | `ffi/file.rs` |
 //! | With `mmap_size` above 0, SQLite fetches database pages from the VFS by pointer | `ffi/mapped.rs` |
+//! | `sqlite3_serialize` begins with `PRAGMA "main".page_count` | `session/preload.rs` |
 //! | An I/O error in a temporary file occurs on the statement's thread | `session/temporary.rs` |
 //!
 //! The VFS verifies several assumptions in a *self-test*, which the code also calls a probe. The test runs once per
@@ -42,6 +44,7 @@
 //! that is later lost. A write with `RETURNING` commits after its last row, and should run in an explicit transaction
 //! (see `docs/reference/sqlite-differences.md`).
 
+mod columns;
 mod direct;
 mod early_commit;
 mod file;
@@ -53,6 +56,7 @@ mod operator;
 mod owner;
 mod pragmas;
 mod private_fields;
+mod refusals;
 mod two_files;
 mod veto;
 mod vfs;

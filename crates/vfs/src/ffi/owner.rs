@@ -15,21 +15,16 @@ use libsqlite3_sys::*;
 
 use super::hooks::Hooks;
 use super::vfs::is_ours;
-use crate::session::{Statement, StatementKind};
+use crate::Failure;
+use crate::session::{LockRequester, Statement, StatementKind};
 
 #[derive(Default)]
 pub(super) struct Owner {
     /// Points to SQLite's own pointer to the connection. Null for a journal.
     connection: *const *mut sqlite3,
     hooks: OnceCell<Arc<Hooks>>,
-}
-
-/// The statement that asks for a lock.
-pub(super) struct LockRequester {
-    pub statement: Statement,
-    /// Whether it may read commits that the log has not decided yet. That is safe if it is a part of a transaction, or
-    /// if the veto can still fail it.
-    pub may_read_pending: bool,
+    /// The file is the connection's main database, and not one from `ATTACH`.
+    pub is_main: bool,
 }
 
 impl Owner {
@@ -57,24 +52,32 @@ impl Owner {
 
     /// Finds the statement that asks for a lock. A statement with a row only waits for the program, so it is skipped. A
     /// write is preferred, because it may run queries of its own, as with a full-text index.
-    pub fn requester(&self) -> LockRequester {
+    ///
+    /// Fails if that statement must not run. `needs_lock` says that it asks for the write lock.
+    pub fn requester(&self, needs_lock: bool) -> Result<LockRequester, Failure> {
+        let request = self.hooks().and_then(Hooks::request);
         // SAFETY: the statements live during this call. These functions only read fields.
         unsafe {
             let working = self.running().filter(|statement| sqlite3_data_count(*statement) == 0);
             // `sqlite3_stmt_readonly` is 0 for a write, so the minimum prefers one.
-            let Some(requester) = working.min_by_key(|statement| sqlite3_stmt_readonly(*statement)) else {
-                return LockRequester { statement: Statement::default(), may_read_pending: false };
+            let requester = working.min_by_key(|statement| sqlite3_stmt_readonly(*statement));
+            let statement = requester.map_or_else(Statement::default, |it| describe(it));
+            let (Some(requester), Some(hooks)) = (requester, self.hooks()) else {
+                return Ok(LockRequester { statement, request, has_veto: false });
             };
-            let statement = describe(requester);
-            let is_autocommit_write = sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction;
-            // The veto watches a write outside a transaction, to fail it if it reads a commit that is then lost.
-            let watcher = self.hooks().filter(|hooks| is_autocommit_write && statement.has_sql() && hooks.can_veto());
-            watcher.inspect(|hooks| hooks.veto.watch(requester));
-            let may_read_pending = statement.is_of_transaction || watcher.is_some();
-            // A query could begin a guarded transaction, whose guard must see each start of work on the whole file.
-            let escapes_guard = statement.kind == StatementKind::Query
-                && (statement.is_about_whole_file || self.hooks().is_some_and(Hooks::may_miss_whole_file_work));
-            LockRequester { statement, may_read_pending: may_read_pending && !escapes_guard }
+            hooks.check_columns(requester)?;
+            let columns = sqlite3_column_count(requester);
+            if needs_lock && statement.kind == StatementKind::Change {
+                hooks.admit_write(columns)?;
+            }
+            // The hooks ask only the main database whether a transaction or a row must wait.
+            let is_seen = self.is_main || !statement.is_of_transaction && columns == 0;
+            let has_veto = is_seen && statement.has_sql() && hooks.can_veto();
+            // The veto watches a write outside a transaction, to fail it if its reads turn out false.
+            if has_veto && sqlite3_stmt_readonly(requester) == 0 && !statement.is_of_transaction {
+                hooks.veto.watch(requester);
+            }
+            Ok(LockRequester { statement, request, has_veto })
         }
     }
 
@@ -87,15 +90,6 @@ impl Owner {
     pub fn has_open_query(&self) -> bool {
         // SAFETY: the statement lives during this call. These functions only read fields.
         self.running().any(|it| unsafe { sqlite3_data_count(it) > 0 && sqlite3_stmt_readonly(it) != 0 })
-    }
-
-    /// Whether a query is on its way to a first row, and no write runs. Later steps look like a cursor that only waits.
-    pub fn begins_query(&self) -> bool {
-        // SAFETY: the statements live during this call. These functions only read fields.
-        unsafe {
-            self.running().all(|statement| sqlite3_stmt_readonly(statement) != 0)
-                && self.running().any(|statement| sqlite3_data_count(statement) == 0)
-        }
     }
 
     /// Whether the driver has taken a row of a write as its success, and may ignore the error of its commit. That is so

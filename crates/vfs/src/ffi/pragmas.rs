@@ -7,7 +7,6 @@ use libsqlite3_sys::*;
 
 use super::file::File;
 use crate::Failure;
-use crate::mutants::mutant;
 use crate::session::{Session, is_whole_file_pragma};
 
 const EXCLUSIVE: &CStr =
@@ -36,9 +35,7 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
     // SAFETY: see above.
     if !name.is_null() && is_whole_file_pragma(unsafe { CStr::from_ptr(*name) }.to_bytes()) {
         file.owner.hooks().inspect(|hooks| hooks.has_whole_file_work.set(true));
-        if let Some(Err(failure)) =
-            file.session().filter(|_| !mutant!(WholeFileCompiledAtOnce)).map(Session::before_whole_file_work)
-        {
+        if let Some(Err(failure)) = file.session().map(Session::before_whole_file_work) {
             return give(failure.code(SQLITE_CANTOPEN), &text_of(&failure));
         }
     }
@@ -51,6 +48,12 @@ pub(super) unsafe fn on_pragma(file: &mut File, [answer, name, value]: &mut [*mu
     // The mode stays the same, but `ffi/wal_answers.rs` will report the one that the program has asked for.
     if is(*name, c"journal_mode") && !value.is_null() {
         file.session().inspect(|session| session.replica.wants_wal.store(is(*value, c"wal"), Ordering::Relaxed));
+        // SAFETY: see above.
+        let mode = unsafe { CStr::from_ptr(*value) }.to_bytes().to_ascii_lowercase();
+        // SQLite accepts the beginning of a mode.
+        if b"memory".starts_with(&mode) || b"off".starts_with(&mode) {
+            file.owner.hooks().inspect(|hooks| hooks.may_lack_journal.set(true));
+        }
     }
     SQLITE_NOTFOUND
 }

@@ -1,7 +1,7 @@
 //! The *veto*: turns the result of a single statement into an error, after SQLite has computed it.
 //!
-//! This is required if the commit before the first row of `RETURNING` fails, or if the statement has read a commit that
-//! the log had not decided yet, and that is then lost. At both moments, SQLite accepts no error from the VFS.
+//! This is required if the commit before the first row of `RETURNING` fails, or if the statement has read a stale
+//! version, or a commit that is then lost. At both moments, SQLite accepts no error from the VFS.
 //!
 //! The veto rests on three assumptions. `ffi/mod.rs` describes the *self-test* and the *slow path*.
 //!
@@ -170,6 +170,12 @@ impl Veto {
     pub fn request(&self) -> bool {
         self.is_requested.set(!self.watched.get().is_null());
         self.is_requested.get()
+    }
+
+    /// Turns the row that this statement is about to return into an error.
+    pub fn fail_row(&self, statement: *mut sqlite3_stmt) {
+        self.watch(statement);
+        self.request();
     }
 
     /// A statement begins, or has a row. The count towards the long interval starts again.

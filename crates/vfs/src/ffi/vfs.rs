@@ -14,7 +14,7 @@ use slimcluster::log;
 
 use super::file::{Content, File};
 use super::{direct, hooks, memory, two_files, veto, wal_answers};
-use crate::base::address::{self, Reads};
+use crate::base::address::{self, Access};
 use crate::os::SYSTEM_VFS;
 use crate::replica::registry;
 use crate::session::{Journal, Purpose, Session, defer_sleep, temporary};
@@ -31,7 +31,7 @@ macro_rules! system {
     }};
 }
 
-/// Registers a VFS for each kind of reads (linearizable, leased, local, per request), and one for `slimcluster-sqlite`.
+/// Registers a VFS for each kind of address, and one for `slimcluster-sqlite`.
 /// They stay for the life of the process, so no connection outlives its VFS.
 pub(crate) fn register() -> Result<(), Error> {
     static REGISTERED: OnceLock<Result<(), &str>> = OnceLock::new();
@@ -44,7 +44,7 @@ pub(crate) fn register() -> Result<(), Error> {
         // Two features rely on behaviour that SQLite does not document, so they test it first.
         veto::probe_linked_sqlite();
         wal_answers::probe_linked_sqlite();
-        let has_all = Reads::ALL.into_iter().all(|reads| register_one(|base| for_drivers(reads, base)));
+        let has_all = Access::all().all(|access| register_one(|base| for_drivers(access, base)));
         if has_all && register_one(direct::vfs) {
             Ok(())
         } else {
@@ -54,12 +54,12 @@ pub(crate) fn register() -> Result<(), Error> {
     registered.map_err(|reason| Error::System(reason.to_owned()))
 }
 
-fn for_drivers(reads: Reads, base: sqlite3_vfs) -> sqlite3_vfs {
+fn for_drivers(access: Access, base: sqlite3_vfs) -> sqlite3_vfs {
     sqlite3_vfs {
-        zName: reads.vfs().as_ptr(),
+        zName: access.vfs().as_ptr(),
         xOpen: Some(open),
         xDelete: Some(delete),
-        xAccess: Some(access),
+        xAccess: Some(exists),
         xFullPathname: Some(full_pathname),
         xSleep: Some(sleep),
         ..base
@@ -147,9 +147,8 @@ fn open_database(path: &str, vfs: &CStr, flags: c_int, is_set: impl Fn(&CStr) ->
         0 => Purpose::ReadWrite,
         _ => Purpose::ReadOnly,
     };
-    // The name of the VFS in the address says how new the reads must be.
-    let reads = Reads::ALL.into_iter().find(|reads| reads.vfs() == vfs).unwrap_or(Reads::Linearizable);
-    Ok(Content::Database(Box::new(Session::new(replica, reads, purpose))))
+    let access = Access::all().find(|access| access.vfs() == vfs).expect("only the VFS of a driver calls `open`");
+    Ok(Content::Database(Box::new(Session::new(replica, access, purpose))))
 }
 
 fn open_journal(path: &str) -> Result<Content, Failure> {
@@ -188,7 +187,7 @@ unsafe extern "C" fn delete(_: *mut sqlite3_vfs, name: *const c_char, syncs: c_i
 }
 
 /// No journal or WAL exists for another connection to find.
-unsafe extern "C" fn access(_: *mut sqlite3_vfs, name: *const c_char, flags: c_int, exists: *mut c_int) -> c_int {
+unsafe extern "C" fn exists(_: *mut sqlite3_vfs, name: *const c_char, flags: c_int, exists: *mut c_int) -> c_int {
     // SAFETY: SQLite passes a C string, and a place for the result.
     unsafe {
         *exists = 0;

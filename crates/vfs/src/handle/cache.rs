@@ -9,6 +9,7 @@ use slimcluster_pages::CommitId;
 
 use crate::DatabaseFile;
 use crate::base::lock;
+use crate::replica::Request;
 
 /// Values from queries, from [`DatabaseFile::cache`]. Clones share them, and keep the node running.
 #[derive(Clone)]
@@ -46,7 +47,8 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         let DatabaseFile { replica, reads, .. } = &self.db;
         // After the same wait as a query, the id of the last commit names the version. It comes from the store, because
         // the watch channel of `DatabaseFile::commits` may still be old when a commit returns.
-        let version = replica.catch_up_statement(*reads).await.and_then(|()| replica.pages.head());
+        let request = Request::current().and_then(|request| request.of(replica));
+        let version = replica.catch_up_statement(*reads, request.as_deref()).await.and_then(|()| replica.pages.head());
         // Without a known version, the cache is neither read nor filled.
         let Ok(version) = version else { return load.await };
         if let Some(value) = lock(&self.entries).at(version).get(&key) {

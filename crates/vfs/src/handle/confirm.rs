@@ -1,32 +1,42 @@
 //! [`DatabaseFile::confirm`]: delays the answer to a request until all data that it has read is committed.
 //!
-//! A writing transaction also reads the *pending* commits of its node, which the log has not decided yet, and which a
-//! failover can lose. If the transaction commits, its own commit fails with them. If it rolls back, the program already
-//! has its rows and errors, such as a duplicate key of a row that will never exist. Making each transaction wait for
-//! the earlier commits would cost a round trip per commit. So only the answer waits.
+//! Within that call, a writing transaction also reads the *pending* commits of its node, which the log has not decided
+//! yet, and which a failover can lose. If the transaction commits, its own commit fails with them. If it rolls back,
+//! the program already has its rows and errors, such as a duplicate key of a row that will never exist. So the answer
+//! waits. Elsewhere, the transaction itself waits before it reads, which costs a Raft commit for each one.
 
 use crate::base::address::Reads;
+use crate::replica::Request;
 use crate::{DatabaseFile, Failure};
 
+/// Makes blocking `work` a part of the present request: the SQL middleware's, or that of [`DatabaseFile::confirm`].
+///
+/// ```no_run
+/// # async fn example(connection: rusqlite::Connection) -> Result<(), slimcluster::BoxError> {
+/// let work = move || connection.execute("DELETE FROM carts", ());
+/// tokio::task::spawn_blocking(slimcluster_vfs::in_request(work)).await??;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Use it with rusqlite and diesel. Their statements then share the request's round trip, and their transactions share
+/// Raft commits, until `work` returns or the request ends. Without it, the results are just as right, but slower.
+pub fn in_request<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let request = Request::current();
+    move || Request::enter(request, work)
+}
+
 impl DatabaseFile {
-    /// Runs `work`, and returns its result once everything that its transactions have read is committed. Use it
-    /// wherever you act on a transaction that has rolled back: on its duplicate key, or on a balance that was too low.
-    ///
-    /// All transactions must begin within `work`, so put a `spawn_blocking` into an async block. The end of the call
-    /// usually waits for nothing, and otherwise for one round trip between the nodes.
+    /// Runs `work` as one *request*, and returns its result once everything that it has read is committed. Its write
+    /// transactions need not wait for each other's commits, so many of them share one Raft commit. They may see a row
+    /// that a failover then loses, so act on their results only after their commit, or after this call.
     ///
     /// A handle from [`per_request`](DatabaseFile::per_request) first makes one linearizable read. The queries of
-    /// `work` then need no further round trip.
+    /// `work` then need no further round trip. The end of the call usually waits for nothing, and otherwise for one
+    /// Raft commit.
     ///
-    /// # Transactions that only read
-    /// Two kinds of transactions are treated as writers even if they only read the database, because the node must
-    /// predict from the first statement whether a transaction will write. They may then read in-flight commits (those
-    /// still being replicated), so confirm even background tasks that only read.
-    ///
-    /// * The first statement is a query that was followed by a write in all of its recent runs (up to eight) on this
-    ///   node, and any confirmed code runs for the same database on this node, even an unrelated request.
-    /// * The first statement is an `INSERT`, `UPDATE` or `DELETE` that the node has not seen before, and turns out to
-    ///   write only a temporary table.
+    /// A statement belongs to the request if it runs in `work` itself, within [`in_request`], or on a connection that
+    /// `work` has acquired from a pool of [`sqlx_pool_options!`](crate::sqlx_pool_options). A spawned task does not.
     ///
     /// # Errors
     /// [`Cause::Unknown`](crate::Cause::Unknown) if this node has meanwhile lost a commit that some transaction had

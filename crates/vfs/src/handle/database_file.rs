@@ -9,7 +9,7 @@ use slimcluster::Cluster;
 use slimcluster::discovery::BoxFuture;
 
 use super::stored;
-use crate::base::address::Reads;
+use crate::base::address::{Access, Reads, Scheme};
 use crate::base::boxed::SyncBoxFuture;
 use crate::replica::Replica;
 use crate::session::{ExplicitLockGuard, Migrations};
@@ -76,13 +76,16 @@ impl DatabaseFile {
     }
 
     /// The address for sqlx and sea-orm. It works only in this process.
+    ///
+    /// Give it to a pool from [`sqlx_pool_options!`](crate::sqlx_pool_options). Other pools keep their connections after
+    /// a change of the schema, and those refuse each statement whose columns have changed, such as `SELECT *`.
     pub fn url(&self) -> String {
-        format!("sqlite://{}", self.replica.address_for_drivers(self.reads))
+        format!("sqlite://{}", self.replica.address_for_drivers(Access { reads: self.reads, scheme: Scheme::Sqlx }))
     }
 
     /// The address for diesel and rusqlite. It works only in this process.
     pub fn uri(&self) -> String {
-        format!("file:{}", self.replica.address_for_drivers(self.reads))
+        format!("file:{}", self.replica.address_for_drivers(Access { reads: self.reads, scheme: Scheme::File }))
     }
 
     /// The folder in these addresses, for files that the program keeps beside its database. Each node has its own, in
@@ -108,8 +111,8 @@ impl DatabaseFile {
     /// Returns a handle that needs one round trip between the nodes for each request, instead of one for each query.
     /// Take both the address and [`confirm`](DatabaseFile::confirm), or its layer, from this handle.
     ///
-    /// A query within a request sees every commit that had returned before the request. Any other query may lack the
-    /// last second, while requests are running. But a job or the holder of a lock always sees the commits before it.
+    /// A query within a request sees every commit that had returned before the request. A job or the holder of a lock
+    /// also sees the commits before it. A query outside a request makes a round trip of its own.
     #[must_use]
     pub fn per_request(&self) -> Self {
         DatabaseFile { reads: Reads::PerRequest, ..self.clone() }

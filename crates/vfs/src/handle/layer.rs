@@ -116,7 +116,7 @@ fn forwarding(replica: &Replica) -> DelegateToLeader {
         );
     }
     // From now on, this node keeps the write token while it leads, even when it is idle.
-    replica.requests.are_forwarded.send_replace(true);
+    replica.are_writes_forwarded.send_replace(true);
     let selects = move |request: &Request| !request.method().is_safe() && leader_takes_writes(&cluster);
     // With `optional`, a request that the leader certainly has not taken runs on this node.
     replica.cluster().delegate_to_leader(selects).answer_timeout(ANSWER_TIMEOUT).optional().transparent()
@@ -165,8 +165,7 @@ where
                     request.headers().get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(GRPC.as_bytes()));
                 let handler = async move { inner.call(request).await.map(IntoResponse::into_response) };
                 // `work` also tells whether the cluster has failed a statement meanwhile. Both ways to run it wait for
-                // the commits that it has read. On the leader, a writing request saves the linearizable read at its
-                // start.
+                // the commits that it has read. On the leader, a writing request may save the linearizable read.
                 let work = replica.watch_outages(handler);
                 let answer = if writes {
                     replica.run_writing_request(work).await

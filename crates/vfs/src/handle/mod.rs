@@ -16,7 +16,9 @@ mod stored;
 
 pub use cache::Cache;
 pub use commits::Commits;
+pub use confirm::in_request;
 pub use database_file::{DatabaseFile, attach};
 #[cfg(feature = "http")]
 pub use layer::{Confirm, ConfirmService};
+pub use sqlx::PoolHooks;
 pub use stored::attach_stored;

@@ -1,9 +1,19 @@
 //! Support for sqlx. It is a macro, so that the program alone chooses the version of sqlx.
+//!
+//! sqlx gives each connection a thread, which runs its commands in order. So a pool tells a connection its request by a
+//! statement. Waiting for that statement would cost two changes of thread, a tenth of a small request. The pool only
+//! sends it, because a statement that gets lost leaves the connection without a request, which is safe. It does wait
+//! for the statement that takes the request away again.
 
-/// Use this instead of `SqlitePoolOptions::new()`. The pool replaces its connections after each change of the schema.
-///
-/// sqlx keeps the columns of its statements. After another node has added one, a plain pool would answer `SELECT *`
-/// with no rows and no error.
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+
+use crate::replica::Request;
+
+/// Use this instead of `SqlitePoolOptions::new()`. The pool replaces its connections after each change of the schema,
+/// and tells each connection the [request](crate::DatabaseFile::confirm) that has acquired it.
 ///
 /// ```ignore
 /// let pool = slimcluster_vfs::sqlx_pool_options!().max_connections(30).connect_lazy(&db.url())?;
@@ -13,31 +23,87 @@
 /// A connection that is checked out during the change keeps working if the change has only added tables or indexes.
 /// After any other change, that connection rejects new transactions, and statements with `*`, before they run.
 ///
-/// The macro sets the pool's `after_connect` and `before_acquire` callbacks. If you replace either, your callback must
-/// run `PRAGMA slimcluster_same_schema`, and reject the connection if the pragma fails. The macro's own
-/// `before_acquire` runs that statement only if `schema_may_have_changed` returns true for the age of the connection.
-/// With your own `after_connect`, it runs the statement at each acquisition, which is slower.
+/// The macro sets the pool's callbacks `after_connect`, `before_acquire` and `after_release`. You may replace them:
+///
+/// * Your own `after_connect` makes each acquisition run a pragma, which is slower.
+/// * Your own `before_acquire` must run `PRAGMA slimcluster_same_schema`, and reject the connection if that fails.
+/// * With your own `before_acquire` or `after_release`, the connections do not know their requests. Each query then
+///   makes a round trip, and each transaction waits for the commits before it.
 #[macro_export]
 macro_rules! sqlx_pool_options {
     () => {{
         const CHECK: &str = "PRAGMA slimcluster_same_schema";
-        // This flag is set once our `after_connect` has run. The program may replace that hook. Each acquisition then
-        // needs the pragma, whose first run switches the check on for its connection.
-        let checks_new_connections = ::std::sync::Arc::new(::std::sync::OnceLock::new());
-        let has_run = ::std::sync::Arc::clone(&checks_new_connections);
+        const SET_REQUEST: &str = "SELECT slimcluster_request(?)";
+        let on_connect = ::std::sync::Arc::new($crate::PoolHooks::default());
+        let on_acquire = ::std::sync::Arc::clone(&on_connect);
+        let on_release = ::std::sync::Arc::clone(&on_connect);
         sqlx::sqlite::SqlitePoolOptions::new()
             .after_connect(move |db, _| {
-                has_run.get_or_init(|| ());
-                Box::pin(async { sqlx::Executor::execute(db, CHECK).await.map(drop) })
-            })
-            .before_acquire(move |db, connection| {
-                let is_current =
-                    checks_new_connections.get().is_some() && !$crate::schema_may_have_changed(connection.age);
+                let hooks = ::std::sync::Arc::clone(&on_connect);
                 Box::pin(async move {
-                    ::std::result::Result::Ok(is_current || sqlx::Executor::execute(db, CHECK).await.is_ok())
+                    hooks.on_connect();
+                    sqlx::Executor::execute(&mut *db, CHECK).await?;
+                    hooks.pass_request(|number| sqlx::query(SET_REQUEST).bind(number).execute(db));
+                    ::std::result::Result::Ok(())
                 })
             })
-            // sqlx's own test would cost the change of thread that `is_current` saves.
+            .before_acquire(move |db, connection| {
+                let hooks = ::std::sync::Arc::clone(&on_acquire);
+                Box::pin(async move {
+                    if hooks.must_check(connection.age) && sqlx::Executor::execute(&mut *db, CHECK).await.is_err() {
+                        return ::std::result::Result::Ok(false);
+                    }
+                    hooks.pass_request(|number| sqlx::query(SET_REQUEST).bind(number).execute(db));
+                    ::std::result::Result::Ok(true)
+                })
+            })
+            // `try_acquire` and `try_begin` skip `before_acquire`, so an idle connection must have no request.
+            .after_release(move |db, _| {
+                let may_have_request = on_release.on_release();
+                Box::pin(async move {
+                    if may_have_request {
+                        // An error means that this is no replicated database, or that the connection is closed.
+                        let _ = sqlx::query(SET_REQUEST).bind(0_i64).execute(db).await;
+                    }
+                    ::std::result::Result::Ok(true)
+                })
+            })
+            // sqlx's own test would cost two changes of thread.
             .test_before_acquire(false)
     }};
+}
+
+/// Remembers which callbacks of one pool have run, because the program may replace each of them.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct PoolHooks {
+    has_connected: AtomicBool,
+    has_released: AtomicBool,
+}
+
+impl PoolHooks {
+    pub fn on_connect(&self) {
+        self.has_connected.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a connection of this age needs the pragma. Without our `after_connect`, each acquisition does, because
+    /// the first run switches the check on for its connection.
+    pub fn must_check(&self, age: Duration) -> bool {
+        !self.has_connected.load(Ordering::Relaxed) || crate::schema_may_have_changed(age)
+    }
+
+    /// Sends the statement with the number of the present request, unless no callback would take that away again.
+    pub fn pass_request<F: Future>(&self, statement: impl FnOnce(i64) -> F) {
+        if self.has_released.load(Ordering::Relaxed)
+            && let Some(request) = Request::current()
+        {
+            statement(request.number).now_or_never();
+        }
+    }
+
+    /// Returns whether the connection may have a request that still runs.
+    pub fn on_release(&self) -> bool {
+        self.has_released.store(true, Ordering::Relaxed);
+        Request::is_any_running()
+    }
 }

@@ -1,7 +1,8 @@
 //! Follows the steps of one connection, and checks their results against the model.
 //!
 //! An *episode* lasts while SQLite holds a lock, so it reads one version: a statement, a transaction, or an open cursor
-//! with all that runs beside it. A result is *certain* if the guarantees say that it rests on committed data.
+//! with all that runs beside it. Each result is *certain*, which means that it rests on committed data. Only a write
+//! transaction within confirmed code has uncertain results, until it commits or that code is confirmed.
 
 use libsqlite3_sys::{SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_NOTADB};
 use slimcluster_pages::CommitId;
@@ -15,6 +16,9 @@ use crate::Cause;
 pub(super) struct Observer {
     pub node: usize,
     pub hook: Option<OwnHook>,
+    is_per_request: bool,
+    /// The start of the last confirmed code.
+    request: Start,
     /// The state before the running step.
     pub state: State,
     /// The last step has failed, and not by a constraint.
@@ -27,18 +31,30 @@ pub(super) struct Observer {
     unconfirmed: Option<Vec<Episode>>,
 }
 
+/// The commits that a transaction must see.
+#[derive(Clone, Default)]
+struct Start {
+    /// The place in the chain of the oldest version that is recent enough.
+    floor: usize,
+    /// The versions that were promised by then.
+    promised: Vec<Number>,
+}
+
+impl Start {
+    fn now(model: &Model) -> Self {
+        Start { floor: model.chain.len() - 1, promised: model.promised.clone() }
+    }
+}
+
 #[derive(Default)]
 struct Episode {
     records: Vec<Record>,
-    /// The place in the chain of the oldest version that is recent enough.
-    floor: usize,
-    /// The versions that were promised at its beginning.
-    promised: Vec<Number>,
+    start: Start,
     /// The version on which its first commit builds.
     base: Option<Number>,
     /// It has begun with a query for which the node predicts no write.
     is_plain: bool,
-    /// It may count as a write transaction from its beginning, because confirmed code has run on its node then.
+    /// It may be a write transaction, and has begun within confirmed code.
     is_exposed: bool,
     /// The cluster has failed one of its steps, such as its commit. The program then trusts no uncertain read.
     has_failed: bool,
@@ -53,10 +69,12 @@ struct Record {
 }
 
 impl Observer {
-    pub fn new(node: usize, hook: Option<OwnHook>) -> Self {
+    pub fn new(node: usize, hook: Option<OwnHook>, is_per_request: bool) -> Self {
         Observer {
             node,
             hook,
+            is_per_request,
+            request: Start::default(),
             state: State::default(),
             has_failed: false,
             prepared: None,
@@ -70,15 +88,21 @@ impl Observer {
         self.unconfirmed.is_some()
     }
 
-    pub fn on_begin(&mut self, step: &Step, model: &Model, has_confirmed_code: bool) {
+    pub fn on_request(&mut self, model: &Model) {
+        self.request = Start::now(model);
+    }
+
+    pub fn on_begin(&mut self, step: &Step, model: &Model) {
         if self.state.has_version {
             return;
         }
+        let is_confirmed = self.is_confirmed();
+        let is_of_transaction =
+            self.state.is_in_transaction || matches!(step, Step::Run(sql) if sql == "BEGIN IMMEDIATE");
         let episode = &mut self.episode;
-        episode.floor = model.chain.len() - 1;
-        episode.promised.clone_from(&model.promised);
+        episode.start = if is_confirmed && self.is_per_request { self.request.clone() } else { Start::now(model) };
         episode.is_plain = is_new_query(step);
-        episode.is_exposed = has_confirmed_code && self.state.is_in_transaction && !episode.is_plain;
+        episode.is_exposed = is_confirmed && is_of_transaction && !episode.is_plain;
     }
 
     pub fn on_wait(&self, step: &Step) -> Verdict {
@@ -105,12 +129,9 @@ impl Observer {
         let before = std::mem::replace(&mut self.state, after);
         self.has_failed = outcome.is_err() && !is_violation(&outcome);
         self.check_error(&outcome, model)?;
-        let is_commit = matches!(&step, Step::Run(sql) if sql == "COMMIT") && before.is_writing && outcome.is_ok();
-        let is_in_write_transaction =
-            before.is_writing && before.is_in_transaction || after.is_writing && after.is_in_transaction;
-        // `OR ROLLBACK` ends the transaction that its statement may just have turned into a writer.
-        let is_rolled_back = before.is_in_transaction && is_violation(&outcome);
-        let is_certain = !is_in_write_transaction && !is_rolled_back && !self.episode.is_exposed;
+        let is_commit = matches!(&step, Step::Run(sql) if sql == "COMMIT") && outcome.is_ok();
+        // A backup runs no statement, so no hook sees that the confirmed code has ended.
+        let is_certain = !self.episode.is_exposed || !self.is_confirmed() && !matches!(step, Step::Backup(_));
         if self.has_failed {
             self.episode.has_failed |= outcome != Err(SQLITE_BUSY);
             self.episode.on_failure(before, after);
@@ -227,13 +248,13 @@ impl Episode {
         pairs.all(|(record, plain)| record.outcome.as_ref().is_none_or(|outcome| outcome == plain))
     }
 
-    /// One committed version that is recent enough gives all certain results. Any one version gives all results.
+    /// One committed version that is recent enough gives all certain results. Any recent one gives all results.
     fn check(&self, model: &Model) -> Verdict {
         let replay = |version| model.replay(version, self.steps()).0;
-        if !self.promised.is_empty() {
+        if !self.start.promised.is_empty() {
             self.check_promises(model)?;
         }
-        let committed = model.chain[self.floor..].iter().map(|version| replay(*version));
+        let committed = model.chain[self.start.floor..].iter().map(|version| replay(*version));
         let mut are_certain_true = !self.records.iter().any(|record| record.is_certain && record.outcome.is_some());
         for outcomes in committed {
             if self.agrees(&outcomes, |_| true) {
@@ -244,15 +265,20 @@ impl Episode {
         if !are_certain_true {
             return Err(self.describe("certain results come from a recent committed version", model));
         }
-        if (0..model.versions.len()).rev().any(|version| self.agrees(&replay(version), |_| true)) {
+        if self.recent(model).rev().any(|version| self.agrees(&replay(version), |_| true)) {
             return Ok(());
         }
-        Err(self.describe("all results come from one version", model))
+        Err(self.describe("all results come from one recent version", model))
+    }
+
+    /// All versions that are recent enough, whether they are committed or not.
+    fn recent(&self, model: &Model) -> impl DoubleEndedIterator<Item = Number> {
+        (0..model.versions.len()).filter(|it| model.includes(*it, model.chain[self.start.floor]))
     }
 
     fn check_promises(&self, model: &Model) -> Verdict {
         let keeps_promises = |version: &Number| {
-            self.promised.iter().all(|it| model.versions[*it].was_lost || model.includes(*version, *it))
+            self.start.promised.iter().all(|it| model.versions[*it].was_lost || model.includes(*version, *it))
         };
         let gives_results = |version| self.agrees(&model.replay(version, self.steps()).0, |it| it.is_certain);
         if (0..model.versions.len()).rev().filter(keeps_promises).any(gives_results) {
@@ -264,15 +290,14 @@ impl Episode {
     /// The last step has violated a constraint. Other connections must now see the first version that causes that.
     fn promise(&self, model: &mut Model) {
         let is_cause = |version: &Number| model.replay(*version, self.steps()).0.last().is_some_and(is_violation);
-        let candidates = (0..model.versions.len()).filter(|it| model.includes(*it, model.chain[self.floor]));
-        let causes: Vec<Number> = candidates.filter(is_cause).collect();
+        let causes: Vec<Number> = self.recent(model).filter(is_cause).collect();
         if causes.iter().all(|version| !model.is_committed(*version) && !model.versions[*version].was_lost) {
             model.promised.extend(causes.first());
         }
     }
 
     fn describe(&self, guarantee: &str, model: &Model) -> String {
-        let Episode { records, floor, promised, .. } = self;
+        let Episode { records, start: Start { floor, promised }, .. } = self;
         let recent = &model.chain[*floor..];
         let plain = model.replay(recent[recent.len() - 1], self.steps()).0;
         format!("{guarantee}: versions {recent:?}, promised {promised:?}, {records:?}; the last one gives {plain:?}")

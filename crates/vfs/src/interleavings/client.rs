@@ -1,8 +1,12 @@
 //! The thread of one connection. It runs only while the test waits for its next report.
 
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
+
+use libsqlite3_sys::{SQLITE_INTERRUPT, SQLITE_IOERR};
+use tokio::sync::oneshot;
 
 use super::HANG;
 use super::sqlite::{Outcome, OwnHook, Sqlite, State, Step};
@@ -16,6 +20,8 @@ pub(super) enum Order {
     /// The following steps run within `DatabaseFile::confirm`.
     BeginConfirmed,
     EndConfirmed,
+    /// Ends the confirmed code by dropping its future.
+    CancelConfirmed,
     /// The thread has been woken, and may go on.
     Resume,
 }
@@ -68,13 +74,13 @@ impl Client {
 }
 
 impl Thread {
-    /// Returns at the end of confirmed code, and at the end of the test.
-    fn serve(&mut self) {
+    /// Returns the order that ends confirmed code, or `None` at the end of the test.
+    fn serve(&mut self) -> Option<Order> {
         loop {
             let outcome = match self.orders.recv() {
                 Ok(Order::Perform(step)) => self.sqlite.perform(&step),
                 Ok(Order::BeginConfirmed) => self.confirm(),
-                _ => return,
+                end => return end.ok(),
             };
             self.done(outcome);
         }
@@ -83,12 +89,23 @@ impl Thread {
     fn confirm(&mut self) -> Outcome {
         let db = self.db.clone();
         let _timers = db.replica.background.runtime.enter();
+        let (cancel, cancelled) = oneshot::channel();
         let work = async {
             self.done(Ok(String::new()));
-            self.serve();
+            if self.serve() == Some(Order::CancelConfirmed) {
+                let _ = cancel.send(());
+                pending::<()>().await;
+            }
         };
-        let confirmed = crate::replica::block_on(db.confirm(work));
-        confirmed.map(|()| String::new()).map_err(|failure| failure.code(libsqlite3_sys::SQLITE_IOERR))
+        crate::replica::block_on(async {
+            tokio::select! {
+                biased;
+                confirmed = db.confirm(work) => {
+                    confirmed.map(|()| String::new()).map_err(|failure| failure.code(SQLITE_IOERR))
+                }
+                Ok(()) = cancelled => Err(SQLITE_INTERRUPT),
+            }
+        })
     }
 
     fn done(&self, outcome: Outcome) {

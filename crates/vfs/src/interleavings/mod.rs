@@ -1,9 +1,9 @@
 //! Real SQLite on the real VFS of three nodes, with the events in a random order.
 //!
 //! A seed chooses each step of each connection, and when a waiting connection goes on. It also plays the sender and the
-//! clock of each node: it holds commands back, loses or reorders them, and lets the write token expire. Only one
-//! connection runs at a time, and each node applies a command before the next event. So a seed gives the same events on
-//! any machine.
+//! clock of each node: it holds commands back, loses or reorders them, and lets the write token expire. It also
+//! lets a node lag behind the log, as after a pause. Only one connection runs at a time, and all other nodes apply a
+//! command before the next event. So a seed gives the same events on any machine.
 //!
 //! The checks know nothing of pages. They repeat the steps of a transaction on a plain SQLite database, for each
 //! version that the transaction may have read, and compare the results. `docs/begin/guarantees.md` has the
@@ -42,20 +42,24 @@ const HANG: Duration = Duration::from_secs(120);
 const THREADS: usize = 3;
 /// Any step may fail, so a VFS that fails all of them would pass the checks. Twenty seeds must have these counts, which
 /// are about half of the usual ones.
-const COUNTS_MIN: [(&str, u64); 7] = [
+const COUNTS_MIN: [(&str, u64); 8] = [
     ("successful steps", 5_000),
     ("committed versions", 400),
     ("commits on top of a pending commit", 150),
     ("confirmations", 100),
     ("reads beside a pending commit", 600),
-    ("reads that have awaited a commit", 10),
+    ("rollbacks", 10),
+    ("lags", 10),
     ("violations that have awaited a commit", 10),
 ];
 /// Mutants, each with a seed that catches it. `scripts` has the others.
-const KEPT_SEEDS: [(Mutant, u64); 4] = [
-    (Mutant::PendingPageRead, 0),
+const KEPT_SEEDS: [(Mutant, u64); 7] = [
+    (Mutant::RoundOfAnotherRequest, 0),
+    (Mutant::TransactionOnPending, 0),
+    (Mutant::TransactionNotCaughtUp, 0),
+    (Mutant::ErrorNotProved, 0),
+    (Mutant::RowsNotProved, 0),
     (Mutant::ViolationShownAtOnce, 4),
-    (Mutant::WholeFileCompiledAtOnce, 0),
     (Mutant::CursorOutlivesLostCommit, 68),
 ];
 
@@ -134,7 +138,7 @@ fn each_mutant_is_caught() {
 #[ignore = "a tool, which prints the values for KEPT_SEEDS"]
 fn new_seeds_for_the_mutants() {
     for (mutant, _) in KEPT_SEEDS {
-        let mut batches = (0..3_000).step_by(6).map(|first| run_seeds(first..first + 6, Some(mutant)).1);
+        let mut batches = (0..600).step_by(6).map(|first| run_seeds(first..first + 6, Some(mutant)).1);
         println!("{mutant:?}: {:?}", batches.find_map(|mut failures| failures.pop_first()));
     }
 }

@@ -73,7 +73,7 @@ impl Program {
         Program {
             page_bytes: random.pick(&[1_024, 4_096, 4_096, 4_096, 8_192]),
             auto_vacuum: random.pick(&[0, 0, 0, 1, 2]),
-            uses_confirm: random.one_in(3),
+            uses_confirm: !random.one_in(3),
             task: Bias::draw(random),
             read: Bias::draw(random),
             write: Bias::draw(random),
@@ -108,16 +108,14 @@ impl Program {
                 Order::Perform(Step::Open(_)) => !state.has_cursor,
                 Order::Perform(Step::Fetch | Step::Close) => state.has_cursor,
                 Order::Perform(Step::RunPrepared) => connection.prepared.is_some(),
-                // With hooks of its own, a program must take all rows of `RETURNING`, or use a transaction. The same
-                // holds beside a cursor, because `integrity_check` has opened the temporary database.
+                // With its own commit hook or progress handler, a program must take all rows of `RETURNING`, or use a
+                // transaction. The same holds beside a cursor, because `integrity_check` has opened the temporary
+                // database.
                 Order::Perform(Step::FirstRow(_)) => {
-                    connection.hook.is_none() && !state.has_cursor || state.is_in_transaction
-                }
-                Order::Perform(Step::Run(sql)) if sql.contains("RETURNING") => {
-                    !has_own_trace || state.is_in_transaction
+                    has_own_trace || connection.hook.is_none() && !state.has_cursor || state.is_in_transaction
                 }
                 Order::Perform(Step::Run(sql)) if is_end(sql) => state.is_in_transaction,
-                Order::EndConfirmed => connection.is_confirmed(),
+                Order::EndConfirmed | Order::CancelConfirmed => connection.is_confirmed(),
                 _ => true,
             };
             if fits {
@@ -126,9 +124,14 @@ impl Program {
         }
     }
 
-    pub fn transfer(&mut self) -> Step {
+    fn transfer(&mut self) -> Step {
         self.stamp += 1;
         Step::Run(format!("UPDATE checking SET cents = cents - {}", self.stamp))
+    }
+
+    /// A write that changes the result of most queries, or frees all names.
+    pub fn news(&mut self, random: &mut Random) -> Step {
+        if random.one_in(2) { self.transfer() } else { run("DELETE FROM name") }
     }
 
     /// A query about the tables that violations and transfers concern.
@@ -188,8 +191,12 @@ impl Program {
         }
         let mut plan: Plan = steps.into_iter().map(Order::Perform).collect();
         if self.uses_confirm && random.one_in(2) {
-            let before_end = if random.one_in(4) { random.below(plan.len() as u64) } else { 0 };
-            plan.insert(plan.len() - before_end as usize, Order::EndConfirmed);
+            let (end, before_end) = match random.below(6) {
+                0 => (Order::EndConfirmed, random.below(plan.len() as u64)),
+                1 => (Order::CancelConfirmed, random.below(plan.len() as u64)),
+                _ => (Order::EndConfirmed, 0),
+            };
+            plan.insert(plan.len() - before_end as usize, end);
             plan.push_front(Order::BeginConfirmed);
         }
         plan
@@ -234,9 +241,11 @@ impl Program {
         let name = self.name;
         Step::Run(match kind {
             0..=2 => return self.transfer(),
-            // The node knows this text, and skips the linearizable read for it.
+            // The node knows these texts, and skips the linearizable read for them.
             3 => "UPDATE checking SET cents = cents + 1".to_owned(),
-            4..=6 => return Step::WriteBlob(self.stamp as u8),
+            4 => "INSERT INTO name VALUES (0)".to_owned(),
+            5 => "INSERT OR IGNORE INTO name VALUES (0) RETURNING (SELECT cents FROM checking)".to_owned(),
+            6 => return Step::WriteBlob(self.stamp as u8),
             7..=12 => format!("INSERT {} INTO name VALUES ({name})", random.pick(&["", "", "OR FAIL", "OR ROLLBACK"])),
             13 => format!("INSERT OR IGNORE INTO name VALUES ({name})"),
             14 => format!("INSERT INTO note VALUES ({name})"),

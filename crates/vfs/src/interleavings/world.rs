@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use libsqlite3_sys::SQLITE_BUSY;
 use slimcluster::testing::TestCluster;
 use slimcluster_pages::{Command, Connection, Instant, Intent, Kind, LockTimes, PageError, Pages};
 
@@ -18,7 +17,7 @@ use super::sqlite::{OwnHook, Sqlite, State, Step, is_violation};
 use super::{Counts, HANG, Random, Verdict};
 use crate::DatabaseFile;
 use crate::mutants::Mutant;
-use crate::replica::seams::IsWoken;
+use crate::replica::seams::{IsWoken, Lag};
 
 const NODES: usize = 3;
 const CONNECTIONS_PER_NODE: usize = 6;
@@ -33,7 +32,6 @@ struct World<'a> {
     random: Random,
     program: Program,
     model: Model,
-    now: Instant,
     nodes: Vec<Node>,
     leader: usize,
     /// Most steps run on this node. Otherwise its transactions would hardly ever meet.
@@ -55,6 +53,9 @@ struct Odds {
 
 struct Node {
     db: DatabaseFile,
+    now: Instant,
+    /// The node applies no command for this many events, unless it asks to catch up. Its clock stands still meanwhile.
+    lags_for: u64,
     /// The commands that are sent, and have not reached the log.
     in_flight: VecDeque<Command>,
     /// None of them reaches the log for this many events.
@@ -73,6 +74,8 @@ struct Actor {
 pub(super) enum Event {
     /// A connection begins a step, and gets as far as it can while all commits are held back.
     Begin(usize, Step),
+    /// A connection begins or ends confirmed code.
+    Give(usize, Order),
     /// A connection finishes its step. Commands reach the log as required.
     Finish(usize),
     /// A connection must have finished its step.
@@ -95,12 +98,13 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, counts: &m
     })
 }
 
-/// Runs the same checks on given events. All connections have this hook.
-pub(super) fn run_script(events: Vec<Event>, hook: Option<OwnHook>, mutant: Option<Mutant>) -> Verdict {
+/// Runs the same checks on given events.
+pub(super) fn run_script(events: Vec<Event>, mutant: Option<Mutant>) -> Verdict {
     with_world(0, false, &mut Counts::new(), |world| {
-        world.set_up(mutant, |_| hook);
+        world.set_up(mutant, |_| None);
         events.into_iter().try_for_each(|event| match event {
             Event::Begin(number, step) => world.begin(number, Order::Perform(step)),
+            Event::Give(number, order) => world.begin(number, order),
             Event::Finish(number) => world.finish(number, None),
             Event::HasFinished(number) => match &world.connections[number].waiting {
                 Some((order, _)) => Err(format!("no needless wait: {order:?}")),
@@ -131,13 +135,19 @@ fn with_world(
     let leader = runtime.block_on(cluster.ready()).unwrap();
     let mut random = Random(seed << 32);
     let program = Program::draw(&mut random);
-    let nodes = cluster.iter().map(|db| Node { db: db.clone(), in_flight: VecDeque::new(), held_for: 0 }).collect();
-    let model = Model::new(Default::default(), Vec::new());
     let now = Instant::ZERO + HANG;
+    let nodes = cluster
+        .iter()
+        .map(|db| Node { db: db.clone(), now, lags_for: 0, in_flight: VecDeque::new(), held_for: 0 })
+        .collect();
+    let model = Model::new(Default::default(), Vec::new());
     let odds =
         Odds { loss: random.pick(&[2, 5, 20]), pause: random.pick(&[5, 12, 50]), hold_max: random.pick(&[40, 100]) };
     let connections = Vec::new();
-    work(&mut World { random, program, model, now, nodes, leader, busy_node: 0, odds, connections, counts, is_traced })
+    let mut world = World { random, program, model, nodes, leader, busy_node: 0, odds, connections, counts, is_traced };
+    let verdict = work(&mut world);
+    (0..NODES).for_each(|node| world.end_lag(node));
+    verdict
 }
 
 impl Actor {
@@ -168,12 +178,13 @@ impl World<'_> {
         for number in 0..NODES * CONNECTIONS_PER_NODE {
             let node = number / CONNECTIONS_PER_NODE;
             let db = &self.nodes[node].db;
-            let db = if self.random.one_in(4) { db.per_request() } else { db.clone() };
+            let is_per_request = self.random.one_in(2);
+            let db = if is_per_request { db.per_request() } else { db.clone() };
             let hook = hook(&mut self.random);
             let client = Client::start(db, hook, mutant);
             self.connections.push(Actor {
                 client,
-                observer: Observer::new(node, hook),
+                observer: Observer::new(node, hook, is_per_request),
                 plan: Plan::new(),
                 waiting: None,
             });
@@ -183,7 +194,8 @@ impl World<'_> {
     /// The image goes into the file as it is, so that both databases have the same pages.
     fn write_first_version(&self, image: &[u8]) {
         let mut connection = Connection::new(Arc::clone(self.pages(0)));
-        let times = LockTimes { since: self.now, deadline: self.now + HANG, hold_max: HANG, is_essential: true };
+        let since = self.nodes[0].now;
+        let times = LockTimes { since, deadline: since + HANG, hold_max: HANG, is_essential: true };
         let mut commit = pin!(async {
             connection.begin(Intent::Write, times, async { Ok(()) }).await?;
             connection.reserve(times).await?;
@@ -203,7 +215,8 @@ impl World<'_> {
                 let milliseconds = self.random.pick(&[450, 450, 1_100, 5_500]);
                 self.pass(Duration::from_millis(milliseconds));
             }
-            3..=99 => self.pass(MOMENT),
+            3..=7 => self.commit_elsewhere(self.busy_node)?,
+            8..=99 => self.pass(MOMENT),
             _ => self.take_turn()?,
         }
         (0..NODES).try_for_each(|node| self.advance_commands(node))
@@ -211,6 +224,14 @@ impl World<'_> {
 
     /// A commit is held back, so that other transactions build on it. Then the seed chooses its fate.
     fn advance_commands(&mut self, node: usize) -> Verdict {
+        match self.nodes[node].lags_for {
+            0 => {}
+            1 => self.end_lag(node),
+            _ => {
+                self.nodes[node].lags_for -= 1;
+                return Ok(());
+            }
+        }
         let has_commits = self.pages(node).figures().pending_commits > 0;
         let was_idle = self.nodes[node].in_flight.is_empty();
         if self.send(node) && has_commits && was_idle {
@@ -257,11 +278,11 @@ impl World<'_> {
     }
 
     fn begin(&mut self, number: usize, order: Order) -> Verdict {
-        if let Order::Perform(step) = &order {
-            let node = self.connections[number].observer.node;
-            let has_confirmed_code =
-                self.connections.iter().any(|it| it.observer.node == node && it.observer.is_confirmed());
-            self.connections[number].observer.on_begin(step, &self.model, has_confirmed_code);
+        let observer = &mut self.connections[number].observer;
+        match &order {
+            Order::Perform(step) => observer.on_begin(step, &self.model),
+            Order::BeginConfirmed => observer.on_request(&self.model),
+            _ => {}
         }
         self.run(number, order.clone(), order)
     }
@@ -295,25 +316,24 @@ impl World<'_> {
             observer.on_proposal(step, latest, before, &mut self.model)?;
         }
         match (report, order) {
+            (Report::Waits(is_woken), order) if Lag::of(pages).is_awaited() => {
+                *waiting = Some((order, is_woken));
+                let node = observer.node;
+                self.end_lag(node);
+                self.resume(number)
+            }
             (Report::Waits(is_woken), order) => {
                 let verdict = if let Order::Perform(step) = &order { observer.on_wait(step) } else { Ok(()) };
                 *waiting = Some((order, is_woken));
                 verdict
             }
             (Report::Done(outcome, state), Order::Perform(step)) => {
-                let State { has_version, is_writing, .. } = observer.state;
-                let has_awaited_commit = has_waited && has_version && !is_writing && step.is_read();
+                let State { is_writing, .. } = observer.state;
                 count("successful steps", outcome.is_ok());
                 count("failed steps", outcome.is_err() && !is_violation(&outcome));
                 count("reads beside a pending commit", outcome.is_ok() && step.is_read() && is_beside_pending);
-                count("reads that have awaited a commit", has_awaited_commit && outcome.is_ok());
-                count("reads whose awaited commit was lost", has_awaited_commit && outcome.is_err());
                 count("violations that have awaited a commit", has_waited && is_writing && is_violation(&outcome));
-                // Only `item` has rows on several pages. A later row may get another error.
-                let is_query = matches!(&step, Step::Run(sql) | Step::Open(sql) if !sql.contains("FROM item"));
-                if has_awaited_commit && is_query && outcome.as_ref().is_err_and(|code| *code != SQLITE_BUSY) {
-                    return Err(format!("a lost commit gives SQLITE_BUSY: {step:?} gives {outcome:?}"));
-                }
+                count("rollbacks", outcome.is_ok() && is_writing && step == Step::Run("ROLLBACK".to_owned()));
                 let (node, must_be_found) = (observer.node, is_violation(&outcome));
                 observer.on_end(step, outcome, state, &mut self.model)?;
                 if must_be_found { self.look_around(node) } else { Ok(()) }
@@ -338,6 +358,7 @@ impl World<'_> {
             }
             let mut is_quiet = true;
             for node in (0..NODES).filter(|node| Some(*node) != paused) {
+                self.end_lag(node);
                 self.send(node);
                 is_quiet &= self.nodes[node].in_flight.is_empty();
                 self.deliver(node)?;
@@ -349,16 +370,33 @@ impl World<'_> {
         Err(format!("no hang: connection {number} still waits"))
     }
 
-    /// This node stands still with its commands. Another one takes the write token from it, and commits.
+    /// This node stands still with its commands. Another one takes the write token from it, and commits. In half of
+    /// the cases, this node then goes on without knowing that.
     fn commit_elsewhere(&mut self, paused: usize) -> Verdict {
         let is_elsewhere = |it: &Actor| it.observer.node != paused && it.is_free();
         let Some(number) = self.connections.iter().rposition(is_elsewhere) else { return Ok(()) };
         *self.counts.entry("commits beside a paused node").or_default() += 1;
         self.nodes[paused].held_for = 40;
-        let transfer = self.program.transfer();
-        self.begin(number, Order::Perform(transfer))?;
+        if self.random.one_in(2) {
+            (0..NODES).for_each(|node| self.end_lag(node));
+            Lag::of(self.pages(paused)).begin();
+            self.nodes[paused].lags_for = 40;
+            *self.counts.entry("lags").or_default() += 1;
+        }
+        let news = self.program.news(&mut self.random);
+        self.begin(number, Order::Perform(news))?;
         self.finish(number, Some(paused))?;
-        self.look_around(paused)
+        // The first query would end the lag.
+        if self.nodes[paused].lags_for > 0 && !self.random.one_in(4) { Ok(()) } else { self.look_around(paused) }
+    }
+
+    fn end_lag(&mut self, node: usize) {
+        if std::mem::take(&mut self.nodes[node].lags_for) > 0 {
+            self.trace(format_args!("node {node} catches up"));
+            Lag::of(self.pages(node)).end();
+            self.catch_up();
+            self.note_losses();
+        }
     }
 
     /// Programs act on news. So the free connections of this node run a query, and so do a few of other nodes.
@@ -418,14 +456,15 @@ impl World<'_> {
         in_flight.remove(is_reordered.into())
     }
 
-    /// Returns when all nodes have applied the command.
+    /// Returns when all nodes that do not lag have applied the command.
     fn append(&self, command: Command) {
-        self.nodes[self.leader].db.replica.append(command, HANG);
+        let lags = self.nodes[self.leader].lags_for > 0;
+        self.nodes[(self.leader + usize::from(lags)) % NODES].db.replica.append(command, HANG);
         self.catch_up();
     }
 
     fn catch_up(&self) {
-        for node in &self.nodes {
+        for node in self.nodes.iter().filter(|node| node.lags_for == 0) {
             slimcluster_harness::until(HANG, "a node catches up", || node.db.replica.has_caught_up());
         }
     }
@@ -437,9 +476,9 @@ impl World<'_> {
     }
 
     fn pass(&mut self, time: Duration) {
-        self.now += time;
-        for node in &self.nodes {
-            node.db.replica.set_time(self.now);
+        for node in self.nodes.iter_mut().filter(|node| node.lags_for == 0) {
+            node.now += time;
+            node.db.replica.set_time(node.now);
         }
     }
 

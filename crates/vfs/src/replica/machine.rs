@@ -14,11 +14,18 @@ pub(crate) struct Machine {
     /// The files had commands when they were opened, so local reads may use them without a majority. Empty files do not
     /// count, because the data may have been lost.
     has_found_state: Arc<AtomicBool>,
+    #[cfg(test)]
+    lag: super::seams::Lag,
 }
 
 impl Machine {
     pub fn new(pages: Arc<Pages>, has_found_state: Arc<AtomicBool>) -> Self {
-        Machine { store: Store::new(pages), has_found_state }
+        Machine {
+            #[cfg(test)]
+            lag: super::seams::Lag::of(&pages),
+            store: Store::new(pages),
+            has_found_state,
+        }
     }
 }
 
@@ -47,6 +54,8 @@ impl DiskStateMachine for Machine {
     }
 
     fn apply(&mut self, batch: &mut Batch<'_, Self>) -> Result<(), DiskError> {
+        #[cfg(test)]
+        self.lag.block();
         self.store.apply(|draft| {
             // The draft is the next version of the file. Commands that no longer fit stay for the next call.
             while draft.has_room() && batch.apply_next(|_, entry, digest| draft.apply(entry.into(), Some(digest)))? {}

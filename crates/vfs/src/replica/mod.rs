@@ -10,7 +10,7 @@
 //! requires. A `Database` is the type of `slimcluster-sqlite`, which runs SQL without a driver.
 //!
 //! Reading order: `replica`, `machine`, `log`, `signals`, `tasks`, `standing`, `sender`, `background` (their thread),
-//! `requests` (lets the queries of one request share a round trip, for `handle/layer.rs`), `outages` (the failures that
+//! `requests` (the program's requests, whose statements save round trips), `outages` (the failures that
 //! a request must not hide), `registry`, `folder`, `feeds`, `rewrite`, `metrics`, `seams` (only for tests).
 
 mod background;
@@ -37,4 +37,5 @@ pub(crate) use feeds::Feeds;
 pub(crate) use machine::Machine;
 pub(crate) use metrics::TransactionStart;
 pub(crate) use replica::Replica;
+pub(crate) use requests::{Request, SharedRound};
 pub(crate) use rewrite::{Rewrite, RewriteKind};

@@ -3,9 +3,9 @@
 //! A handler may treat any SQL error as "no row", and answer 404. So `DatabaseFile::confirm` and its layer compare this
 //! counter before and after a request, and report an unknown outcome if it has changed.
 //!
-//! The VFS cannot tell to which request a statement belongs, so one failure counts against all requests that run on the
-//! node. So only failures count that hit those requests too: a lost majority, a lost leadership, an unknown outcome,
-//! and the stop of the node. A busy database, a limit, a slow node and a migration do not.
+//! A handler may use a connection that does not know its request, so one failure counts against all requests that run
+//! on the node. So only failures count that hit those requests too: a lost majority, a lost leadership, an unknown
+//! outcome, and the stop of the node. A busy database, a limit, a slow node and a migration do not.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -25,11 +25,10 @@ use super::folder::Folder;
 use super::log::{AnyOnDisk, MarkedCommits};
 use super::metrics::Gauges;
 use super::outages::Outages;
-use super::requests::Requests;
 use super::signals::Signals;
 use super::standing::Standing;
 use super::{registry, tasks};
-use crate::base::address::{self, Reads};
+use crate::base::address::{self, Access, Reads, Scheme};
 use crate::base::lock;
 use crate::direct::Wrapper;
 use crate::session::{Migrations, Schemas, WritePredictor};
@@ -55,8 +54,8 @@ pub(crate) struct Replica {
     options: Mutex<Options>,
     /// Whether the state machine is this crate's `Machine`. False for a `Database` of `slimcluster-sqlite`.
     pub has_own_machine: bool,
-    /// The running requests of the program, whose statements can share one linearizable read.
-    pub requests: Requests,
+    /// The program has a layer that brings its writes to the leader.
+    pub are_writes_forwarded: watch::Sender<bool>,
     /// Counts the statements that have failed in an outage of the cluster.
     pub(super) outages: Outages,
     /// The task that compares the file of the last import call with the imported one.
@@ -134,7 +133,7 @@ impl Replica {
             pages,
             options: Mutex::new(options),
             has_own_machine: TypeId::of::<M>() == TypeId::of::<super::Machine>(),
-            requests: Default::default(),
+            are_writes_forwarded: Default::default(),
             outages: Outages::default(),
             source_watch: Mutex::default(),
             background,
@@ -194,11 +193,11 @@ impl Replica {
 
     /// The address for the connections of this crate.
     pub fn address(&self, reads: Reads) -> String {
-        address::encoded(address::NO_FOLDER.as_ref(), &self.id, reads)
+        address::encoded(address::NO_FOLDER.as_ref(), &self.id, Access { reads, scheme: Scheme::File })
     }
 
-    pub fn address_for_drivers(&self, reads: Reads) -> String {
-        address::encoded(self.folder(), &self.id, reads)
+    pub fn address_for_drivers(&self, access: Access) -> String {
+        address::encoded(self.folder(), &self.id, access)
     }
 
     pub fn folder(&self) -> &Path {
@@ -264,7 +263,21 @@ impl Replica {
     }
 
     pub(super) async fn try_catch_up(&self, reads: Reads) -> Result<(), ReadError> {
-        if self.can_read_locally(reads) { Ok(()) } else { self.machine.catch_up(reads).await }
+        if self.can_read_locally(reads) {
+            return Ok(());
+        }
+        #[cfg(test)]
+        super::seams::Lag::of(&self.pages).ended().await;
+        self.machine.catch_up(reads).await
+    }
+
+    /// Waits until the database has applied all commands that the rest of this node has. No other node is asked.
+    pub async fn catch_up_with_node(&self) -> Result<(), PageError> {
+        #[cfg(test)]
+        if super::seams::Lag::of(&self.pages).lasts() {
+            return Ok(());
+        }
+        self.machine.applied().await.map_err(|error| self.unreadable(error))
     }
 
     /// The error for a failed read. A problem of the local store comes first, because it is the likely cause.

@@ -1,13 +1,19 @@
-//! The places at which the test in `interleavings` takes over: the clock, the sender, and the waits of connections.
+//! The places at which the test in `interleavings` takes over: the clock, the sender, the arrival of commands, and the
+//! waits of connections.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Condvar, Mutex};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use slimcluster_pages::{Command, Instant};
+use slimcluster_pages::{Command, Instant, Pages};
 
 use super::Replica;
 use crate::base::address::Reads;
+use crate::base::lock;
 
 /// Tells whether a waiting thread has been woken.
 pub(crate) type IsWoken = Box<dyn Fn() -> bool + Send>;
@@ -16,6 +22,55 @@ type OnWait = Box<dyn Fn(IsWoken)>;
 thread_local! {
     static ON_WAIT: RefCell<Option<OnWait>> = const { RefCell::new(None) };
     static IS_CATCHING_UP: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The databases that *lag*: they apply no command, as if none had arrived. Each has the connection that waits to catch
+/// up, if there is one.
+static LAGGING: Mutex<BTreeMap<usize, Option<Waker>>> = Mutex::new(BTreeMap::new());
+static LAG_ENDED: Condvar = Condvar::new();
+
+/// The lag of one database on one node.
+#[derive(Clone, Copy)]
+pub(crate) struct Lag(usize);
+
+impl Lag {
+    pub fn of(pages: &Pages) -> Self {
+        Lag(std::ptr::from_ref(pages).addr())
+    }
+
+    pub fn begin(self) {
+        lock(&LAGGING).insert(self.0, None);
+    }
+
+    pub fn end(self) {
+        if let Some(Some(waker)) = lock(&LAGGING).remove(&self.0) {
+            waker.wake();
+        }
+        LAG_ENDED.notify_all();
+    }
+
+    pub fn lasts(self) -> bool {
+        lock(&LAGGING).contains_key(&self.0)
+    }
+
+    pub fn is_awaited(self) -> bool {
+        lock(&LAGGING).get(&self.0).is_some_and(Option::is_some)
+    }
+
+    pub(super) fn block(self) {
+        drop(LAG_ENDED.wait_while(lock(&LAGGING), |lagging| lagging.contains_key(&self.0)));
+    }
+
+    pub(super) async fn ended(self) {
+        poll_fn(|context| match lock(&LAGGING).get_mut(&self.0) {
+            Some(waker) => {
+                *waker = Some(context.waker().clone());
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        })
+        .await;
+    }
 }
 
 /// The time of a replica whose test has taken over, in microseconds. Its sender then sends nothing.
@@ -70,6 +125,8 @@ impl Replica {
 
     /// Whether this node has applied the whole log.
     pub fn has_caught_up(&self) -> bool {
+        // Otherwise the first statement would wait for the start, and a lag would not notice that wait.
+        self.background.block_on(self.wait_for_start(Reads::Linearizable));
         self.background.block_on(self.machine.catch_up(Reads::Linearizable)).is_ok()
     }
 }

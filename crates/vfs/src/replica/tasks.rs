@@ -58,7 +58,7 @@ fn report_refusals(replica: &Replica) -> bool {
 /// *home*: the leader to which the other nodes forward their writes. The home keeps the write token while it is idle.
 async fn follow_status(replica: Arc<Replica>) {
     let mut standing = replica.standing.clone();
-    let mut are_forwarded = replica.requests.are_forwarded.subscribe();
+    let mut are_forwarded = replica.are_writes_forwarded.subscribe();
     let mut term = None;
     loop {
         let Standing { writes, leader_term, is_leader } = *standing.borrow_and_update();

@@ -47,21 +47,24 @@
 //! | `RETURNING` commits before its first row, if it can | the driver ignores the commit's error | `writing` |
 //! | A failed transaction stays failed | its later statements commit one by one | `transaction_tracker` |
 //! | A lost commit empties SQLite's page cache | the connection reads rows that do not exist | `page_file` |
-//! | A violation of a constraint waits for pending rows | another connection misses the row | `session` |
+//! | A result waits until its reads are proved | the program acts on a stale or lost row | `proof` |
+//! | A violation of a constraint waits for pending rows | another connection misses the row | `proof` |
 //! | No writer reads a pending change of the schema | a lost schema stays cached | `writing` |
 //!
 //! The early commit of `RETURNING` is best effort: `ffi/early_commit.rs` has its conditions. Without it, the statement
-//! commits after its last row. `handle/confirm.rs` covers a transaction that has read a pending commit, and then rolls
-//! back.
+//! commits after its last row.
 //!
-//! Reading order: `session`, `writing`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
-//! `migrations`, `same_schema`, `schema_watch`, `page_file`, `zero_copy`, `journal`, `temporary`, `direct_file`.
+//! Reading order: `session`, `writing`, `proof`, `statement`, `write_predictor`, `busy_handler`, `transaction_tracker`,
+//! `migrations`, `same_schema`, `schema_watch`, `page_file`, `preload`, `zero_copy`, `journal`, `temporary`,
+//! `direct_file`.
 
 mod busy_handler;
 mod direct_file;
 mod journal;
 mod migrations;
 mod page_file;
+mod preload;
+mod proof;
 mod same_schema;
 mod schema_watch;
 #[allow(clippy::module_inception)]
@@ -80,7 +83,7 @@ pub(crate) use migrations::{ExplicitLockGuard, Migrations};
 pub(crate) use page_file::Header;
 pub(crate) use same_schema::Schemas;
 pub use schema_watch::schema_may_have_changed;
-pub(crate) use session::{Purpose, Session, WAIT_MIN};
+pub(crate) use session::{LockRequester, Purpose, Session, WAIT_MIN};
 pub(crate) use statement::{Statement, StatementKind, is_whole_file_pragma, without_comments};
 pub(crate) use transaction_tracker::TransactionTracker;
 pub(crate) use write_predictor::WritePredictor;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use slimcluster_pages::{CachedBlock, CommitId, Connection, Pages};
 
+use super::preload::Preload;
 use super::zero_copy::ZeroCopyPolicy;
-use crate::mutants::mutant;
-use crate::replica::{Replica, Rewrite, TransactionStart, block_on};
+use crate::replica::{Replica, Rewrite, TransactionStart};
 use crate::{Cause, Failure};
 
 // Parts of the header of a database: <https://www.sqlite.org/fileformat.html#the_database_header>.
@@ -29,8 +29,6 @@ const IS_VACUUM_INCREMENTAL: usize = 64;
 const ALWAYS_ZERO: Range<usize> = 72..92;
 /// SQLite changes these bytes in each of its commits.
 const COMMIT_STAMPS: [Range<usize>; 2] = [24..28, 92..100];
-/// The file without the stamps and the counts of pages. Nearly every commit changes those, and they are no rows.
-const CONTENT: [Range<u64>; 3] = [0..24, 40..92, 100..u64::MAX];
 const ROLLBACK_JOURNAL: [u8; 2] = [1, 1];
 
 pub(crate) struct PageFile {
@@ -41,6 +39,8 @@ pub(crate) struct PageFile {
     pub start: TransactionStart,
     /// Set while the transaction is an import or a `VACUUM`.
     pub rewrite: Option<Arc<Rewrite>>,
+    /// Empty, except within `sqlite3_serialize`.
+    pub(super) preload: Preload,
     /// Decides which blocks SQLite borrows from the shared cache, instead of copying them.
     zero_copy: ZeroCopyPolicy,
     /// The header that SQLite has last read or written.
@@ -55,6 +55,7 @@ impl PageFile {
             is_cache_outdated: false,
             start: replica.gauges.add_connection(),
             rewrite: None,
+            preload: Preload::default(),
             zero_copy: ZeroCopyPolicy::NONE,
             header: None,
         }
@@ -74,16 +75,14 @@ impl PageFile {
             buffer.copy_from_slice(&self.header.unwrap_or([0xfe; HEADER_BYTES])[CHANGE_COUNTERS]);
             return Ok(buffer.len());
         }
-        let end = offset + buffer.len() as u64;
-        let is_undecided = |part: &Range<u64>| self.connection.is_undecided(offset.max(part.start)..end.min(part.end));
-        if CONTENT.iter().any(is_undecided) && !mutant!(PendingPageRead) {
-            block_on(self.connection.settle()).map_err(Failure::of)?;
-        }
         // Each commit changes the first page. Its only rows are those of the schema, whose changes are hidden.
         if offset > 0 {
-            self.connection.note_rows(offset..end);
+            self.connection.note_rows(offset..offset + buffer.len() as u64);
         }
-        let length = self.connection.read(offset, buffer).map_err(Failure::of)?;
+        let length = match self.preload.read(offset, buffer) {
+            true => buffer.len(),
+            false => self.connection.read(offset, buffer).map_err(Failure::of)?,
+        };
         if offset == 0 {
             self.header = buffer.first_chunk().copied();
         }
@@ -130,6 +129,7 @@ impl PageFile {
             let reason = "a shared database cannot be encrypted, as with SQLCipher: give no key, and encrypt the disks";
             return Err(Failure::new(Cause::Refused, reason));
         }
+        self.preload = Preload::default();
         self.connection.write(offset, bytes).map_err(Failure::of)?;
         let Some(new) = header_in(offset, bytes) else { return Ok(()) };
         self.header = Some(*new);

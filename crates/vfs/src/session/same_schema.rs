@@ -3,6 +3,9 @@
 //! sqlx keeps the columns of a statement, although SQLite compiles it again. After a new column, its worker panics,
 //! and the program gets no rows and no error. So the pool replaces a connection after each change of the schema. A
 //! connection that is in use at that moment goes on, if all tables and views that it knows are unchanged.
+//!
+//! Other pools replace no connection. `ffi/columns.rs` refuses exactly their statements that have become wrong. That
+//! needs the veto, so a connection with hooks of the program gets the coarser check of this file.
 
 use std::collections::BTreeSet;
 use std::ffi::CStr;
@@ -28,6 +31,8 @@ pub(super) struct SameSchema {
     known: Option<Arc<Schema>>,
     /// The schema has changed during the life of the connection, so the pool should replace it.
     has_met_another: bool,
+    /// The pragma has run, so a pool checks this connection.
+    is_pooled: bool,
 }
 
 /// The latest schema that a connection of this node has asked for.
@@ -43,37 +48,45 @@ struct Schema {
 
 impl SameSchema {
     /// Fails if the pool should replace the connection.
-    pub fn check(&self, cookie: u32) -> Result<(), Failure> {
+    pub fn check(&mut self, cookie: u32) -> Result<(), Failure> {
+        self.is_pooled = true;
         let is_other = self.known.as_ref().is_some_and(|known| known.cookie != cookie);
         if self.has_met_another || is_other { Err(changed()) } else { Ok(()) }
     }
 
     /// A transaction begins with the statement `first`, on the schema `cookie`. Fails if a table or view has changed,
-    /// and the transaction could return other columns than sqlx has cached.
-    pub fn admit(&mut self, replica: &Replica, first: Statement, cookie: u32) -> Result<(), Failure> {
+    /// and the transaction could return other columns than sqlx has cached. `has_veto` says that `ffi/columns.rs` works.
+    pub fn admit(&mut self, replica: &Replica, first: Statement, cookie: u32, has_veto: bool) -> Result<(), Failure> {
         let known = self.known.get_or_insert_with(|| Schema::with_cookie(replica, cookie));
         if known.cookie == cookie {
             return Ok(());
         }
         let present = Schema::with_cookie(replica, cookie);
-        self.has_met_another = true;
-        // Makes the pools run the pragma again, which they skip while no schema changes.
-        schema_watch::on_outdated_connection();
-        match (&known.definitions, &present.definitions) {
-            // No known table or view has changed, so all cached columns are still right.
-            (Some(old), Some(new)) if old.is_subset(new) => *known = present,
-            // A `*` may now return other columns. The later statements of a transaction take no lock, so they cannot be
-            // refused, and the first one fails for them.
-            _ if first.has_star || first.is_of_transaction => return Err(changed()),
-            _ => {}
+        // If no known table or view has changed, all cached columns are still right.
+        let is_harmless =
+            known.definitions.as_ref().zip(present.definitions.as_ref()).is_some_and(|(old, new)| old.is_subset(new));
+        if is_harmless {
+            *known = present;
         }
-        Ok(())
+        self.on_other_schema();
+        // A `*` may now return other columns. The later statements of a transaction take no lock, so the first one
+        // fails for them.
+        let may_misread = !is_harmless && (first.has_star || first.is_of_transaction);
+        if may_misread && (self.is_pooled || !has_veto) { Err(changed()) } else { Ok(()) }
     }
 
     /// This connection changes the schema itself. Its migrations must go on, so only the pool's next check fails.
     pub fn on_own_change(&mut self) {
-        *self = SameSchema { known: None, has_met_another: true };
-        schema_watch::on_outdated_connection();
+        self.known = None;
+        self.on_other_schema();
+    }
+
+    fn on_other_schema(&mut self) {
+        self.has_met_another = true;
+        if self.is_pooled {
+            // Makes the pools run the pragma again, which they skip while no schema changes.
+            schema_watch::on_outdated_connection();
+        }
     }
 }
 

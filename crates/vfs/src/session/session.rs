@@ -5,8 +5,8 @@
 //! write, and lets a probable writer queue for the write lock before it reads. `session/writing.rs` has the writes and
 //! the commit.
 //!
-//! A *pending* commit is one of this node that the log has not decided yet. A writer may read it, and fails if it is
-//! lost. A migration is *explicit* within `DatabaseFile::migrate`, and *inferred* if only its statements look like one.
+//! A *pending* commit is one of this node that the log has not decided yet. `session/proof.rs` says who may read it. A
+//! migration is *explicit* within `DatabaseFile::migrate`, and *inferred* if only its statements look like one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,17 @@ use slimcluster_pages::{CachedBlock, Connection, Instant, Intent, Kind, LockTime
 
 use super::migrations::{MigrationTransaction, Migrations};
 use super::page_file::{Header, PageFile};
+use super::preload::Preload;
+use super::proof::Proof;
 use super::same_schema::SameSchema;
 use super::schema_watch::{self, SeenSchema};
 use super::statement::{Statement, StatementKind};
 use super::write_predictor::Prediction;
 use super::writing::WriteState;
 use super::{busy_handler, temporary};
-use crate::base::address::Reads;
+use crate::base::address::{Access, Reads, Scheme};
 use crate::mutants::mutant;
-use crate::replica::{Replica, block_on};
+use crate::replica::{Replica, Request, SharedRound, block_on};
 use crate::{Cause, Failure};
 
 /// A writer waits this long even with a shorter `busy_timeout`. The write token takes time to arrive.
@@ -53,18 +55,28 @@ pub(crate) enum Purpose {
     },
 }
 
+/// The statement that asks for a lock.
+pub(crate) struct LockRequester {
+    pub statement: Statement,
+    /// The innermost request of the connection, which may be that of another database.
+    pub request: Option<Arc<Request>>,
+    /// Its result can still become an error after SQLite has computed it. Otherwise it reads only proved data.
+    pub has_veto: bool,
+}
+
 pub(crate) struct Session {
     pub replica: Arc<Replica>,
-    reads: Reads,
+    pub access: Access,
     pub purpose: Purpose,
     pub(super) file: PageFile,
     transaction: Option<Transaction>,
     pub(super) write_state: WriteState,
+    pub(super) proof: Proof,
     /// Set if the open transaction belongs to the migrations that this node runs under the migration lock.
     pub(super) migration: Option<MigrationTransaction>,
     /// This connection has changed the schema or used the record of migrations, under the migration lock.
     has_migrated: bool,
-    /// Set after `PRAGMA slimcluster_same_schema`.
+    /// Set for sqlx, and after `PRAGMA slimcluster_same_schema`.
     pub(super) same_schema: Option<SameSchema>,
     /// The last statement that got `BUSY`.
     refused: Option<Attempt>,
@@ -90,17 +102,18 @@ struct Attempt {
 }
 
 impl Session {
-    pub fn new(replica: Arc<Replica>, reads: Reads, purpose: Purpose) -> Self {
+    pub fn new(replica: Arc<Replica>, access: Access, purpose: Purpose) -> Self {
         let file = PageFile::new(&replica);
         Session {
             replica,
-            reads,
+            access,
+            proof: Proof::default(),
             purpose,
             file,
             write_state: WriteState::Reading,
             migration: None,
             has_migrated: false,
-            same_schema: None,
+            same_schema: (access.scheme == Scheme::Sqlx).then(SameSchema::default),
             transaction: Default::default(),
             refused: Default::default(),
         }
@@ -111,9 +124,9 @@ impl Session {
         self.transaction.is_some()
     }
 
-    /// SQLite takes its read lock: chooses the version to read. `may_read_pending` is false for a statement whose
-    /// result could not be turned into an error if a pending commit is lost. That one reads only committed data.
-    pub fn begin(&mut self, statement: Statement, may_read_pending: bool) -> Result<(), Failure> {
+    /// SQLite takes its read lock: chooses the version to read.
+    pub fn begin(&mut self, requester: &LockRequester) -> Result<(), Failure> {
+        let statement = requester.statement;
         // Forgets the failure of an earlier transaction on this thread.
         Failure::take_from_thread();
         // SQLite opens temporary files without naming a connection, so they go to the database that the thread used
@@ -121,14 +134,15 @@ impl Session {
         temporary::on_transaction(&self.replica);
         // A retry after `BUSY` continues the earlier wait, and keeps its place in the queue for the write lock.
         let retried = self.take_retry(statement);
-        let must_settle = !may_read_pending || !self.replica.options().is_pipelined;
-        let intent = match self.intent(statement, retried.is_some()) {
-            Intent::Write | Intent::WriteCaughtUp | Intent::WriteGuarded if must_settle => Intent::WriteSettled,
-            intent => intent,
-        };
         let replica = Arc::clone(&self.replica);
-        let first = replica.background.block_on(self.choose_version(statement, intent, retried));
-        let first = first.and_then(|first| self.check_schema(statement).map(|()| first)).inspect_err(|_| {
+        let request = requester.request.as_ref().and_then(|request| request.of(&replica));
+        let intent = self.intent(requester, request.is_some(), retried.is_some());
+        let first = replica.background.block_on(self.choose_version(statement, intent, request.as_deref(), retried));
+        self.proof.request = if statement.is_of_transaction { request } else { None };
+        // The request may have ended during the wait for the lock.
+        let first = first.and_then(|first| self.check_request(requester.request.as_ref()).map(|()| first));
+        let first = first.and_then(|first| self.check_schema(requester).map(|()| first)).inspect_err(|_| {
+            self.proof = Proof::default();
             self.migration = None;
             block_on(self.file.connection.end());
         })?;
@@ -214,47 +228,43 @@ impl Session {
     /// SQLite releases its last lock. Fails like [`Session::stop_writing`].
     pub fn end(&mut self) -> Result<(), Failure> {
         let Some(transaction) = self.transaction.take() else { return Ok(()) };
-        let stopped = self.stop_writing();
+        let stopped = self.stop_writing().and(self.roll_back());
         // The next transaction with the same first statement is predicted by whether this one has written.
-        // After a lost commit, it may have had no chance to write.
-        if transaction.writer.is_some() || !self.file.connection.has_lost_base() {
-            self.replica.predictor.learn(transaction.first.statement, transaction.writer);
-        }
+        self.replica.predictor.learn(transaction.first.statement, transaction.writer);
+        self.proof = Proof::default();
+        self.end_preload();
         self.file.start.set(None);
         self.file.rewrite = None;
         self.migration = None;
-        stopped.and(check_reads(block_on(self.file.connection.end())))
+        block_on(self.file.connection.end());
+        stopped
     }
 
-    /// Waits for the pending commits that the transaction builds on. Fails with `BUSY` if they are lost.
-    pub fn settle(&mut self) -> Result<(), Failure> {
-        block_on(self.file.connection.settle()).map_err(Failure::of)
-    }
-
-    /// A statement has violated a constraint, perhaps because of a pending row. Its program may now look for that row
-    /// through another connection, before it has rolled back.
-    pub fn on_violation(&mut self) {
-        // If the commit is lost, this transaction cannot commit either.
-        let _ = block_on(self.file.connection.settle_reads());
-    }
-
-    /// A guard covers neither the header's counts of pages, nor work that hides the error of a read. So such work waits
-    /// at its start, where it can still fail.
+    /// Fails work that would count the pages of a failed transaction, or hide the errors of its reads.
     pub fn before_whole_file_work(&mut self) -> Result<(), Failure> {
         match &self.transaction {
             Some(Transaction { failure: Some(failure), .. }) if !mutant!(WholeFileAfterFailure) => Err(failure.clone()),
-            _ => self.lift_guard(),
+            // A version that is no longer kept fails each read.
+            Some(_) => Header::of(&self.file.connection).map(drop),
+            None => Ok(()),
         }
     }
 
-    /// Waits for the pending commits that a guard hides from the transaction.
-    pub fn lift_guard(&mut self) -> Result<(), Failure> {
-        block_on(self.file.connection.lift_guard()).map_err(Failure::of)
+    /// `sqlite3_serialize` begins.
+    pub fn preload(&mut self) -> Result<(), Failure> {
+        self.file.preload = Preload::of(&self.file.connection)?;
+        Ok(())
+    }
+
+    pub fn end_preload(&mut self) {
+        self.file.preload = Preload::default();
     }
 
     /// A write transaction has failed. Beside an open query, SQLite then reads no page, but still counts those that it
     /// has not committed.
     pub fn on_failed_write(&mut self, failure: &Failure) {
+        // The program gets this failure, and no result that needs a proof.
+        self.proof.may_be_stale = false;
         if let Some(transaction) = &mut self.transaction {
             transaction.failure = Some(failure.clone());
         }
@@ -276,25 +286,31 @@ impl Session {
     }
 
     /// Decides whether a transaction takes the write lock before it reads, and which version it reads. `WriteSettled`
-    /// reads only committed data. `WriteCaughtUp` also reads pending commits. So does `Write`, which skips the
-    /// linearizable read, because its commit proves that it was up to date. `WriteGuarded` reads them only after its
-    /// first write.
-    fn intent(&self, first: Statement, is_retry: bool) -> Intent {
+    /// reads only committed data. `WriteCaughtUp` also reads pending commits. So does `Write`, which may skip the
+    /// linearizable read.
+    fn intent(&self, requester: &LockRequester, has_request: bool, is_retry: bool) -> Intent {
+        let first = requester.statement;
+        // The program sees each result of a transaction at once, so only a request can hold its answer back.
+        let is_held_back = match first.is_of_transaction {
+            true => has_request || mutant!(TransactionOnPending),
+            false => first.kind != StatementKind::Query,
+        };
+        let may_read_pending = is_held_back && requester.has_veto && self.replica.options().is_pipelined;
+        let is_alone = !first.is_of_transaction || mutant!(TransactionNotCaughtUp);
         match (self.purpose, self.replica.predictor.predict(first)) {
             (Purpose::ReadOnly, _) => Intent::Read,
             (Purpose::Import, _) => Intent::WriteSettled,
             (Purpose::Operator { .. }, _) if first.kind != StatementKind::Query => Intent::WriteSettled,
-            // A running request has made the linearizable read, so catching up costs nothing.
-            // `Change` is a statement that wrote this database in its last run.
-            (_, Prediction::Change) if self.replica.shares_round(self.reads) => Intent::WriteCaughtUp,
-            (_, Prediction::Change) => Intent::Write,
-            // A new statement may write only a temporary table. No commit would then prove that it was up to date.
-            (_, Prediction::NewChange) => Intent::WriteCaughtUp,
-            // The program sees the rows of a query. `confirm` holds back the answer of a request until they are
-            // committed.
-            // `QueryOfWriter` is a query whose recent transactions have all gone on to write.
-            (_, Prediction::QueryOfWriter) if self.replica.requests.are_running() => Intent::WriteCaughtUp,
-            (_, Prediction::QueryOfWriter) => Intent::WriteGuarded,
+            // `Change` is a statement that wrote this database in its last run. A new one may write only a temporary
+            // table. `QueryOfWriter` is a query whose recent transactions have all gone on to write.
+            (_, Prediction::Change) if may_read_pending && is_alone => Intent::Write,
+            (_, Prediction::Change | Prediction::NewChange | Prediction::QueryOfWriter) => {
+                if may_read_pending {
+                    Intent::WriteCaughtUp
+                } else {
+                    Intent::WriteSettled
+                }
+            }
             // Only a writer gets `BUSY`.
             _ if is_retry => Intent::WriteSettled,
             (_, Prediction::MayWrite) => Intent::MayWrite,
@@ -307,11 +323,13 @@ impl Session {
         &mut self,
         statement: Statement,
         mut intent: Intent,
+        request: Option<&Request>,
         retried: Option<Attempt>,
     ) -> Result<Attempt, Failure> {
         let replica = Arc::clone(&self.replica);
-        let needs_cluster = self.reads != Reads::Local || statement.kind != StatementKind::Query;
-        replica.wait_for_start(if needs_cluster { Reads::Linearizable } else { self.reads }).await;
+        let reads = self.access.reads;
+        let needs_cluster = reads != Reads::Local || statement.kind != StatementKind::Query;
+        replica.wait_for_start(if needs_cluster { Reads::Linearizable } else { reads }).await;
         if needs_cluster {
             // Waits for the migration lock if this statement looks like the start of migrations.
             Migrations::infer_lock(&replica, statement).await?;
@@ -335,8 +353,21 @@ impl Session {
         if intent == Intent::MayWrite {
             times.deadline = first.since + SPECULATIVE_WAIT_MAX;
         }
+        let round = replica.shared_round(reads, request);
+        let skips_round = intent == Intent::Write && round != SharedRound::Proved;
+        self.proof.may_be_stale = skips_round;
+        // After a recent round, an idle leader need not check through the log that it still has the write token.
+        if intent == Intent::Write && round != SharedRound::Missing {
+            intent = Intent::WriteCaughtUp;
+        }
         loop {
-            match self.file.connection.begin(intent, times, replica.catch_up_statement(self.reads)).await {
+            let catch_up = async {
+                match skips_round {
+                    true => replica.catch_up_with_node().await,
+                    false => replica.catch_up_statement(reads, request).await,
+                }
+            };
+            match self.file.connection.begin(intent, times, catch_up).await {
                 Ok(is_cache_current) => {
                     self.file.is_cache_outdated |= !is_cache_current;
                     return Ok(first);
@@ -345,7 +376,7 @@ impl Session {
                 Err(PageError::Unavailable(_)) if self.migration.is_some() && may_wait(&replica, first).await => {}
                 // This node can read, but not write. The prediction may be wrong, so the transaction begins as a
                 // reader. If it does write, it gets the same error then.
-                Err(error) if self.can_only_read(&error) && !matches!(intent, Intent::Read | Intent::Write) => {
+                Err(error) if self.can_only_read(&error) && intent != Intent::Read && !skips_round => {
                     intent = Intent::Read;
                 }
                 Err(error) => return Err(self.on_lock_error(first, error)),
@@ -357,13 +388,18 @@ impl Session {
     /// majority.
     fn can_only_read(&self, error: &PageError) -> bool {
         let concerns_only_writes = matches!(error, PageError::Disk(_)) || *error == PageError::slow_copy();
-        concerns_only_writes || self.reads == Reads::Local && matches!(error, PageError::Unavailable(_))
+        concerns_only_writes || self.access.reads == Reads::Local && matches!(error, PageError::Unavailable(_))
     }
 
-    /// After `PRAGMA slimcluster_same_schema`, fails a transaction whose columns the driver may have cached wrongly.
-    fn check_schema(&mut self, first: Statement) -> Result<(), Failure> {
+    /// Fails a transaction whose columns the driver may have cached wrongly.
+    fn check_schema(&mut self, first: &LockRequester) -> Result<(), Failure> {
         let Some(same_schema) = &mut self.same_schema else { return Ok(()) };
-        same_schema.admit(&self.replica, first, Header::of(&self.file.connection)?.schema_cookie())
+        same_schema.admit(
+            &self.replica,
+            first.statement,
+            Header::of(&self.file.connection)?.schema_cookie(),
+            first.has_veto,
+        )
     }
 
     fn attempt(&self, statement: Statement) -> Attempt {
@@ -393,6 +429,8 @@ impl Session {
 
     /// After `BUSY`, remembers the attempt for a retry by SQLite's busy handler.
     fn on_lock_error(&mut self, attempt: Attempt, error: PageError) -> Failure {
+        // The program gets this error, and no result that needs a proof.
+        self.proof.may_be_stale = false;
         if matches!(error, PageError::Busy | PageError::Outdated) {
             self.refused = Some(attempt);
             // If the busy handler now sleeps, that sleep becomes waiting time in the queue.
@@ -406,12 +444,6 @@ impl Session {
 async fn may_wait(replica: &Replica, attempt: Attempt) -> bool {
     tokio::time::sleep(PAUSE).await;
     replica.now().since(attempt.since) < MIGRATION_WAIT && !replica.cluster().is_stopped()
-}
-
-/// Fails if the transaction has read a pending commit that was then lost.
-pub(super) fn check_reads(are_reads_committed: bool) -> Result<(), Failure> {
-    let reason = "the statement has read a commit of this node that has then failed: run it again";
-    if are_reads_committed { Ok(()) } else { Err(Failure::new(Cause::Interrupted, reason)) }
 }
 
 pub(super) fn without_lock() -> Failure {

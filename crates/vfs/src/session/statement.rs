@@ -7,8 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The tables in which sqlx, diesel, sea-orm and refinery record migrations end like this.
 const HISTORY_TABLES: [&str; 2] = ["_migrations", "_schema_history"];
-/// These pragmas return the header's counts of pages, or hide the error of a read. `sqlite3_serialize` does both, and
-/// begins with `page_count`.
+/// These pragmas return the header's counts of pages, or hide the error of a read.
 const WHOLE_FILE_PRAGMAS: [&str; 4] = ["integrity_check", "quick_check", "page_count", "freelist_count"];
 /// A statement names its table within this many bytes. The rest may be large, and holds the user's data.
 const HEAD_BYTES: usize = 96;
@@ -28,6 +27,8 @@ pub(crate) struct Statement {
     pub is_vacuum: bool,
     /// It is one of the `WHOLE_FILE_PRAGMAS`.
     pub is_about_whole_file: bool,
+    /// It has the exact text with which `sqlite3_serialize` begins: `PRAGMA "main".page_count`, or another schema.
+    pub may_serialize: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +71,7 @@ impl Statement {
             has_star: text.contains(&b'*'),
             is_vacuum: kind == StatementKind::Other && begins(&"vacuum"),
             is_about_whole_file: begins(&"pragma") && words_before_arguments(head).any(is_whole_file_pragma),
+            may_serialize: sql.starts_with(b"PRAGMA \"") && sql.ends_with(b"\".page_count"),
         }
     }
 

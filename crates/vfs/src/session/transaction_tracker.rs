@@ -58,6 +58,15 @@ impl TransactionTracker {
         self.state == TrackedState::Lost
     }
 
+    /// Whether the running statement commits the transaction.
+    pub fn is_committing(&self) -> bool {
+        self.is_closing
+    }
+
+    pub fn is_rollback(sql: &[u8]) -> bool {
+        matches!(TransactionControl::of(sql), Some(TransactionControl::Rollback))
+    }
+
     /// Begins to track a transaction in its middle, after the trace hook was taken back from the program.
     pub fn adopt(&mut self) {
         *self = TransactionTracker { state: TrackedState::Adopted, has_begin: true, ..TransactionTracker::default() };

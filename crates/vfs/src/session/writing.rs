@@ -21,7 +21,7 @@ use slimcluster_pages::Kind;
 use super::migrations::MigrationTransaction;
 use super::page_file::Header;
 use super::same_schema::SameSchema;
-use super::session::{Session, check_reads, without_lock};
+use super::session::{Session, without_lock};
 use super::statement::{Statement, StatementKind};
 use super::write_predictor::FollowUp;
 use crate::replica::block_on;
@@ -171,11 +171,11 @@ impl Session {
 
     /// Drops the writes. Reads may go on, except after an early commit.
     ///
-    /// Fails if the transaction has read a commit that was then lost, or has committed early.
+    /// Fails if the transaction has read a stale version or a lost commit, or has committed early.
     pub fn stop_writing(&mut self) -> Result<(), Failure> {
         match self.leave_write_state() {
             WriteState::Reading => Ok(()),
-            WriteState::Writing(_) => check_reads(block_on(self.file.connection.roll_back())),
+            WriteState::Writing(_) => self.roll_back(),
             WriteState::Committed(_) | WriteState::Continuing(_) | WriteState::Failed(..) => {
                 // SQLite has rolled its cache back, but the early commit may have changed the file.
                 self.file.is_cache_outdated = true;
@@ -208,6 +208,8 @@ impl Session {
     }
 
     fn commit_pages(&mut self, kind: Kind, keeps_lock: bool) -> Result<(), Failure> {
+        // The verdict proves the reads, and after an error they do not count.
+        self.proof.may_be_stale = false;
         // A migration must not commit once this node has lost the explicit migration lock.
         self.migration.iter().try_for_each(MigrationTransaction::check_lock)?;
         block_on(self.file.connection.commit_and(kind, keeps_lock)).map_err(Failure::of)

@@ -18,13 +18,14 @@
 //! a person types or an upload arrives.
 //!
 //! Reading order: `request`, `steps` (its lines), `connections` (between requests), `script` (all statements), `runner`
-//! (one of them), `tally` (counts rows), `output`, `memory_budget`, `error`, `table`.
+//! (one of them), `tally` (counts rows), `output`, `memory_budget`, `error`, `table`, `reused_keys`.
 
 mod connections;
 mod error;
 mod memory_budget;
 mod output;
 mod request;
+mod reused_keys;
 mod runner;
 mod script;
 mod steps;

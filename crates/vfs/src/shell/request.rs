@@ -146,7 +146,16 @@ fn run(
 ) -> Result<bool, ShellError> {
     let replica = &shells.replica;
     let budget = &MemoryBudget::take(replica.cluster());
-    let request = |mode, options, body| Request { replica, mode, options, body, budget, answer, began: Instant::now() };
+    let request = |mode, options, body| Request {
+        replica,
+        mode,
+        options,
+        body,
+        objections: &[],
+        budget,
+        answer,
+        began: Instant::now(),
+    };
     match &upload {
         Upload::Script(mode, body) => {
             // The first line may have the options. With `resume` and `keep`, an interactive shell uses one connection
@@ -167,7 +176,8 @@ fn run(
         Upload::Table(head, file) => {
             // `plan` writes the SQL that restores the tables, and opens a connection with the uploaded file attached.
             let (wanted, handle, body) = table::plan(replica, head, &file.path)?;
-            let request = request(Mode::Write, wanted.shell.clone(), &body);
+            let request =
+                Request { objections: &wanted.objections, ..request(Mode::Write, wanted.shell.clone(), &body) };
             request.run(&handle, tally).map_err(|error| wanted.with_remedy(error))?;
             // The counters of `AUTOINCREMENT` were changed too, but they are no restored rows.
             tally.kept.direct = tally.kept.direct.saturating_sub(wanted.sequences);

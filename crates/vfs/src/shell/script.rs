@@ -49,6 +49,9 @@ pub(super) struct Request<'a> {
     pub options: Option<RequestOptions>,
     /// The steps, in a buffer that spills to a temporary file.
     pub body: &'a Journal,
+    /// Queries of this crate that run at the start of a transaction, so that no other write comes between them and its
+    /// statements. A row of their result is the reason to refuse the request.
+    pub objections: &'a [String],
     pub budget: &'a MemoryBudget,
     pub answer: &'a Sender<Vec<u8>>,
     pub began: Instant,
@@ -107,6 +110,7 @@ impl Request<'_> {
         let mut script = Script::new(if self.mode == Mode::Import { Origin::Import } else { Origin::Typed });
         runner.run(Some("BEGIN IMMEDIATE"), &[])?;
         let locked = Instant::now();
+        self.check_objections(runner.connection)?;
         self.for_each(|step, share| {
             if let Some(began) = step_began {
                 began.set(Some(Instant::now()));
@@ -148,11 +152,23 @@ impl Request<'_> {
                 Ok(()) if runner.output.has_lost_client => {
                     Err(ShellError { is_unknown: self.mode != Mode::Read, ..ShellError::cancelled() })
                 }
+                Ok(()) if !was_in_transaction && runner.connection.is_in_transaction() => {
+                    self.check_objections(runner.connection).map_err(|error| error.with_effect(NO_CHANGE))
+                }
                 result => result,
             }
         })?;
         let is_open = runner.connection.is_in_transaction();
         if is_open { Err(ShellError::new("the transaction has no COMMIT, so it is rolled back")) } else { Ok(()) }
+    }
+
+    fn check_objections(&self, connection: &OperatorConnection<'_>) -> Result<(), ShellError> {
+        for query in self.objections {
+            if let Some(reason) = connection.own(query, 1)?.pop() {
+                return Err(ShellError::new(reason));
+            }
+        }
+        Ok(())
     }
 
     /// Compiles all statements before the first one commits, so that a typing error changes nothing.

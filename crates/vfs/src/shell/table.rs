@@ -12,10 +12,10 @@ use serde::Deserialize;
 use serde_json::json;
 use slimcluster_script::{is_among, quoted, words};
 
-use super::connections;
 use super::error::ShellError;
 use super::script::Mode;
 use super::steps::RequestOptions;
+use super::{connections, reused_keys};
 use crate::ffi::Handle;
 use crate::replica::Replica;
 use crate::session::Journal;
@@ -34,6 +34,9 @@ pub(super) struct Wanted {
     /// The plan changes this many rows of `sqlite_sequence`, which are no imported rows.
     #[serde(skip)]
     pub sequences: u64,
+    /// The checks of `reused_keys`.
+    #[serde(skip)]
+    pub objections: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -79,14 +82,16 @@ pub(super) fn plan(replica: &Arc<Replica>, head: &[u8], path: &Path) -> Result<(
     let vfs = crate::os::SYSTEM_VFS.to_string_lossy();
     source.value(&format!("ATTACH 'file:{escaped}?mode=ro&immutable=1&vfs={vfs}' AS file"))?;
     let mut plan = Plan::default();
-    match &wanted.table {
-        Names::One(table) => source.add(&mut plan, table, wanted.into.as_deref())?,
-        Names::Several(tables) if tables.len() > 1 && wanted.into.is_some() => {
-            return Err(ShellError::new("--into takes only one table"));
-        }
-        Names::Several(tables) => {
-            tables.iter().try_for_each(|table| source.add(&mut plan, table, wanted.into.as_deref()))?
-        }
+    let tables = match &wanted.table {
+        Names::One(table) => std::slice::from_ref(table),
+        Names::Several(tables) => tables,
+    };
+    if tables.len() > 1 && wanted.into.is_some() {
+        return Err(ShellError::new("--into takes only one table"));
+    }
+    tables.iter().try_for_each(|table| source.add(&mut plan, table, wanted.into.as_deref()))?;
+    if wanted.into.is_none() {
+        wanted.objections = reused_keys::objections(&|sql| source.values(sql), tables)?;
     }
     wanted.sequences = plan.sequences.len() as u64;
     let steps: String = plan.into_statements().iter().map(|sql| format!("{}\n", json!({ "sql": sql }))).collect();

@@ -42,9 +42,13 @@ pub(crate) fn import(replica: &Replica, path: &Path) -> Result<bool, Error> {
     if !needs_import(replica)? {
         return Ok(false);
     }
-    // A node that lacks the file waits for another node's import. If none comes, `copy_in` reports the missing file.
     if !path.exists() && replica.cluster().members().len() > 1 && arrives_from_elsewhere(replica, path)? {
         return Ok(false);
+    }
+    if path.try_exists().is_ok_and(|exists| !exists) {
+        let reason = "the file does not exist, and no node has imported it: start the program in the directory that has \
+                      the file, or remove the import if the database is new";
+        return Err(at(&std::path::absolute(path).map_err(at(path))?)(reason));
     }
     // The lock only saves work, and tells the others to wait. The transaction checks again that the database is empty.
     let _importing = replica.background.block_on(import_lock(replica).acquire());

@@ -55,7 +55,7 @@ async fn an_import_takes_no_wrong_file_and_overwrites_nothing() {
                      UPDATE sqlite_master SET sql = replace(sql, 'nocase', 'of_the_program')";
     run(&Connection::open(&sound).unwrap(), collation);
     let bytes = fs::read(&sound).unwrap();
-    assert!(copies[0].import(&wrong).await.unwrap_err().to_string().contains("(os error 2)"));
+    assert!(copies[0].import(&wrong).await.unwrap_err().to_string().contains("the file does not exist"));
     for (content, reason) in [
         (&b""[..], "no SQLite database"),
         (b"CREATE TABLE t (a);\n", "no SQLite database"),

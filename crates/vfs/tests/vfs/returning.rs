@@ -117,7 +117,7 @@ async fn the_first_row_stays_true_after_the_program_has_removed_a_handler_or_our
     const WRITE: &str = "INSERT INTO t VALUES (zeroblob(?)) RETURNING rowid";
     let copies = copies_with(1, Options::default().transaction_bytes_max(1 << 20), |_, node| node).await;
     let mut db = connect(&copies[0]);
-    db.remove_function("slimcluster_hooks", 0).unwrap();
+    db.remove_function("slimcluster_request", 1).unwrap();
     run(&db, "CREATE TABLE t (a)");
     for (bytes, expected) in [(1, Some(1)), (1_200_000, None), (5_000_000, None), (1, Some(2))] {
         let _ = db.progress_handler(0, None::<fn() -> bool>);

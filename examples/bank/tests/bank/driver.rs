@@ -3,6 +3,8 @@
 //! `query!` reads its types from the folder `.sqlx`. After a change of such a query, build the tests once with
 //! `SQLX_OFFLINE_DIR` set to that folder, and `DATABASE_URL` set to a local file that has the migrations.
 
+use std::time::Instant;
+
 use slimcluster::testing::TestCluster;
 use slimcluster_vfs::{Cause, DatabaseFile, Options};
 use sqlx::sqlite::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
@@ -246,6 +248,54 @@ async fn after_a_new_column_the_recipe_gives_the_rows_or_an_error() {
         assert_eq!(sqlx::query(ALL).fetch_all(&pool).await.unwrap().len(), 10);
         assert_eq!(sqlx::query(WRITE).fetch_one(&pool).await.unwrap().len(), 3);
     }
+}
+
+#[tokio::test]
+async fn after_a_migration_a_plain_pool_refuses_only_statements_with_other_columns() {
+    const ALL: &str = "SELECT * FROM accounts";
+    const WRITE: &str = "UPDATE accounts SET amount = amount + 1 WHERE id = 0 RETURNING *";
+    const COUNT: &str = "SELECT count(*) FROM accounts";
+    let test = start().await;
+    let mut held = test[0].pool.acquire().await.unwrap();
+    for sql in [ALL, WRITE, COUNT, "SELECT * FROM transfers"] {
+        sqlx::query(sql).fetch_all(&mut *held).await.unwrap();
+    }
+    test[1].pool.execute("ALTER TABLE accounts ADD note").await.unwrap();
+    for sql in [ALL, WRITE, ALL] {
+        assert!(sqlx::query(sql).fetch_all(&mut *held).await.is_err(), "{sql}");
+        assert!(test[0].db.last_failure().unwrap().to_string().contains("sqlx_pool_options!()"));
+    }
+    assert_eq!([number(&mut *held, COUNT).await, number(&mut *held, AMOUNT).await], [10, 101]);
+    sqlx::query("SELECT * FROM transfers").fetch_all(&mut *held).await.unwrap();
+    assert_eq!(sqlx::query("SELECT * FROM accounts LIMIT 1").fetch_one(&mut *held).await.unwrap().len(), 3);
+}
+
+/// A node that is cut off can answer only from the round of a request.
+#[tokio::test]
+async fn a_connection_has_its_request_until_it_returns_to_the_pool() {
+    let mut test = start().await;
+    let follower = (test.ready().await.unwrap() + 1) % 3;
+    let db = test[follower].db.per_request().without_failure_check();
+    let pool = slimcluster_vfs::sqlx_pool_options!().max_connections(1).connect_lazy(&db.url()).unwrap();
+    assert_eq!(number(&pool, AMOUNT).await, 100);
+    let began = Instant::now();
+    let slow_request = db.confirm(async {
+        test.cut(follower).unwrap();
+        let amount = sqlx::query_scalar::<_, i64>(AMOUNT).fetch_one(&pool).await;
+        // A round serves for a second.
+        assert!(amount.is_ok() || cause(&amount.unwrap_err()).is_some() && began.elapsed().as_millis() > 500);
+        let pool = pool.clone();
+        let stranger = tokio::spawn(async move {
+            loop {
+                match pool.try_begin().await.unwrap() {
+                    Some(mut transaction) => return transaction.execute(AMOUNT).await,
+                    None => tokio::task::yield_now().await,
+                }
+            }
+        });
+        stranger.await.unwrap()
+    });
+    assert_eq!(cause(&slow_request.await.unwrap().unwrap_err()), Some(Cause::Unavailable));
 }
 
 #[test]

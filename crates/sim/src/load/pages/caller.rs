@@ -19,15 +19,13 @@ use crate::run::parameters::log_uniform;
 
 /// The writers look at their deadlines every 25 ms.
 const HOLD_PRECISION: Duration = Duration::from_millis(25);
-const INTENTS: [Intent; 11] = [
+const INTENTS: [Intent; 9] = [
     Intent::Read,
     Intent::Read,
     Intent::MayWrite,
     Intent::WriteSettled,
     Intent::WriteCaughtUp,
-    Intent::WriteGuarded,
-    Intent::WriteGuarded,
-    Intent::WriteGuarded,
+    Intent::WriteCaughtUp,
     Intent::Write,
     Intent::Write,
     Intent::Write,
@@ -44,13 +42,7 @@ pub(super) struct Caller {
     header: Header,
     /// The file as the transaction must see it.
     expected: Content,
-    /// Set until the first write of a guarded transaction, or until it lifts its guard.
-    guard: Option<Guard>,
-}
-
-#[derive(Clone, Copy)]
-struct Guard {
-    /// The oldest commit that the transaction may read.
+    /// The oldest commit that is recent enough for the transaction.
     floor: usize,
 }
 
@@ -85,7 +77,7 @@ impl Caller {
             cache: Default::default(),
             header: Default::default(),
             expected: Default::default(),
-            guard: None,
+            floor: 0,
         }
     }
 
@@ -142,11 +134,11 @@ impl Caller {
         let is_linearizable = self.rng.chance(3, 4);
         let lost_before = self.application.pages.lost_reads();
         self.begin(intent, is_linearizable).await?;
-        self.read().await?;
+        self.read_some()?;
         let is_reader = intent == Intent::Read;
         self.linger(if is_reader { 6 } else { 100 }).await?;
-        if self.rng.chance(1, 4) {
-            self.work_on_whole_file().await?;
+        if matches!(intent, Intent::Write | Intent::WriteCaughtUp) && self.rng.chance(1, 4) {
+            self.prove_reads().await?;
         }
         if self.rng.chance(1, if is_reader || intent == Intent::MayWrite { 2 } else { 6 }) {
             return self.answer_without_commit(lost_before).await;
@@ -163,19 +155,17 @@ impl Caller {
         Ok(())
     }
 
-    /// A guarded transaction reads everything without asking, the header included.
-    async fn work_on_whole_file(&mut self) -> Result<(), Abort> {
-        let Some(Guard { floor }) = self.guard else { return Ok(()) };
-        self.application.settle(self.connection.lift_guard()).await?;
-        self.guard = None;
-        self.application.model.borrow_mut().on_read(self.header, Some(floor))?;
-        compare(&self.connection, &self.expected)
+    /// A writer shows its program rows before its commit, as `RETURNING` may.
+    async fn prove_reads(&mut self) -> Result<(), Abort> {
+        let catch_up = self.application.catch_up(self.number);
+        self.application.settle(self.connection.prove_reads(catch_up)).await?;
+        Ok(self.application.model.borrow_mut().on_read(self.header, Some(self.floor))?)
     }
 
     /// A writer shows its program the rows that it has read, as a duplicate key does. Readers must then find them.
     async fn show_rows(&mut self) -> Result<(), Abort> {
         self.application.settle(self.connection.settle_reads()).await?;
-        Ok(self.application.model.borrow().on_certain_read("a shown row is committed", &self.cache, 0)?)
+        Ok(self.application.model.borrow().on_shown_rows(&self.cache)?)
     }
 
     /// The program acts on its reads: after a rollback, or while the transaction is still open.
@@ -184,10 +174,6 @@ impl Caller {
             true => self.connection.roll_back().await,
             false => self.application.pages.confirm_reads(lost_before).await,
         };
-        if self.guard.is_some() {
-            // Each read was checked, and needs no confirmation.
-            return self.read().await;
-        }
         if is_confirmed {
             self.application.model.borrow_mut().on_read(self.header, None)?;
         }
@@ -228,9 +214,8 @@ impl Caller {
         }
         let mut model = application.model.borrow_mut();
         self.expected = model.content(header)?;
-        let guard = Guard { floor: if is_linearizable { floor } else { 0 } };
-        self.guard = if intent == Intent::WriteGuarded { Some(guard) } else { None };
-        if self.guard.is_some() || matches!(intent, Intent::Write | Intent::WriteCaughtUp) {
+        self.floor = floor;
+        if matches!(intent, Intent::Write | Intent::WriteCaughtUp) {
             return Ok(model.on_built_upon(header)?);
         }
         application.served[1].update(|last| last.max(is_linearizable.then_some(began)));
@@ -240,14 +225,7 @@ impl Caller {
     async fn reserve(&mut self) -> Result<(), Abort> {
         let times = self.times();
         let reserved = self.connection.reserve(times).await;
-        if reserved.is_ok() {
-            self.guard = None;
-        }
-        // The log may still have accepted a commit that this process had given up.
-        if reserved.is_ok() && self.connection.has_lost_base() {
-            self.application.model.borrow_mut().on_read(self.header, None)?;
-        }
-        self.read().await?;
+        self.read_some()?;
         Ok(reserved?)
     }
 
@@ -264,8 +242,13 @@ impl Caller {
         // SQLite restores its cache in a rollback. This cache is emptied instead.
         self.cache.clear();
         changed?;
-        if self.rng.chance(1, 10) {
-            self.connection.roll_back().await;
+        if self.rng.chance(1, 8) {
+            if self.rng.chance(1, 2) {
+                self.connection.roll_back().await;
+            } else {
+                self.connection.commit_nothing().await?;
+                self.application.model.borrow_mut().on_read(self.header, Some(self.floor))?;
+            }
             self.expected = before;
             return self.read_some();
         }
@@ -371,32 +354,12 @@ impl Caller {
         } else if self.rng.chance(1, 2) {
             self.application.sleep(self.rng.below(2 * MILLISECOND)).await;
         }
-        self.read().await
-    }
-
-    /// Like `read_some`, for a transaction that may be guarded.
-    async fn read(&mut self) -> Result<(), Abort> {
-        let Some(Guard { floor }) = self.guard else { return self.read_some() };
-        let number = self.below(self.expected.len() + 1);
-        let start = number * self.page_bytes();
-        let bytes = start.max(Header::BYTES) as u64..(start + self.page_bytes()) as u64;
-        // SQLite does not ask the file for a page that it has.
-        let must_settle = !self.cache.contains_key(&number) && self.connection.is_undecided(bytes);
-        // A program may go on after a failed read.
-        if !must_settle || self.application.settle(self.connection.settle()).await.is_ok() {
-            self.read_page(number)?;
-        }
-        let property = "committed reads before the first write";
-        Ok(self.application.model.borrow().on_certain_read(property, &self.cache, floor)?)
+        self.read_some()
     }
 
     /// Reads a random page, and looks at all cached ones.
     fn read_some(&mut self) -> Result<(), Abort> {
         let number = self.below(self.expected.len() + 1);
-        self.read_page(number)
-    }
-
-    fn read_page(&mut self, number: usize) -> Result<(), Abort> {
         let mut page = vec![1; self.page_bytes()];
         let start = (number * page.len()) as u64;
         let is_within = self.connection.read(start, &mut page)? == page.len();

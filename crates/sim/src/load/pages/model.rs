@@ -109,14 +109,9 @@ impl Model {
         Ok(())
     }
 
-    /// A transaction has not written, and shows these pages, whether from the store or from its own cache. Apart from
-    /// the header, one committed version from `floor` on must have them all.
-    pub(super) fn on_certain_read(
-        &self,
-        property: &'static str,
-        pages: &BTreeMap<usize, Page>,
-        floor: usize,
-    ) -> Verdict {
+    /// A transaction shows these pages, whether from the store or from its own cache. Apart from the header, one
+    /// committed version must have them all.
+    pub(super) fn on_shown_rows(&self, pages: &BTreeMap<usize, Page>) -> Verdict {
         let has_pages = |header: &Header| {
             let content = &self.versions[header.id].content;
             pages.iter().all(|(number, page)| {
@@ -124,11 +119,11 @@ impl Model {
                 content.get(*number).is_some_and(|committed| committed[start..] == page[start..])
             })
         };
-        if self.chain.iter().skip(floor).rev().any(has_pages) {
+        if self.chain.iter().rev().any(has_pages) {
             return Ok(());
         }
-        let detail = format!("no committed version from {floor} on has the pages {:?}", pages.keys());
-        Err(Violation::of(property, detail))
+        let detail = format!("no committed version has the pages {:?}", pages.keys());
+        Err(Violation::of("a shown row is committed", detail))
     }
 
     /// A writer builds on a version that may be pending.

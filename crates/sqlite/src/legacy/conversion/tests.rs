@@ -260,3 +260,41 @@ async fn a_node_that_has_missed_the_conversion_calls_no_refused_write_applied() 
     assert!(matches!(result, Ok(()) | Err(Error::Submit(SubmitError::Forgotten { .. }))), "{result:?}");
     assert_all_have(&cluster, EngineStage::Pages, ROWS + i64::from(result.is_ok())).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_lacks_a_migration_is_imported_only_after_the_conversion() {
+    const TABLE: &str = "CREATE TABLE t (a)";
+    let starts = AtomicU64::new(0);
+    let attach = move |node: Cluster| {
+        let mut builder = Database::builder("old");
+        if starts.fetch_add(1, SeqCst) > 0 {
+            builder = builder.migration(1, TABLE).migration(2, "UPDATE t SET a = a * 2");
+        }
+        async move { Ok(builder.attach(&node).await?) }
+    };
+    let mut cluster = TestCluster::start(1, attach).await.unwrap();
+    let first = Write::Sql(Body::Statements(vec![Statement::new("DROP TABLE IF EXISTS t", ()).unwrap()]));
+    cluster[0].machine.submit_within(HANG, first).await.unwrap().unwrap();
+    cluster.restart(0).await.unwrap();
+    let db = &cluster[0];
+    db.migrated().await.unwrap();
+
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("old.db");
+    let file = rusqlite::Connection::open(&path).unwrap();
+    file.execute_batch(&format!("{TABLE}; INSERT INTO t VALUES (4)")).unwrap();
+    for (count, reason) in [(0, "whether migration 2 has run"), (1, "convert the database")] {
+        file.pragma_update(None, "user_version", count).unwrap();
+        let error = db.import(&path, |_| ()).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+    file.pragma_update(None, "user_version", 2).unwrap();
+    db.import(&path, |_| ()).await.unwrap();
+    assert_eq!(db.query_one("SELECT a FROM t", ()).await, Ok(4));
+
+    db.execute("DELETE FROM t", ()).await.unwrap();
+    timeout(HANG, db.convert()).await.unwrap().unwrap();
+    file.pragma_update(None, "user_version", 1).unwrap();
+    db.import(&path, |_| ()).await.unwrap();
+    assert_eq!(db.query_one("SELECT a FROM t", ()).await, Ok(8));
+}

@@ -2,6 +2,7 @@
 //! and its rows through the log, as many small commands.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
@@ -9,8 +10,11 @@ use slimcluster::SubmitError;
 use tokio::sync::mpsc;
 
 use super::rules::objection_to_module;
+use crate::engine::QUERY_TIME_MAX;
 use crate::machine::{Body, Done, ImportStep};
+use crate::sql::Fault;
 use crate::sql::text::{OWN_PREFIX, quoted};
+use crate::writer::{applied_migrations, migrations_of_file};
 use crate::{Database, Error, Progress, Result, SqlError, Value};
 
 /// The rows of one command have about this size.
@@ -26,6 +30,7 @@ type Part = (ImportStep, Progress);
 impl Database {
     /// Other writes are refused until the import is complete. After a failure, the next import begins anew.
     pub(crate) async fn import_by_rows(&self, path: &Path, mut progress: impl FnMut(Progress)) -> Result<()> {
+        self.check_migrations_of(path).await?;
         let path = path.to_owned();
         let (sender, mut parts) = mpsc::channel::<Part>(2);
         let unreadable = |reason: String| Error::File { path: path.clone(), reason };
@@ -47,6 +52,32 @@ impl Database {
             progress(done);
         }
         reading.await.map_err(|panic| unreadable(panic.to_string()))?.map_err(unreadable)
+    }
+
+    /// This engine cannot run a migration again, so the file must have had all those of the database.
+    async fn check_migrations_of(&self, path: &Path) -> Result<()> {
+        self.engine.catch_up(false).await?;
+        let required = self.engine.read(QUERY_TIME_MAX, |view| Ok(applied_migrations(view.connection)?)).await?;
+        if required.is_empty() {
+            return Ok(());
+        }
+        let unusable = |reason: String| Error::File { path: path.to_owned(), reason };
+        let (file, engine) = (path.to_owned(), Arc::clone(&self.engine));
+        let inspect = move || {
+            let file = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+            migrations_of_file(file, &engine.local.build.migrations)
+        };
+        let applied = match tokio::task::spawn_blocking(inspect).await.map_err(|panic| unusable(panic.to_string()))? {
+            Err(Fault::Sql(error)) => return Err(unusable(error.to_string())),
+            result => result?,
+        };
+        match required.keys().find(|number| !applied.contains(number)) {
+            Some(number) => Err(unusable(format!(
+                "it lacks migration {number}, which a database of release 0.1.2 cannot run on it: convert the database \
+                 first, or apply the migration to the file"
+            ))),
+            None => Ok(()),
+        }
     }
 
     async fn begin_import(&self) -> Result<u64> {

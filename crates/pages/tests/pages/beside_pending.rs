@@ -32,9 +32,9 @@ fn at_once<T>(work: impl Future<Output = T>) -> T {
     result
 }
 
-fn guarded(node: &Node) -> Connection {
+fn on_pending(node: &Node) -> Connection {
     let mut connection = node.connect();
-    at_once(connection.begin(Intent::WriteGuarded, times(), async { Ok(()) })).unwrap();
+    at_once(connection.begin(Intent::WriteCaughtUp, times(), async { Ok(()) })).unwrap();
     connection
 }
 
@@ -51,12 +51,10 @@ async fn finish(mut connection: Connection, offset: u64, value: u8) -> Result<()
 }
 
 #[test]
-fn a_transaction_that_reads_other_bytes_shares_the_command() {
+fn a_transaction_on_a_pending_commit_shares_the_command() {
     let (_folder, mut nodes) = opened();
     let first = pending(write(nodes[0].connect(), 7, &[2]));
-    let second = guarded(&nodes[0]);
-    let asked = [0..7, 7..8, 8..2 * SECOND_BLOCK];
-    assert_eq!(asked.map(|bytes| second.is_undecided(bytes)), [false, true, false]);
+    let second = on_pending(&nodes[0]);
     let second = pending(finish(second, SECOND_BLOCK, 3));
     let commands = nodes[0].log.len();
     assert_eq!([first, second].map(|commit| run(&mut nodes, commit)), [Ok(()), Ok(())]);
@@ -64,19 +62,24 @@ fn a_transaction_that_reads_other_bytes_shares_the_command() {
 }
 
 #[test]
-fn a_transaction_that_has_not_waited_ends_at_once_and_loses_its_cache() {
-    let (_folder, [node]) = opened();
-    let _first = pending(write(node.connect(), 7, &[2]));
-    let mut second = guarded(&node);
-    assert!(at_once(second.end()));
-    assert_eq!(at_once(second.begin(Intent::WriteGuarded, times(), async { Ok(()) })), Ok(false));
+fn a_commit_without_changes_shares_the_command_and_drops_the_writes() {
+    let (_folder, mut nodes) = opened();
+    let first = pending(write(nodes[0].connect(), 7, &[2]));
+    let mut second = on_pending(&nodes[0]);
+    at_once(second.reserve(times())).unwrap();
+    second.write(7, &[3]).unwrap();
+    let second = pending(async move { second.commit_nothing().await });
+    let commands = nodes[0].log.len();
+    assert_eq!([first, second].map(|commit| run(&mut nodes, commit)), [Ok(()), Ok(())]);
+    assert_eq!(nodes[0].log.len(), commands + 1);
+    assert_eq!(byte(&Connection::reader(nodes[0].pages.clone()).unwrap(), 7), 2);
 }
 
 #[test]
-fn after_a_lost_commit_it_neither_reads_those_bytes_nor_writes() {
+fn after_a_lost_commit_it_neither_settles_nor_writes() {
     let (_folder, [node]) = opened();
     let _first = pending(write(node.connect(), 7, &[2]));
-    let mut second = guarded(&node);
+    let mut second = on_pending(&node);
     {
         let mut settled = pin!(second.settle());
         assert_eq!(poll(settled.as_mut()), Poll::Pending);
@@ -84,17 +87,15 @@ fn after_a_lost_commit_it_neither_reads_those_bytes_nor_writes() {
         node.pages.on_failure(command.serial, &PageError::Unknown(String::new()));
         assert_eq!(poll(settled), Poll::Ready(Err(PageError::BaseLost)));
     }
-    assert_eq!([0..7, 7..8].map(|bytes| second.is_undecided(bytes)), [false, true]);
-    assert_eq!(at_once(second.lift_guard()), Err(PageError::BaseLost));
+    assert_eq!(at_once(second.settle()), Err(PageError::BaseLost));
     assert_eq!(at_once(second.reserve(times())), Err(PageError::Outdated));
-    assert!(second.has_lost_base());
 }
 
 #[test]
 fn a_slow_log_does_not_cost_it_the_lock() {
     let (_folder, mut nodes) = opened();
     let _first = pending(write(nodes[0].connect(), 7, &[2]));
-    let mut second = guarded(&nodes[0]);
+    let mut second = on_pending(&nodes[0]);
     let _third = pending(write(nodes[0].connect(), 7, &[4]));
     {
         let mut settled = pin!(second.settle());
@@ -110,18 +111,18 @@ fn a_slow_log_does_not_cost_it_the_lock() {
 fn a_reader_neither_sees_a_pending_commit_nor_waits_for_it() {
     let (_folder, [node]) = opened();
     let _first = pending(write(node.connect(), 7, &[2]));
-    let mut writer = guarded(&node);
+    let mut writer = on_pending(&node);
     at_once(writer.reserve(times())).unwrap();
     let mut reader = node.connect();
     at_once(reader.begin(Intent::Read, times(), async { Ok(()) })).unwrap();
-    assert_eq!((byte(&writer, 7), byte(&reader, 7), reader.is_undecided(7..8)), (2, 1, false));
+    assert_eq!((byte(&writer, 7), byte(&reader, 7), reader.builds_on_pending()), (2, 1, false));
 }
 
 #[test]
 fn a_writer_waits_before_it_shows_rows_only_if_their_block_is_pending() {
     let (_folder, mut nodes) = opened();
     let _first = pending(write(nodes[0].connect(), 7, &[2]));
-    let mut second = guarded(&nodes[0]);
+    let mut second = on_pending(&nodes[0]);
     at_once(second.reserve(times())).unwrap();
     second.note_rows(SECOND_BLOCK..2 * SECOND_BLOCK);
     assert_eq!(at_once(second.settle_reads()), Ok(()));
