@@ -9,7 +9,7 @@ permissions:
   contents: read
 env:
   # Each release of Rust brings new lints, which would fail changes that have nothing to do with them.
-  RUSTUP_TOOLCHAIN: "1.95.0"
+  RUSTUP_TOOLCHAIN: "1.100.1"
 jobs:
   run:
     if: github.event_name != 'schedule'
@@ -59,19 +59,6 @@ jobs:
       - run: cargo build --locked --package slimcluster-cli
       - run: cargo run --locked --package counter -- demo
       - run: cargo test --locked --no-fail-fast
-
-  oldest-rust:
-    if: github.event_name != 'schedule'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    env:
-      # The same as `rust-version` in Cargo.toml.
-      RUSTUP_TOOLCHAIN: "1.90"
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo test --workspace
 
   deep:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

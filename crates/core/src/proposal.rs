@@ -72,7 +72,7 @@ impl Commands {
 #[derive(Debug)]
 pub struct CommandBuffer {
     kind: CommandKind,
-    lengths: SmallVec<[u8; 16]>,
+    lengths: SmallVec<u8, 16>,
     data: Vec<u8>,
 }
 
@@ -87,7 +87,7 @@ impl CommandBuffer {
 
     /// Begins a batch without a copy of its first command.
     pub fn with_first(kind: CommandKind, first: Vec<u8>) -> Self {
-        CommandBuffer { kind, lengths: SmallVec::from_slice(&(first.len() as u32).to_le_bytes()), data: first }
+        CommandBuffer { kind, lengths: SmallVec::inline((first.len() as u32).to_le_bytes()), data: first }
     }
 
     /// Returns false if the command is of another kind, or if the batch is full.
@@ -97,7 +97,7 @@ impl CommandBuffer {
         if kind != self.kind || !has_room {
             return false;
         }
-        self.lengths.extend_from_slice(&(command.len() as u32).to_le_bytes());
+        self.lengths.extend((command.len() as u32).to_le_bytes());
         self.data.extend_from_slice(command);
         true
     }

@@ -603,8 +603,8 @@ impl EntryRef<'_> {
             number,
             self.acked_below,
         ];
-        for (slot, field) in head.chunks_exact_mut(8).zip(fields) {
-            slot.copy_from_slice(&field.to_le_bytes());
+        for (slot, field) in head.as_chunks_mut().0.iter_mut().zip(fields) {
+            *slot = field.to_le_bytes();
         }
         xxh3_64_with_seed(self.payload, xxh3_64_with_seed(&head, before))
     }

@@ -588,7 +588,7 @@ pub enum StorageError {
 
 /// The encoded reply of a state machine.
 /// Most replies are short, and then need no allocation.
-pub type Reply = smallvec::SmallVec<[u8; 24]>;
+pub type Reply = smallvec::SmallVec<u8, 24>;
 
 impl Phase {
     /// The initial log of a node in this phase. In a formed cluster, the log starts after the first configuration,

@@ -232,7 +232,9 @@ mod tests {
             Ok(vec![address(3)])
         };
         let seeds = Seeds { resolve, ..Seeds::new(["silent:1", "127.0.0.1:2", "sound:3"]) };
-        while seeds.discover().await != Ok(vec![address(2), address(3)]) || ASKED.load(Ordering::SeqCst) == 0 {}
+        while seeds.discover().await != Ok(vec![address(2), address(3)]) || ASKED.load(Ordering::SeqCst) == 0 {
+            tokio::task::yield_now().await;
+        }
         assert_eq!(seeds.discover().await, Ok(vec![address(2), address(3)]));
         assert_eq!(ASKED.load(Ordering::SeqCst), 1);
     }

@@ -38,7 +38,7 @@ fn draw_plan(draw: &mut Draw<'_>) -> Plan {
         }
         let (class, ..) = FaultClass::ALL[draw.below(FaultClass::ALL.len())];
         let fault = OneFault { at, class, rng_seed: u64::from(draw.u8()) };
-        plan.strikes.extend(Some(fault).filter(|_| plan.swarm.allows(class)));
+        plan.strikes.extend(plan.swarm.allows(class).then_some(fault));
     }
     plan
 }

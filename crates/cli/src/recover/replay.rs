@@ -97,7 +97,7 @@ impl Machine for StubMachine {
             // The receiver outlives the host.
             let _ = commands.send((cx.index(), command.bytes.to_vec()));
         }
-        Ok(Reply::from_slice(&[]))
+        Ok(Reply::new())
     }
 
     fn write_state(&self, _: &mut dyn io::Write) -> Result<(), MachineError> {

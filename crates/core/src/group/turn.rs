@@ -110,7 +110,7 @@ impl Group {
             let raft = self.state.raft.as_mut()?;
             match raft.poll_output()? {
                 raft::Output::Send { to, message } => {
-                    let mut peers = SmallVec::<[NodeId; 4]>::from_slice(&[to]);
+                    let mut peers = SmallVec::<NodeId, 4>::inline([to]);
                     // Equal messages for several peers are encoded only once.
                     while let Some(peer) = raft.poll_copy(&message) {
                         peers.push(peer);

@@ -38,7 +38,7 @@ pub(super) struct Admission<'a> {
     /// Some build has announced the names of its variants. Otherwise all commands of the run get the same answer.
     has_variants: bool,
     /// The codecs and variants that were admitted in this run.
-    pub(super) admitted: SmallVec<[(u8, Variant<'a>); ADMITTED_MAX]>,
+    pub(super) admitted: SmallVec<(u8, Variant<'a>), ADMITTED_MAX>,
     /// One of the admitted commands is engine-free.
     pub(super) has_engine_free: bool,
 }

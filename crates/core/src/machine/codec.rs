@@ -308,7 +308,7 @@ mod tests {
             for codec in [&MessagePack as &dyn Codec<(u64, String, u64)>, &Json] {
                 let encoded = encode_reply(codec.id(), &reply).unwrap();
                 assert_eq!(encoded[..], [&[codec.id()], &codec.encode(&reply).unwrap()[..]].concat());
-                assert_eq!(encoded.capacity(), encoded.len().max(encoded.inline_size()));
+                assert_eq!(encoded.capacity(), encoded.len().max(crate::storage::Reply::inline_size()));
             }
         }
     }

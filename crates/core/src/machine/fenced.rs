@@ -41,7 +41,7 @@ pub(crate) fn unwrap(bytes: &[u8]) -> Option<(&[u8], Command<'_>)> {
 /// The reply to a command whose fence no longer holds. No reply of a machine looks like this, because each one begins
 /// with another codec.
 pub(super) fn refusal() -> Reply {
-    Reply::from_slice(&[CODEC_FENCED])
+    Reply::from(&[CODEC_FENCED])
 }
 
 pub(crate) fn is_refusal(reply: &[u8]) -> bool {

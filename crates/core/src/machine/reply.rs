@@ -72,7 +72,7 @@ fn reply_of(codec: u8, write: impl FnOnce(&mut ReplyWriter) -> Result<(), CodecE
     writer.short[0] = codec;
     write(&mut writer)?;
     if writer.long.is_empty() {
-        return Ok(Reply::from_buf_and_len(writer.short, writer.length));
+        return Ok(Reply::inline_with_length(writer.short, writer.length));
     }
     // Every node stores replies for answering retries, and the limit on them counts only their lengths.
     writer.long.shrink_to_fit();

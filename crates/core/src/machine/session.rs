@@ -301,7 +301,7 @@ mod tests {
     }
 
     fn applied(index: u64, reply: &'static str) -> Lookup {
-        Lookup::Settled(Some(Index(index)), CommandOutcome::Applied(Reply::from_slice(reply.as_bytes())))
+        Lookup::Settled(Some(Index(index)), CommandOutcome::Applied(Reply::from(reply.as_bytes())))
     }
 
     fn evicted(index: Option<u64>) -> Lookup {
@@ -328,7 +328,7 @@ mod tests {
         let mut session = Session::new(NODE, Generation(3));
         for (number, index) in [(5, 20), (3, 21), (4, 22)] {
             assert_eq!(session.look_up(number, 3), Lookup::New);
-            session.record(number, 3, Index(index), Reply::from_slice(b"r"));
+            session.record(number, 3, Index(index), Reply::from(b"r"));
         }
         assert_eq!(session.look_up(3, 3), applied(21, "r"));
         assert_eq!(session.look_up(2, 3), evicted(None), "its owner no longer awaits it");
@@ -343,10 +343,10 @@ mod tests {
     #[test]
     fn the_window_moves_over_what_it_leaves_behind() {
         let mut session = Session::new(NODE, Generation(3));
-        session.record(0, 0, Index(20), Reply::from_slice(b"a"));
-        session.record(WINDOW_NUMBERS - 1, 0, Index(21), Reply::from_slice(b"b"));
+        session.record(0, 0, Index(20), Reply::from(b"a"));
+        session.record(WINDOW_NUMBERS - 1, 0, Index(21), Reply::from(b"b"));
         assert_eq!(session.look_up(0, 0), applied(20, "a"));
-        session.record(WINDOW_NUMBERS, 0, Index(22), Reply::from_slice(b"c"));
+        session.record(WINDOW_NUMBERS, 0, Index(22), Reply::from(b"c"));
         assert_eq!(session.look_up(0, 0), evicted(None));
         assert_eq!(session.look_up(1, 0), Lookup::New);
     }
@@ -359,7 +359,7 @@ mod tests {
             session.record(number, 1, Index(20 + number), big.clone());
         }
         assert!(matches!(session.look_up(1, 1), Lookup::Settled(Some(Index(21)), CommandOutcome::Applied(_))));
-        session.record(3, 1, Index(23), Reply::from_slice(b"x"));
+        session.record(3, 1, Index(23), Reply::from(b"x"));
         assert_eq!(session.look_up(1, 1), evicted(Some(21)));
         assert!(matches!(session.look_up(2, 1), Lookup::Settled(_, CommandOutcome::Applied(_))));
         // A reply that exceeds the limit by itself is not kept at all.

@@ -419,8 +419,8 @@ impl ApplyContext {
             draw,
         ];
         let mut seed = [0u8; 64];
-        for (slot, field) in seed.chunks_exact_mut(8).zip(fields) {
-            slot.copy_from_slice(&field.to_le_bytes());
+        for (slot, field) in seed.as_chunks_mut().0.iter_mut().zip(fields) {
+            *slot = field.to_le_bytes();
         }
         Random::new(xxh3_64(&seed))
     }

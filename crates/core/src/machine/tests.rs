@@ -232,7 +232,7 @@ fn the_outcomes_in_a_snapshot_keep_their_order_if_a_command_was_refused() {
     let id = sessions.open(SessionId(2), OWNER, Generation(1)).unwrap();
     let session = sessions.get_mut(id).unwrap();
     session.refuse(1, 1);
-    session.record(2, 1, Index(4), crate::storage::Reply::from_slice(&[1]));
+    session.record(2, 1, Index(4), crate::storage::Reply::from(&[1]));
     let numbers: Vec<u64> = sessions.outcomes(id, Index(4)).unwrap().iter().map(|(id, ..)| id.number).collect();
     assert_eq!(numbers, [1, 2]);
 }

@@ -157,7 +157,7 @@ impl<'a> ToApply<'a> {
                 } else if let Some(command) = command {
                     let (reply, deadline) = apply(&self.cx, command)?;
                     if is_own {
-                        report(entry.index, CommandOutcome::Applied(Reply::from_slice(&reply)));
+                        report(entry.index, CommandOutcome::Applied(reply.clone()));
                     }
                     session.record(id.number, entry.acked_below, entry.index, reply);
                     self.progress.last_change = Some(LastChange { version: self.cx.version, deadline });

@@ -283,7 +283,7 @@ impl Progress {
                 Mode::Replicate(window) => {
                     let ends = || window.messages.iter().map(|message| message.last);
                     ends().next().is_none_or(|oldest| oldest > self.match_index)
-                        && ends().next_back().map_or(self.match_index, |newest| newest) == self.next_index.prev()
+                        && ends().next_back().unwrap_or(self.match_index) == self.next_index.prev()
                         && window.bytes == window.messages.iter().map(|message| message.bytes).sum::<usize>()
                 }
             }

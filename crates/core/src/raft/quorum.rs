@@ -39,7 +39,7 @@ pub fn reached(configuration: &Configuration, agrees: impl Fn(NodeId) -> bool) -
 /// The highest value that a majority has reached. It is at position (n - 1) / 2 of the n sorted values, because n/2 + 1
 /// values are at least as high.
 fn majority_match<T: Copy + Ord>(matched: impl Iterator<Item = T>) -> Option<T> {
-    let mut matched: SmallVec<[T; 8]> = matched.collect();
+    let mut matched: SmallVec<T, 8> = matched.collect();
     matched.sort_unstable();
     let behind = if mutant!(HalfCommits) { 0 } else { 1 };
     matched.get(matched.len().checked_sub(behind)? / 2).copied()

@@ -14,7 +14,7 @@ pub fn deserialize<'de, D: Deserializer<'de>, B: From<Vec<u8>>>(deserializer: D)
     let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect();
     match digits {
         Some(digits) if digits.len() % 2 == 0 => {
-            Ok(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect::<Vec<u8>>().into())
+            Ok(digits.as_chunks().0.iter().map(|[high, low]| high << 4 | low).collect::<Vec<u8>>().into())
         }
         _ => Err(D::Error::custom("not hex")),
     }

@@ -33,8 +33,8 @@ impl Effect {
         let Effect { index, command, bytes, reply } = self;
         let mut words = [0; 40];
         let fields = [index.0, command.session.0, command.number, *bytes, *reply];
-        for (slot, field) in words.chunks_exact_mut(8).zip(fields) {
-            slot.copy_from_slice(&field.to_le_bytes());
+        for (slot, field) in words.as_chunks_mut().0.iter_mut().zip(fields) {
+            *slot = field.to_le_bytes();
         }
         xxh3_64_with_seed(&words, before)
     }

@@ -104,8 +104,8 @@ impl<S: Scenario> Cluster<S> {
         };
         let mut holders = Vec::new();
         let mut verdict = Ok(());
-        for place in 0..self.checkers.stores.len() {
-            let voter = self.checkers.stores[place].node().filter(|node| configuration.is_voter(*node));
+        for (place, store) in self.checkers.stores.iter().enumerate() {
+            let voter = store.node().filter(|node| configuration.is_voter(*node));
             holders.extend(voter.filter(|_| holds(&place)));
             verdict = check_quorum(
                 configuration,

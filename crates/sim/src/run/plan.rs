@@ -198,8 +198,8 @@ pub enum Concern {
 /// the random choices of everything that is left.
 pub fn stream(seed: u64, concern: Concern, number: u64) -> Random {
     let mut name = [0; 24];
-    for (part, word) in name.chunks_exact_mut(8).zip([seed, concern as u64, number]) {
-        part.copy_from_slice(&word.to_le_bytes());
+    for (part, word) in name.as_chunks_mut().0.iter_mut().zip([seed, concern as u64, number]) {
+        *part = word.to_le_bytes();
     }
     Random::new(xxh3_64(&name))
 }

@@ -61,7 +61,7 @@ async fn an_idle_cluster_names_its_odd_node_until_that_is_repaired() {
 async fn a_difference_is_found_while_commands_never_pause() {
     let test = with_an_odd_node(1, 1).await;
     let load = async {
-        for number in 0.. {
+        for number in 0..u32::MAX {
             test[1].submit((number % 100, number.to_string())).await.unwrap();
         }
     };

@@ -115,7 +115,7 @@ impl DiskStateMachine for Machine {
 
     /// The engine of release 0.1.2 has a WAL, and SQLite holds locks on its file.
     fn similar_file(folder: &Path) -> Option<PathBuf> {
-        Some(folder.join(MAIN_FILE)).filter(|_| !folder.join(format!("{MAIN_FILE}-wal")).exists())
+        (!folder.join(format!("{MAIN_FILE}-wal")).exists()).then(|| folder.join(MAIN_FILE))
     }
 
     fn upkeep(&mut self) -> Result<(), DiskError> {

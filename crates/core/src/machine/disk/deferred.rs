@@ -55,7 +55,7 @@ impl Deferred {
         state.last = queued.id();
         state.bytes += queued.size();
         state.commands.push_back(queued);
-        Ok(Reply::from_slice(&[CODEC_DISK]))
+        Ok(Reply::inline([CODEC_DISK]))
     }
 }
 

@@ -104,7 +104,7 @@ impl DiskMachine for Notebook {
                 let position = ((before + lines.len()) as u64).to_le_bytes();
                 digest.add(&[*id, position].concat());
                 lines.push(Line { index: cx.index(), id: u64::from_be_bytes(*id) });
-                Ok(Reply::from_slice(&position))
+                Ok(Reply::from(&position))
             })?
         {}
         let mut body = batch.bookmark().to_bytes();

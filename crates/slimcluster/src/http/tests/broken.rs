@@ -23,7 +23,7 @@ where
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let authority = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..usize::MAX {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut head = Vec::new();
             while !head.windows(4).any(|window| window == b"\r\n\r\n") {

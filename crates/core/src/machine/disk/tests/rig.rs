@@ -58,7 +58,7 @@ impl DiskMachine for List {
                 added.push(value);
                 digest.add(&[value]);
                 cx.emit(Added(value));
-                Ok(Reply::from_slice(&[&[value][..], &cx.rng().next().to_le_bytes()].concat()))
+                Ok(Reply::from([&[value][..], &cx.rng().next().to_le_bytes()].concat()))
             })? {}
         }
         files.error.take().map_or(Ok(()), Err)?;
