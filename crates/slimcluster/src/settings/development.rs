@@ -30,9 +30,10 @@ fn data_of(is_debug: bool, program: &Path, variables: &BTreeMap<OsString, OsStri
     // An empty or misspelled variable counts, too.
     let is_of_deployment = |name: String| name.contains(PREFIX) || name == "KUBERNETES_SERVICE_HOST";
     let is_deployed = variables.keys().any(|name| is_of_deployment(name.to_string_lossy().to_uppercase()));
-    // Tests, and the programs that they start, must not touch the developer's data. Cargo puts test programs into the
-    // folder `deps`, and gives them `CARGO_BIN_EXE_` variables.
-    let is_test = program.parent()?.ends_with("deps")
+    // Tests, and the programs that they start, must not touch the developer's data. Cargo ends the name of a test
+    // program with a hash, and gives it `CARGO_BIN_EXE_` variables.
+    let is_hash = |text: &str| text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
+    let is_test = program.file_stem()?.to_string_lossy().rsplit_once('-').is_some_and(|(_, end)| is_hash(end))
         || variables.keys().any(|name| name.to_string_lossy().starts_with("CARGO_BIN_EXE_"));
     // `cargo run` sets both variables. The second one is the folder of the package.
     let package = variables.get(OsStr::new("CARGO")).and(variables.get(OsStr::new("CARGO_MANIFEST_DIR")))?;
@@ -79,7 +80,8 @@ mod tests {
         let cargo = ["CARGO", "CARGO_MANIFEST_DIR"];
         assert_eq!(data(true, "debug/web", &cargo), Some("/shop/.slimcluster/web".into()));
         assert_eq!(data(false, "release/web", &cargo), None);
-        assert_eq!(data(true, "debug/deps/web-0123", &cargo), None);
+        assert_eq!(data(true, "debug/web-2", &cargo), Some("/shop/.slimcluster/web-2".into()));
+        assert_eq!(data(true, env::current_exe().unwrap().to_str().unwrap(), &cargo), None);
         assert_eq!(data(true, "debug/web", &[cargo[0], cargo[1], "CARGO_BIN_EXE_web"]), None);
         assert_eq!(cargo.map(|only| data(true, "debug/web", &[only])), [None, None]);
         for sign in ["KUBERNETES_SERVICE_HOST", "SLIMCLUSTER_KEY", "slimcluster_nodes", "\u{feff}SLIMCLUSTER_NODES"] {
