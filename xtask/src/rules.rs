@@ -161,6 +161,7 @@ const HIDDEN: &[(&str, &str, &[&str])] = &[
     ("crates/slimcluster/src/contract/macros.rs", "contract_tests", &[]),
     ("crates/slimcluster/src/lib.rs", "for_cli", &[]),
     ("crates/slimcluster/src/replicated/wait_for.rs", "Found", &[]),
+    ("crates/vfs/src/handle/sqlx.rs", "PoolHooks", &["vfs"]),
     ("crates/vfs/src/lib.rs", "direct::", &["sqlite", "vfs"]),
 ];
 /// The tests of every package may use it.

@@ -255,7 +255,8 @@ impl Confirmed {
 /// Each client repeats its operation until `time` is over, and runs it at least once.
 pub async fn run(clients: &mut Vec<Client>, confirmed: Option<&Confirmed>, work: Workload, time: Duration) -> Samples {
     let began = Instant::now();
-    let tasks: JoinSet<_> = clients.drain(..).map(|client| client.repeat(confirmed.cloned(), work, began, time)).collect();
+    let tasks: JoinSet<_> =
+        clients.drain(..).map(|client| client.repeat(confirmed.cloned(), work, began, time)).collect();
     let samples: Vec<Samples>;
     (*clients, samples) = tasks.join_all().await.into_iter().unzip();
     samples.into_iter().fold(Samples::default(), Samples::merge)

@@ -39,7 +39,7 @@ impl Database {
     pub async fn backup(&self, path: impl AsRef<Path>, progress: impl FnMut(Progress) + Send + 'static) -> Result<()> {
         let path = path.as_ref().to_owned();
         let run = move |view: &View<'_>| {
-            // Each backup has its own temporary file, because another one may write the same path, also on another node.
+            // Another backup may write the same path, also on another node. So each has its own temporary file.
             let unfinished = with_suffix(&path, &format!(".{:016x}.unfinished", RandomState::new().hash_one(())));
             let result = check_no_journal(&path)
                 .and_then(|()| copy(view.connection, &unfinished, progress))

@@ -63,9 +63,7 @@ mod transfer;
 #[cfg(feature = "http")]
 pub use base::http_status;
 pub use base::{Cause, Error, Failure, Options};
-#[doc(hidden)]
-pub use handle::PoolHooks;
-pub use handle::{Cache, Commits, DatabaseFile, attach, attach_stored, in_request};
+pub use handle::{Cache, Commits, DatabaseFile, PoolHooks, attach, attach_stored, in_request};
 #[cfg(feature = "http")]
 pub use handle::{Confirm, ConfirmService};
 pub use session::schema_may_have_changed;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use slimcluster::storage::{OpenOptions, Opened, Storage, StorageError, Wal};
-use slimcluster::{BoxError, Cluster, Durability, MemoryNetwork, ProblemKind, Raft, Serialization};
+use slimcluster::{BoxError, Cluster, Durability, MemoryNetwork, ProblemKind, Raft, Serialization, Swim};
 use slimcluster_backup::{Backups, Contents};
 use slimcluster_harness::{LOOK_INTERVAL, eventually};
 use slimcluster_queue::{Queue, Queues};
@@ -33,7 +33,9 @@ impl Service {
     async fn start_three(backups: &Backups, directory: &Path) -> Vec<Service> {
         let network = MemoryNetwork::new();
         let starts = (1..=3).map(|number| {
-            let started = backups.clone().start(shop::node(&network, directory, number, Serialization::Protobuf));
+            // The restore keeps a node busy for so long that the timing for one host would declare it dead.
+            let node = shop::node(&network, directory, number, Serialization::Protobuf).membership(Swim::lan());
+            let started = backups.clone().start(node);
             async move {
                 let cluster = started.await.unwrap();
                 let db = Database::builder("shop").migration(1, SCHEMA).attach(&cluster).await.unwrap();

@@ -57,7 +57,7 @@ async fn any_authority_is_answered_also_from_the_table_of_headers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_ends_at_its_timeout_and_leaves_the_queue_of_the_lock() {
     let test = nodes(1).await;
-    let head = |path, time| http::Request::post(format!("/v3/{path}")).header("grpc-timeout", time);
+    let head = |path, time: &str| http::Request::post(format!("/v3/{path}")).header("grpc-timeout", time.as_bytes());
     let lock = async |time| test[0].exchange(head("lock/lock", time), r#"{"name": "YQ=="}"#).await.0;
     assert_eq!(test[0].exchange(head("kv/put", "0S"), r#"{"key": "YQ=="}"#).await.0, 504);
     assert_eq!(lock("99999999H").await, 200);

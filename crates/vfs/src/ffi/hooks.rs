@@ -428,8 +428,8 @@ impl Hooks {
 
     /// Most pragmas never get this far, because SQLite compiles them again for each run (`ffi/pragmas.rs`).
     fn admits_whole_file_work(&self, statement: Statement) -> bool {
-        // Beside an open query, an interrupt lasts. It must not fail the rollback of a failed transaction, whose results
-        // are void anyway.
+        // Beside an open query, an interrupt lasts. It must not fail the rollback of a failed transaction, whose
+        // results are void anyway.
         if statement.is_about_whole_file && !self.is_in_transaction() && !self.admits(Session::before_whole_file_work) {
             return false;
         }

@@ -77,8 +77,8 @@ impl DatabaseFile {
 
     /// The address for sqlx and sea-orm. It works only in this process.
     ///
-    /// Give it to a pool from [`sqlx_pool_options!`](crate::sqlx_pool_options). Other pools keep their connections after
-    /// a change of the schema, and those refuse each statement whose columns have changed, such as `SELECT *`.
+    /// Give it to a pool from [`sqlx_pool_options!`](crate::sqlx_pool_options). Other pools keep their connections
+    /// after a change of the schema, and those refuse each statement whose columns have changed, such as `SELECT *`.
     pub fn url(&self) -> String {
         format!("sqlite://{}", self.replica.address_for_drivers(Access { reads: self.reads, scheme: Scheme::Sqlx }))
     }

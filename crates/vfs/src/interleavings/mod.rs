@@ -43,24 +43,21 @@ const THREADS: usize = 3;
 /// Any step may fail, so a VFS that fails all of them would pass the checks. Twenty seeds must have these counts, which
 /// are about half of the usual ones.
 const COUNTS_MIN: [(&str, u64); 8] = [
-    ("successful steps", 5_000),
-    ("committed versions", 400),
-    ("commits on top of a pending commit", 150),
-    ("confirmations", 100),
+    ("successful steps", 4_000),
+    ("committed versions", 170),
+    ("commits on top of a pending commit", 40),
+    ("confirmations", 200),
     ("reads beside a pending commit", 600),
-    ("rollbacks", 10),
-    ("lags", 10),
-    ("violations that have awaited a commit", 10),
+    ("rollbacks", 100),
+    ("lags", 30),
+    ("violations that have awaited a commit", 1),
 ];
 /// Mutants, each with a seed that catches it. `scripts` has the others.
-const KEPT_SEEDS: [(Mutant, u64); 7] = [
-    (Mutant::RoundOfAnotherRequest, 0),
+const KEPT_SEEDS: [(Mutant, u64); 4] = [
+    (Mutant::RoundOfAnotherRequest, 2),
     (Mutant::TransactionOnPending, 0),
-    (Mutant::TransactionNotCaughtUp, 0),
-    (Mutant::ErrorNotProved, 0),
-    (Mutant::RowsNotProved, 0),
-    (Mutant::ViolationShownAtOnce, 4),
-    (Mutant::CursorOutlivesLostCommit, 68),
+    (Mutant::TransactionNotCaughtUp, 17),
+    (Mutant::ViolationShownAtOnce, 8),
 ];
 
 /// A broken guarantee, with the details.

@@ -1,19 +1,21 @@
 //! Orders of events that the seeds reach too seldom. Each passes the checks, and most fail them with a mutant.
 
 use super::client::Order;
-use super::sqlite::Step;
-use super::world::Event::{self, Begin, Finish, Give, HasFinished, Lose};
+use super::sqlite::{OwnHook, Step};
+use super::world::Event::{self, Begin, Finish, Give, HasFinished, LagBehind, Lose};
 use super::world::run_script;
 use crate::mutants::Mutant;
 
 const QUERY: &str = "SELECT * FROM savings";
+const INSERTION: &str = "INSERT INTO name VALUES (1)";
+const DELETION: &str = "DELETE FROM name RETURNING name";
 
 fn run(sql: &str) -> Step {
     Step::Run(sql.to_owned())
 }
 
-/// Connection 0 is a predicted writer within confirmed code. It has an open cursor, and builds on a commit that is lost.
-/// That commit has added a name and pages. `before_loss` comes while it is pending.
+/// Connection 0 is a predicted writer within confirmed code. It has an open cursor, and builds on a commit that is
+/// lost. That commit has added a name and pages. `before_loss` comes while it is pending.
 fn after_a_lost_commit(before_loss: &[Order]) -> Vec<Event> {
     let whole = |number: usize, step: &Step| [Begin(number, step.clone()), Finish(number)];
     let lesson = [run("BEGIN"), run(QUERY), run("DELETE FROM note"), run("COMMIT")];
@@ -33,9 +35,32 @@ fn perform(sql: &str) -> Order {
 
 #[track_caller]
 fn check(events: impl Fn() -> Vec<Event>, mutant: Mutant) {
-    assert_eq!(run_script(events(), None), Ok(()));
-    let violation = run_script(events(), Some(mutant)).unwrap_err();
+    check_with(None, events, mutant);
+}
+
+#[track_caller]
+fn check_with(hook: Option<OwnHook>, events: impl Fn() -> Vec<Event>, mutant: Mutant) {
+    assert_eq!(run_script(events(), hook, None), Ok(()));
+    let violation = run_script(events(), hook, Some(mutant)).unwrap_err();
     assert!(violation.starts_with("certain results"), "{violation}");
+}
+
+/// The node has stored a name, and does not know that another node has deleted it. Connection 1 then takes `step`. Only
+/// a statement that has written before begins without a round, so it has run `DELETION` and `INSERTION` once.
+fn after_a_pause(step: Step) -> Vec<Event> {
+    let lesson = [INSERTION, DELETION, INSERTION].into_iter().flat_map(|sql| [Begin(1, run(sql)), Finish(1)]);
+    lesson.chain([LagBehind(run(DELETION)), Begin(1, step), Finish(1)]).collect()
+}
+
+#[test]
+fn a_write_after_a_pause_reports_no_outdated_duplicate() {
+    check(|| after_a_pause(run(INSERTION)), Mutant::ErrorNotProved);
+}
+
+/// With this hook, the statement cannot commit before its first row.
+#[test]
+fn a_write_after_a_pause_returns_no_outdated_row() {
+    check_with(Some(OwnHook::Commit), || after_a_pause(Step::Open(DELETION.to_owned())), Mutant::RowsNotProved);
 }
 
 #[test]
@@ -53,7 +78,14 @@ fn a_transaction_shows_no_lost_row_after_its_request_is_cancelled() {
 #[test]
 fn a_write_beside_the_cursor_of_an_ended_transaction_shows_no_lost_duplicate() {
     let orders = [perform("ROLLBACK"), Order::CancelConfirmed, perform("INSERT INTO name VALUES (1)")];
-    assert_eq!(run_script(after_a_lost_commit(&orders), None), Ok(()));
+    assert_eq!(run_script(after_a_lost_commit(&orders), None, None), Ok(()));
+}
+
+#[test]
+fn a_query_beside_the_cursor_of_an_ended_transaction_shows_no_lost_row() {
+    let orders = [perform("INSERT INTO note VALUES (1)"), perform("ROLLBACK")];
+    let after = || [Give(0, Order::CancelConfirmed), Begin(0, run("SELECT name FROM name"))];
+    check(|| after_a_lost_commit(&orders).into_iter().chain(after()).collect(), Mutant::CursorOutlivesLostCommit);
 }
 
 #[test]
@@ -78,7 +110,7 @@ fn a_full_text_index_waits_for_a_pending_commit_only_if_the_program_sees_a_viola
             events.extend([Finish(number), Begin(number, run(last))]);
         }
         events.push(HasFinished(0));
-        run_script(events, None)
+        run_script(events, None, None)
     };
     assert_eq!(script("INSERT OR IGNORE"), Ok(()));
     assert!(script("INSERT").is_err_and(|violation| violation.starts_with("no needless wait")));

@@ -82,6 +82,8 @@ pub(super) enum Event {
     HasFinished(usize),
     /// The node gives up all its commands.
     Lose,
+    /// The node lags behind the log, while another one performs a step.
+    LagBehind(Step),
 }
 
 pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, counts: &mut Counts) -> Verdict {
@@ -99,9 +101,9 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, counts: &m
 }
 
 /// Runs the same checks on given events.
-pub(super) fn run_script(events: Vec<Event>, mutant: Option<Mutant>) -> Verdict {
+pub(super) fn run_script(events: Vec<Event>, hook: Option<OwnHook>, mutant: Option<Mutant>) -> Verdict {
     with_world(0, false, &mut Counts::new(), |world| {
-        world.set_up(mutant, |_| None);
+        world.set_up(mutant, |_| hook);
         events.into_iter().try_for_each(|event| match event {
             Event::Begin(number, step) => world.begin(number, Order::Perform(step)),
             Event::Give(number, order) => world.begin(number, order),
@@ -118,6 +120,11 @@ pub(super) fn run_script(events: Vec<Event>, mutant: Option<Mutant>) -> Verdict 
                 }
                 world.note_losses();
                 Ok(())
+            }
+            Event::LagBehind(step) => {
+                world.begin_lag(0);
+                world.begin(CONNECTIONS_PER_NODE, Order::Perform(step))?;
+                world.finish(CONNECTIONS_PER_NODE, Some(0))
             }
         })
     })
@@ -378,16 +385,20 @@ impl World<'_> {
         *self.counts.entry("commits beside a paused node").or_default() += 1;
         self.nodes[paused].held_for = 40;
         if self.random.one_in(2) {
-            (0..NODES).for_each(|node| self.end_lag(node));
-            Lag::of(self.pages(paused)).begin();
-            self.nodes[paused].lags_for = 40;
-            *self.counts.entry("lags").or_default() += 1;
+            self.begin_lag(paused);
         }
         let news = self.program.news(&mut self.random);
         self.begin(number, Order::Perform(news))?;
         self.finish(number, Some(paused))?;
         // The first query would end the lag.
         if self.nodes[paused].lags_for > 0 && !self.random.one_in(4) { Ok(()) } else { self.look_around(paused) }
+    }
+
+    fn begin_lag(&mut self, node: usize) {
+        (0..NODES).for_each(|node| self.end_lag(node));
+        Lag::of(self.pages(node)).begin();
+        self.nodes[node].lags_for = 40;
+        *self.counts.entry("lags").or_default() += 1;
     }
 
     fn end_lag(&mut self, node: usize) {

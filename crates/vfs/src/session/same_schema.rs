@@ -55,7 +55,7 @@ impl SameSchema {
     }
 
     /// A transaction begins with the statement `first`, on the schema `cookie`. Fails if a table or view has changed,
-    /// and the transaction could return other columns than sqlx has cached. `has_veto` says that `ffi/columns.rs` works.
+    /// and the transaction could return other columns than sqlx has cached. With `has_veto`, `ffi/columns.rs` works.
     pub fn admit(&mut self, replica: &Replica, first: Statement, cookie: u32, has_veto: bool) -> Result<(), Failure> {
         let known = self.known.get_or_insert_with(|| Schema::with_cookie(replica, cookie));
         if known.cookie == cookie {
