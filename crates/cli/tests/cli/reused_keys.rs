@@ -72,6 +72,7 @@ async fn a_restore_works_beside_rows_that_were_only_updated() {
         // Album 12 is unchanged, so SQLite cannot have reused the id 11.
         (SCHEMA, &updated(11), "photos", 3),
         (&counted, &updated(12), "photos", 3),
+        (&counted, &updated(12), BOTH, 3),
         (&named, &updated(12), "photos", 3),
         (SCHEMA, &format!("{}; DELETE FROM albums WHERE id = 10", updated(12)), "albums", 1),
         (SCHEMA, REUSE, "photos --into old", 3),

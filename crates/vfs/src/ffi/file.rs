@@ -294,10 +294,7 @@ unsafe extern "C" fn lock(file: *mut sqlite3_file, level: c_int) -> c_int {
         }
         if needs_lock {
             let hooks = owner.hooks().ok_or_else(|| Failure::new(Cause::Refused, WITHOUT_HOOKS))?;
-            // Without a journal file, a write to a blob would go unnoticed.
-            if hooks.may_lack_journal.get() {
-                hooks.admit_change()?;
-            }
+            hooks.admit_lock()?;
             session.reserve(requester.statement)?;
             hooks.has_failed_write.set(false);
             // An inferred migration is one that only its statements reveal. The trace hook then reports its pauses, in

@@ -80,6 +80,8 @@ pub(super) struct Hooks {
     pub has_whole_file_work: Cell<bool>,
     /// The connection has asked for a journal mode without a file.
     pub may_lack_journal: Cell<bool>,
+    /// A blob has taken the write lock, outside a transaction.
+    pub is_lock_of_blob: Cell<bool>,
     /// The request that a pool has passed to this connection.
     pooled_request: RefCell<Option<Arc<Request>>>,
     /// The open transaction reads pending commits, which is safe only within its request.
@@ -128,6 +130,7 @@ unsafe extern "C" fn on_open<M>(connection: *mut sqlite3, _: *mut M, routines: *
             has_failed: Default::default(),
             has_whole_file_work: Default::default(),
             may_lack_journal: Default::default(),
+            is_lock_of_blob: Default::default(),
             pooled_request: Default::default(),
             relies_on_request: Default::default(),
             columns: Default::default(),

@@ -26,7 +26,8 @@ use crate::replica::Request;
 /// The macro sets the pool's callbacks `after_connect`, `before_acquire` and `after_release`. You may replace them:
 ///
 /// * Your own `after_connect` makes each acquisition run a pragma, which is slower.
-/// * Your own `before_acquire` must run `PRAGMA slimcluster_same_schema`, and reject the connection if that fails.
+/// * Your own `before_acquire` should run `PRAGMA slimcluster_same_schema`, and reject the connection if that fails.
+///   Otherwise each connection may refuse one statement after a change of the schema, before the pool replaces it.
 /// * With your own `before_acquire` or `after_release`, the connections do not know their requests. Each query then
 ///   makes a round trip, and each transaction waits for the commits before it.
 #[macro_export]
@@ -50,6 +51,7 @@ macro_rules! sqlx_pool_options {
             .before_acquire(move |db, connection| {
                 let hooks = ::std::sync::Arc::clone(&on_acquire);
                 Box::pin(async move {
+                    hooks.on_acquire();
                     if hooks.must_check(connection.age) && sqlx::Executor::execute(&mut *db, CHECK).await.is_err() {
                         return ::std::result::Result::Ok(false);
                     }
@@ -58,9 +60,13 @@ macro_rules! sqlx_pool_options {
                 })
             })
             // `try_acquire` and `try_begin` skip `before_acquire`, so an idle connection must have no request.
-            .after_release(move |db, _| {
+            .after_release(move |db, connection| {
                 let may_have_request = on_release.on_release();
+                let must_check = on_release.must_check_at_release(connection.age);
                 Box::pin(async move {
+                    if must_check && sqlx::Executor::execute(&mut *db, CHECK).await.is_err() {
+                        return ::std::result::Result::Ok(false);
+                    }
                     if may_have_request {
                         // An error means that this is no replicated database, or that the connection is closed.
                         let _ = sqlx::query(SET_REQUEST).bind(0_i64).execute(db).await;
@@ -78,12 +84,22 @@ macro_rules! sqlx_pool_options {
 #[derive(Debug, Default)]
 pub struct PoolHooks {
     has_connected: AtomicBool,
+    has_acquired: AtomicBool,
     has_released: AtomicBool,
 }
 
 impl PoolHooks {
     pub fn on_connect(&self) {
         self.has_connected.store(true, Ordering::Relaxed);
+    }
+
+    pub fn on_acquire(&self) {
+        self.has_acquired.store(true, Ordering::Relaxed);
+    }
+
+    /// Without our `before_acquire`, an outdated connection would stay in the pool, and refuse each transaction.
+    pub fn must_check_at_release(&self, age: Duration) -> bool {
+        !self.has_acquired.load(Ordering::Relaxed) && crate::schema_may_have_changed(age)
     }
 
     /// Whether a connection of this age needs the pragma. Without our `after_connect`, each acquisition does, because

@@ -381,8 +381,13 @@ impl Replica {
     pub fn record_failure(&self, failure: &Failure) {
         let now = self.now();
         let mut last = lock(&self.last_failure);
-        // `Some` if the same cause was logged less than `LOG_EVERY` ago. The time of that log line then stays.
-        let logged = last.take().filter(|(last, at)| last.cause() == failure.cause() && now.since(*at) < LOG_EVERY);
+        // Each refusal has a remedy of its own.
+        let is_same = |last: &Failure| match failure.cause() {
+            Cause::Refused => last == failure,
+            cause => last.cause() == cause,
+        };
+        // `Some` if the same was logged less than `LOG_EVERY` ago. The time of that log line then stays.
+        let logged = last.take().filter(|(last, at)| is_same(last) && now.since(*at) < LOG_EVERY);
         *last = Some((failure.clone(), logged.as_ref().map_or(now, |(_, at)| *at)));
         drop(last);
         if logged.is_none() && failure.cause() != Cause::Busy {

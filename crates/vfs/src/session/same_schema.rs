@@ -116,5 +116,7 @@ fn definitions(replica: &Replica, cookie: u32) -> Option<BTreeSet<u64>> {
 }
 
 fn changed() -> Failure {
-    Failure::new(Cause::Interrupted, "the schema has changed since this connection was opened: take a new connection")
+    let reason = "the schema has changed since this connection was opened: take a new connection, as a pool of \
+                  sqlx_pool_options!() does";
+    Failure::new(Cause::Interrupted, reason)
 }

@@ -32,6 +32,8 @@ struct Table {
     shared: Vec<String>,
     /// The key is a rowid without `AUTOINCREMENT`, so SQLite gives a new row the highest id plus one.
     reuses_ids: bool,
+    /// The key has `AUTOINCREMENT`, so a new row never gets the id of a deleted one.
+    counts_ids: bool,
 }
 
 /// The columns `from` of the table `child` refer to the columns `to` of `parent`.
@@ -108,10 +110,10 @@ impl ForeignKey {
         let are_both_restored = child.is_restored && parent.is_restored;
         let has_reusable_id = parent.reuses_ids && *to == parent.key;
 
-        let is_parent_replaced = if !is_within(to, &parent.shared) {
+        let is_parent_replaced = if !is_within(to, &parent.shared) || parent.counts_ids && *to == parent.key {
             None
         } else if are_both_restored && child.name != parent.name {
-            // The operator says that parents were deleted, and a program may reuse any kind of key.
+            // The operator says that parents were deleted, and a program may reuse any other kind of key.
             Some(parent.is_changed("parent", to))
         } else if has_reusable_id && child.is_restored {
             Some(parent.may_be_reused("parent"))
@@ -157,16 +159,16 @@ impl Table {
             key: columns("file", "WHERE pk ORDER BY pk")?,
             shared: Vec::new(),
             reuses_ids: false,
+            counts_ids: false,
         };
         if let Some(present_definition) = definition("main")? {
             table.shared = columns("main", "")?;
             table.shared.retain(|column| table.columns.contains(column));
             // A primary key without an index is the rowid.
             let key_index = query(&format!("SELECT name FROM pragma_index_list({text}, 'main') WHERE origin = 'pk'"))?;
-            table.reuses_ids = table.key.len() == 1
-                && table.key == columns("main", "WHERE pk")?
-                && key_index.is_empty()
-                && !words(&present_definition).any(|word| is_among(word, "autoincrement"));
+            let has_ids = table.key.len() == 1 && table.key == columns("main", "WHERE pk")? && key_index.is_empty();
+            table.counts_ids = has_ids && words(&present_definition).any(|word| is_among(word, "autoincrement"));
+            table.reuses_ids = has_ids && !table.counts_ids;
         }
         Ok(Some(table))
     }

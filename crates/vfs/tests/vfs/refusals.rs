@@ -4,6 +4,7 @@
 use std::ptr;
 
 use rusqlite::ffi;
+use rusqlite::functions::FunctionFlags;
 
 use super::*;
 
@@ -44,6 +45,38 @@ async fn a_blob_is_written_only_within_a_transaction() {
         run(&db, "COMMIT");
         assert_eq!(one::<Vec<u8>>(&connect(&copies[0]), "SELECT a FROM t"), [before + 1]);
     }
+}
+
+/// The virtual table of sqlite-vec stores its rows like this function.
+#[tokio::test]
+async fn a_statement_may_write_a_blob_itself() {
+    let copies = copies(1).await;
+    let db = connect(&copies[0]);
+    db.create_scalar_function("store", 1, FunctionFlags::SQLITE_UTF8, |call| {
+        let byte = call.get(0)?;
+        // SAFETY: the function uses the connection only while that runs it.
+        Ok(use_blob(&*unsafe { call.get_connection() }?, Some(byte)))
+    })
+    .unwrap();
+    run(&db, "CREATE TABLE t (a); INSERT INTO t VALUES (x'00'); CREATE TABLE codes (code)");
+    run(&db, "INSERT INTO codes VALUES (store(7))");
+    // A query has no commit that could fail.
+    assert_ne!(one::<i32>(&db, "SELECT store(8)"), ffi::SQLITE_OK);
+    assert_eq!(one::<Vec<u8>>(&connect(&copies[0]), "SELECT a FROM t, codes WHERE code = 0"), [7]);
+}
+
+#[tokio::test]
+async fn a_statement_cannot_leave_its_commit_to_an_open_blob() {
+    let copies = copies(1).await;
+    let db = connect(&copies[0]);
+    run(&db, "CREATE TABLE t (a); INSERT INTO t VALUES (x'00')");
+    let mut blob = ptr::null_mut();
+    // SAFETY: the connection is open, and the names are C strings.
+    unsafe { ffi::sqlite3_blob_open(db.handle(), c"main".as_ptr(), c"t".as_ptr(), c"a".as_ptr(), 1, 1, &mut blob) };
+    assert_eq!(cause(db.execute("INSERT INTO t VALUES (1)", ())), Some(Cause::Refused));
+    // SAFETY: the blob is open.
+    unsafe { ffi::sqlite3_blob_close(blob) };
+    assert_eq!(count(&db), 1);
 }
 
 #[tokio::test]

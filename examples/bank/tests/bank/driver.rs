@@ -251,6 +251,21 @@ async fn after_a_new_column_the_recipe_gives_the_rows_or_an_error() {
 }
 
 #[tokio::test]
+async fn a_pool_with_its_own_check_at_acquisition_recovers_from_a_new_column() {
+    const ALL: &str = "SELECT * FROM accounts";
+    let test = start().await;
+    let options = slimcluster_vfs::sqlx_pool_options!().before_acquire(|_, _| Box::pin(async { Ok(true) }));
+    let pool = options.max_connections(1).connect(&test[0].db.url()).await.unwrap();
+    let mut held = pool.acquire().await.unwrap();
+    assert_eq!(sqlx::query(ALL).fetch_one(&mut *held).await.unwrap().len(), 2);
+
+    test[1].db.migrate(test[1].pool.execute("ALTER TABLE accounts ADD note")).await.unwrap().unwrap();
+    assert_eq!(cause(&sqlx::query(ALL).fetch_one(&mut *held).await.unwrap_err()), Some(Cause::Interrupted));
+    drop(held);
+    assert_eq!(sqlx::query(ALL).fetch_one(&pool).await.unwrap().len(), 3);
+}
+
+#[tokio::test]
 async fn after_a_migration_a_plain_pool_refuses_only_statements_with_other_columns() {
     const ALL: &str = "SELECT * FROM accounts";
     const WRITE: &str = "UPDATE accounts SET amount = amount + 1 WHERE id = 0 RETURNING *";
