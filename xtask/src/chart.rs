@@ -74,7 +74,7 @@ const RIVALS: &[Rival] = &[
         ],
     },
     Rival {
-        title: "The same, transactions with a plain BEGIN",
+        title: "The same, a plain BEGIN outside a request",
         contestants: "postgresql",
         bars: &[
             transactions("a query and an insert, 1 connection", "BEGIN, a query and an insert, 1 connections"),

@@ -91,8 +91,8 @@ pub async fn transactions(plan: &Plan, goals: &mut Goals) -> Result<()> {
                 slices.print(&load, System::Confirmed.name());
             }
             if count >= 64 && matches!(work, Workload::Plain | Workload::Increment(load::ITEMS)) {
-                let figure = slices.ratio(THROUGHPUT, Leader.name(), Postgresql.name());
-                goals.at_least(1.0, &format!("{load} / PostgreSQL"), figure);
+                let figure = slices.ratio(THROUGHPUT, System::Confirmed.name(), Postgresql.name());
+                goals.at_least(1.0, &format!("{load}, in confirm / PostgreSQL"), figure);
             }
         }
     }

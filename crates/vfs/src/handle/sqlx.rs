@@ -1,9 +1,8 @@
 //! Support for sqlx. It is a macro, so that the program alone chooses the version of sqlx.
 //!
 //! sqlx gives each connection a thread, which runs its commands in order. So a pool tells a connection its request by a
-//! statement. Waiting for that statement would cost two changes of thread, a tenth of a small request. The pool only
-//! sends it, because a statement that gets lost leaves the connection without a request, which is safe. It does wait
-//! for the statement that takes the request away again.
+//! statement. The pool only sends it, because a statement that gets lost leaves the connection without a request, which
+//! is safe. It does wait for the statement that takes the request away again. Together they cost about 40 µs of CPU.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -34,7 +33,8 @@ use crate::replica::Request;
 macro_rules! sqlx_pool_options {
     () => {{
         const CHECK: &str = "PRAGMA slimcluster_same_schema";
-        const SET_REQUEST: &str = "SELECT slimcluster_request(?)";
+        // A row would wake the caller once more.
+        const SET_REQUEST: &str = "SELECT 0 WHERE slimcluster_request(?)";
         let on_connect = ::std::sync::Arc::new($crate::PoolHooks::default());
         let on_acquire = ::std::sync::Arc::clone(&on_connect);
         let on_release = ::std::sync::Arc::clone(&on_connect);
