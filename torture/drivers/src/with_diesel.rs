@@ -43,7 +43,9 @@ impl Pool {
             idle().push(db);
             result
         };
-        tokio::task::spawn_blocking(slimcluster_vfs::in_request(work)).await.map_err(|_| Error::Cluster(slimcluster_vfs::Cause::Unknown))?
+        tokio::task::spawn_blocking(slimcluster_vfs::in_request(work))
+            .await
+            .map_err(|_| Error::Cluster(slimcluster_vfs::Cause::Unknown))?
     }
 }
 
