@@ -16,7 +16,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{BasicNode, OptionalSend};
@@ -30,7 +30,7 @@ use super::{NO_SNAPSHOTS, Raft, Types};
 
 type RpcError = RPCError<Types>;
 type Connection = (BufReader<OwnedReadHalf>, OwnedWriteHalf);
-type Answers<'a> = BoxStream<'a, Result<StreamAppendResult<Types>, RpcError>>;
+type Answers<'a> = BoxStream<'a, Result<AppendResult<Types>, RpcError>>;
 
 const FRAMES_PER_WRITE: usize = 64;
 const READ_BYTES: usize = 256 << 10;
@@ -102,7 +102,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
         write(writer, &requests).await.map_err(failed)
     }
 
-    async fn next_answer(mut self) -> Result<Option<(StreamAppendResult<Types>, Self)>, RpcError> {
+    async fn next_answer(mut self) -> Result<Option<(AppendResult<Types>, Self)>, RpcError> {
         let (mut reader, mut writer) = match self.busy.take() {
             Some(connection) => connection,
             None => {
@@ -128,7 +128,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
         // A follower ends its stream after a refusal.
         let place = if self.unanswered == 0 && answer.is_ok() { &mut self.peer.idle } else { &mut self.busy };
         *place = Some((reader, writer));
-        Ok(Some((answer, self)))
+        Ok(Some((answer.map_err(Into::into), self)))
     }
 }
 
@@ -139,9 +139,9 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    ) -> Result<AppendResult<Types>, RpcError> {
         let answer = self.stream_append(stream::iter([request]), option).await?.next().await;
-        Ok(answer.ok_or_else(|| failed(io::ErrorKind::UnexpectedEof.into()))??.into())
+        answer.ok_or_else(|| failed(io::ErrorKind::UnexpectedEof.into()))?
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
@@ -192,7 +192,8 @@ async fn answer(stream: TcpStream, raft: Raft) -> Result<(), Box<dyn std::error:
     let requests = stream::unfold(reader, |mut reader| async { Some((read(&mut reader).await.ok()?, reader)) });
     let mut answers = pin!(raft.stream_append(requests).ready_chunks(FRAMES_PER_WRITE));
     while let Some(ready) = answers.next().await {
-        write(&mut writer, &ready.into_iter().collect::<Result<Vec<_>, _>>()?).await?;
+        let on_wire = ready.into_iter().map(|answer| answer.map(|it| it.map_err(Into::into)));
+        write(&mut writer, &on_wire.collect::<Result<Vec<StreamAppendResult<Types>>, _>>()?).await?;
     }
     Ok(())
 }
