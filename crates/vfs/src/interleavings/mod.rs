@@ -54,7 +54,7 @@ const COUNTS_MIN: [(&str, u64); 8] = [
 ];
 /// Mutants, each with a seed that catches it. `scripts` has the others.
 const KEPT_SEEDS: [(Mutant, u64); 4] = [
-    (Mutant::RoundOfAnotherRequest, 2),
+    (Mutant::RoundOfAnotherRequest, 7),
     (Mutant::TransactionOnPending, 0),
     (Mutant::TransactionNotCaughtUp, 17),
     (Mutant::ViolationShownAtOnce, 8),

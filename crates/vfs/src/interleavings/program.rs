@@ -110,9 +110,9 @@ impl Program {
                 Order::Perform(Step::RunPrepared) => connection.prepared.is_some(),
                 // With its own commit hook or progress handler, a program must take all rows of `RETURNING`, or use a
                 // transaction. The same holds beside a cursor, because `integrity_check` has opened the temporary
-                // database.
+                // database. After a failure, the library may have taken the trace hook back.
                 Order::Perform(Step::FirstRow(_)) => {
-                    has_own_trace || connection.hook.is_none() && !state.has_cursor || state.is_in_transaction
+                    (has_own_trace || connection.hook.is_none()) && !state.has_cursor || state.is_in_transaction
                 }
                 Order::Perform(Step::Run(sql)) if is_end(sql) => state.is_in_transaction,
                 Order::EndConfirmed | Order::CancelConfirmed => connection.is_confirmed(),

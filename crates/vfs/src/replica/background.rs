@@ -66,8 +66,14 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     // A connection may close while its thread ends. The thread-local value is gone then, so a new signal serves.
     let signal = SIGNAL.try_with(Arc::clone).unwrap_or_default();
     let mut work = pin!(work);
+    #[cfg_attr(test, expect(unused_variables))]
     let waker = Waker::from(Arc::clone(&signal));
     loop {
+        // A late wake-up from an earlier wait would give a seed of `interleavings` other events.
+        #[cfg(test)]
+        let signal = Arc::<Signal>::default();
+        #[cfg(test)]
+        let waker = Waker::from(Arc::clone(&signal));
         if let Poll::Ready(done) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
             return done;
         }
