@@ -49,6 +49,8 @@ impl Start {
 #[derive(Default)]
 struct Episode {
     records: Vec<Record>,
+    /// The first record of the latest transaction. An open cursor lets an episode have several transactions.
+    first_of_transaction: usize,
     start: Start,
     /// The version on which its first commit builds.
     base: Option<Number>,
@@ -130,8 +132,13 @@ impl Observer {
         self.has_failed = outcome.is_err() && !is_violation(&outcome);
         self.check_error(&outcome, model)?;
         let is_commit = matches!(&step, Step::Run(sql) if sql == "COMMIT") && outcome.is_ok();
-        // A backup runs no statement, so no hook sees that the confirmed code has ended.
-        let is_certain = !self.episode.is_exposed || !self.is_confirmed() && !matches!(step, Step::Backup(_));
+        // SQLite calls no hook for a backup, or for the end of a query's rows. So they belong to the confirmed code in
+        // which their transaction has begun.
+        let is_unseen = matches!(step, Step::Backup(_)) || step == Step::Fetch && outcome == Ok(String::new());
+        let is_certain = !self.episode.is_exposed || !self.is_confirmed() && !is_unseen;
+        if !before.is_in_transaction {
+            self.episode.first_of_transaction = self.episode.records.len();
+        }
         if self.has_failed {
             self.episode.has_failed |= outcome != Err(SQLITE_BUSY);
             self.episode.on_failure(before, after);
@@ -139,7 +146,7 @@ impl Observer {
             let has_result = step.is_read() || outcome != Ok(String::new());
             self.episode.records.push(Record { step, outcome: Some(outcome.clone()), is_certain });
             if is_commit {
-                self.episode.make_certain();
+                self.episode.make_certain(self.episode.first_of_transaction);
             }
             if has_result || is_commit {
                 self.episode.check(model)?;
@@ -147,6 +154,10 @@ impl Observer {
         }
         if is_violation(&outcome) && self.hook != Some(OwnHook::Trace) {
             self.episode.promise(model);
+        }
+        // `OR ROLLBACK` has ended the transaction. A replay without the conflicting row must end it, too.
+        if is_violation(&outcome) && before.is_in_transaction && !after.is_in_transaction {
+            self.episode.add_unchecked([Step::Run("ROLLBACK".to_owned())]);
         }
         if !after.has_version {
             self.end_episode();
@@ -164,7 +175,7 @@ impl Observer {
             return Ok(());
         }
         ended.iter_mut().chain([&mut self.episode]).try_for_each(|episode| {
-            episode.make_certain();
+            episode.make_certain(0);
             episode.check(model)
         })
     }
@@ -237,8 +248,8 @@ impl Episode {
         }
     }
 
-    fn make_certain(&mut self) {
-        for record in &mut self.records {
+    fn make_certain(&mut self, first: usize) {
+        for record in &mut self.records[first..] {
             record.is_certain |= !self.has_failed;
         }
     }

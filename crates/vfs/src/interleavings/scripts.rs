@@ -89,6 +89,22 @@ fn a_query_beside_the_cursor_of_an_ended_transaction_shows_no_lost_row() {
 }
 
 #[test]
+fn a_second_transaction_beside_the_cursor_of_a_failed_one_shows_no_lost_row() {
+    let orders = [perform("INSERT OR ROLLBACK INTO name VALUES (1)")];
+    for second in [&["BEGIN", "SELECT name FROM name", "COMMIT"][..], &["BEGIN", "COMMIT"]] {
+        let after = second.iter().flat_map(|sql| [Begin(0, run(sql)), Finish(0)]);
+        assert_eq!(run_script(after_a_lost_commit(&orders).into_iter().chain(after).collect(), None, None), Ok(()));
+    }
+}
+
+#[test]
+fn a_transaction_that_has_ended_its_query_after_its_request_does_not_commit() {
+    let orders = [perform("SELECT name FROM name"), Order::CancelConfirmed, Order::Perform(Step::Fetch)];
+    let after = || [Begin(0, run("COMMIT")), Finish(0)];
+    assert_eq!(run_script(after_a_lost_commit(&orders).into_iter().chain(after()).collect(), None, None), Ok(()));
+}
+
+#[test]
 fn a_pragma_beside_the_cursor_of_a_failed_transaction_counts_no_lost_pages() {
     for end in ["ROLLBACK", "COMMIT"] {
         let orders = [perform("INSERT INTO note VALUES (1)"), perform(end)];
