@@ -132,8 +132,8 @@ impl Observer {
         self.has_failed = outcome.is_err() && !is_violation(&outcome);
         self.check_error(&outcome, model)?;
         let is_commit = matches!(&step, Step::Run(sql) if sql == "COMMIT") && outcome.is_ok();
-        // SQLite calls no hook for a backup, or for the end of a query's rows. So they belong to the confirmed code in
-        // which their transaction has begun.
+        // The VFS checks the request when a statement begins or has a row. A backup and the end of a query's rows are
+        // neither, so they may still rest on a pending commit after the confirmed code has ended.
         let is_unseen = matches!(step, Step::Backup(_)) || step == Step::Fetch && outcome == Ok(String::new());
         let is_certain = !self.episode.is_exposed || !self.is_confirmed() && !is_unseen;
         if !before.is_in_transaction {
